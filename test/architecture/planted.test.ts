@@ -23,7 +23,7 @@ it('the cycle check follows type imports and dynamic imports', () => {
   expect(importCycles(sources)).toEqual(['a.ts -> b.ts -> a.ts'])
 })
 
-describe('the import check reports forbidden imports', () => {
+describe('the architecture check of imports', () => {
   it.for([
     ['src/core/planted.ts', "import { readFileSync } from 'node:fs'", 'core must not import node:fs'],
     ['src/core/planted.ts', "import 'execa'", 'core must not import execa'],
@@ -75,13 +75,13 @@ describe('the import check reports forbidden imports', () => {
     ],
     ['src/host/daemon.ts', "import '../tools/pxe/serve.ts'", 'daemon must not import src/tools/pxe/serve.ts'],
     ['src/planted/planted.ts', 'export const a = 1', 'belongs to no component'],
-  ] as const)('%s: %s', ([path, text, message]) => {
+  ] as const)('rejects the file %s if it contains `%s`', ([path, text, message]) => {
     const violations = errorsOf(importErrors, path, text)
     expect(violations).toHaveLength(1)
     expect(violations[0]?.message).toContain(message)
   })
 
-  it('and accepts allowed imports', () => {
+  it('accepts allowed imports', () => {
     const core = "import * as z from 'zod'\nimport { sha256 } from '@noble/hashes/sha2.js'\nimport './ids.ts'"
     expect(errorsOf(importErrors, 'src/core/planted.ts', core)).toEqual([])
     expect(errorsOf(importErrors, 'src/host/net/planted.ts', "import '../../core/ids.ts'")).toEqual([])
@@ -90,7 +90,7 @@ describe('the import check reports forbidden imports', () => {
   })
 })
 
-describe('the core layer check reports imports from a higher layer', () => {
+describe('the check that no layer of src/core imports a higher layer', () => {
   it.for([
     [
       'src/core/consensus/planted.ts',
@@ -100,13 +100,13 @@ describe('the core layer check reports imports from a higher layer', () => {
     ['src/core/base/planted.ts', "export { step } from '../node.ts'", 'src/core/node.ts'],
     ['src/core/plan/changes/planted.ts', "import '../../gossip/gossip.ts'", 'src/core/gossip/gossip.ts'],
     ['src/core/attic/planted.ts', 'export const a = 1', 'missing from CORE_LAYERS'],
-  ] as const)('%s: %s', ([path, text, message]) => {
+  ] as const)('rejects the file %s if it contains `%s`', ([path, text, message]) => {
     expect(errorsOf(coreLayerErrors, path, text).map((violation) => violation.message)).toEqual([
       expect.stringContaining(message),
     ])
   })
 
-  it('and accepts type imports and imports from lower layers', () => {
+  it('accepts type imports and imports from lower layers', () => {
     const text = "import { a } from '../base/ids.ts'\nimport type { B } from '../node.ts'\nimport 'zod'"
     expect(errorsOf(coreLayerErrors, 'src/core/locks/planted.ts', text)).toEqual([])
     expect(errorsOf(coreLayerErrors, 'src/core/node.ts', "import './status/report.ts'")).toEqual([])
@@ -114,7 +114,7 @@ describe('the core layer check reports imports from a higher layer', () => {
   })
 })
 
-describe('the purity check reports non-deterministic code', () => {
+describe('the check that src/core is deterministic', () => {
   it.for([
     ['export const a = Date.now()', 'Date.now reads the clock'],
     ['export const a = new Date()', 'new Date() reads the clock'],
@@ -142,13 +142,13 @@ describe('the purity check reports non-deterministic code', () => {
       "import { randomBytes as hash } from '@noble/hashes/utils.js'\nexport const a = hash",
       'randomBytes is impure',
     ],
-  ] as const)('%s', ([text, message]) => {
+  ] as const)('rejects the code %j', ([text, message]) => {
     const violations = errorsOf(purityErrors, 'src/core/planted.ts', text)
     expect(violations.map((violation) => violation.message).join('\n')).toContain(message)
     expect(violations[0]?.at).toBe('src/core/planted.ts:2')
   })
 
-  it('and accepts deterministic code', () => {
+  it('accepts deterministic code', () => {
     const text = `
       export const a = (now: number) => new Date(now).toISOString()
       export const b = Math.max(1, Math.floor(2.5))
@@ -159,7 +159,7 @@ describe('the purity check reports non-deterministic code', () => {
   })
 })
 
-describe('the style checks report', () => {
+describe('the code style check reports', () => {
   it.for([
     ['src/core/planted.ts', `// ${'TO' + 'DO'}: later`, 'unfinished'],
     ['src/core/planted.ts', `// @ts-${'expect-error'}`, 'silences a checker'],
@@ -170,7 +170,7 @@ describe('the style checks report', () => {
     ['test/planted.test.ts', 'expect(a).toMatchObject({ b: [{ c: /d/ }] })', 'a bare regular expression'],
     ['test/planted.test.ts', 'expect.objectContaining({ b: new RegExp(c) })', 'a bare regular expression'],
     ['src/host/planted.ts', "class A extends Error { name = 'B' }", 'A calls itself B'],
-  ] as const)('%s: %s', ([path, text, message]) => {
+  ] as const)('the file %s if it contains `%s`', ([path, text, message]) => {
     expect(errorsOf(styleErrors, path, text).map((violation) => violation.message)).toEqual([
       expect.stringContaining(message),
     ])
@@ -197,7 +197,7 @@ describe('the style checks report', () => {
   })
 })
 
-describe('the reference check reports missing targets', () => {
+describe('the check for broken references', () => {
   const known = {
     files: ['src/core/plan/os.ts', 'docs/protocol.md'],
     headings: new Set(['docs/protocol.md#words']),
@@ -210,13 +210,13 @@ describe('the reference check reports missing targets', () => {
     ['// decided in changes/os.ts', 'this repository has no file changes/os.ts'],
     ['/** One vote (rule 3). */', 'has no rule 3'],
     ['/** Both (rules 1\n * and 4). */', 'has no rule 4'],
-  ] as const)('%s', ([text, message]) => {
+  ] as const)('reports the missing target of the comment %j', ([text, message]) => {
     const violations = errorsOf((source) => mentionErrors(known, source), 'src/core/planted.ts', text)
     expect(violations.map((violation) => violation.message)).toEqual([expect.stringContaining(message)])
     expect(violations[0]?.at).toBe('src/core/planted.ts:2')
   })
 
-  it('of links and rule numbers in docs', () => {
+  it('reports broken links and unknown rule numbers in docs', () => {
     const text = 'By rule 7, see [the plan](../src/core/plan/os.ts) and [more](lost.md#here).'
     expect(pageErrors(known, { path: 'docs/planted.md', text })).toEqual([
       'docs/planted.md links to docs/lost.md#here, which does not exist',
@@ -224,7 +224,7 @@ describe('the reference check reports missing targets', () => {
     ])
   })
 
-  it('of paths and identifiers in docs', () => {
+  it('reports unknown paths and identifiers in docs', () => {
     const text =
       '`src/core/plan/os.ts`, `plan/lost.ts`, `src/lost`, `/etc/muster`, `countVotes` and `whyDenied`'
     expect(pageErrors(known, { path: 'docs/protocol.md', text })).toEqual([
@@ -234,21 +234,21 @@ describe('the reference check reports missing targets', () => {
     ])
   })
 
-  it('of links to renamed headings', () => {
+  it('reports links to renamed headings', () => {
     const text = '[Words](protocol.md#words) and [terms](protocol.md#terms)'
     expect(pageErrors(known, { path: 'docs/planted.md', text })).toEqual([
       'docs/planted.md links to docs/protocol.md#terms, which does not exist',
     ])
   })
 
-  it('and accepts existing targets and the files of other projects', () => {
+  it('accepts existing targets and the files of other projects', () => {
     const text = '// plan/os.ts, ../docs/protocol.md, rules 1 and 2, k0s: docs/nllb.md, dist/muster.mjs'
     expect(errorsOf((source) => mentionErrors(known, source), 'src/core/planted.ts', text)).toEqual([])
   })
 })
 
 describe('a file with a syntax error', () => {
-  it('fails the check', () => {
+  it('fails the architecture check', () => {
     expect(() => parseSource('src/core/planted.ts', 'export const = 1')).toThrow('src/core/planted.ts')
   })
 })

@@ -40,7 +40,7 @@ describe('the source tree', () => {
     expect(core.flatMap(coreLayerErrors)).toEqual([])
   })
 
-  it('has features that take the time and the members from their context', () => {
+  it('has no feature module that bypasses its injected clock and member list', () => {
     expect(sources.flatMap(featureErrors)).toEqual([])
   })
 
@@ -49,7 +49,7 @@ describe('the source tree', () => {
     expect(unusedExceptions(sources)).toEqual([])
   })
 
-  it('has a pure core', () => {
+  it('has only deterministic code in src/core', () => {
     expect(core.flatMap(purityErrors)).toEqual([])
   })
 

@@ -12,7 +12,7 @@ beforeAll(async () => {
 })
 
 it.each(['host', 'container'])(
-  'wg may not read a key file on the %s, and the error names AppArmor',
+  'AppArmor keeps wg from reading a key file on the %s, and the error names AppArmor',
   (node) => {
     expect(linesOf('profile'), output).toContain('wg (enforce)')
     expect(linesOf(`${node}: key file`).join(), output).toMatch(
@@ -21,7 +21,7 @@ it.each(['host', 'container'])(
   },
 )
 
-it('with wireguard-go, the problem names AppArmor and the switch to kernel WireGuard', () => {
+it('if AppArmor blocks wireguard-go, the status names AppArmor and suggests kernel WireGuard', () => {
   expect(linesOf('host').join('\n'), output).toMatch(
     /mesh.not-permitted.*denied by AppArmor.*`modprobe wireguard`.*`ip link delete muster0`/,
   )

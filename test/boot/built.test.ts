@@ -98,7 +98,7 @@ describe('netplan and cloud-init in the built OS image', () => {
     return () => execa('umount', ['--lazy', root()])
   }, SLOW_MS)
 
-  it.each(VALIDATED_FILES)('validate %j', async (text, fault) => {
+  it.each(VALIDATED_FILES)('report no error or only the expected error for %j', async (text, fault) => {
     const file = join(directory, 'judged.yaml')
     writeFileSync(file, HEAD + text)
     const { review, machineErrors } = readDiskConfig(file, true, {})

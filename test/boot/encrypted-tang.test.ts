@@ -50,7 +50,7 @@ step(
   },
 )
 
-step('recovery unlocks the disk, and repairs a lost superblock', async () => {
+step('the recovery system unlocks the disk, and repairs a lost superblock', async () => {
   await bootOnce('recovery')
   await a.run(
     'fsfreeze --freeze /usr/local; dd if=/dev/zero of=/dev/mapper/muster-data bs=4k count=1 oflag=direct,sync',
@@ -64,7 +64,7 @@ step('recovery unlocks the disk, and repairs a lost superblock', async () => {
   expect(await a.run(`cat ${VOLUME}`)).toBe('sold')
 })
 
-step('recovery accepts the recovery key if no unlock server is reachable', async () => {
+step('the recovery system accepts the recovery key if no unlock server is reachable', async () => {
   await endTang()
   await bootOnce('recovery')
   await a.powerOn()

@@ -103,7 +103,7 @@ it('the watchdog resets the machine when its kernel hangs', async () => {
   await machine.cutPower()
 })
 
-it('recovery repairs a lost superblock, and the system restarts with its data and clock', async () => {
+it('the recovery system repairs a lost superblock, and the system restarts with its data and clock', async () => {
   const shown = watchConsole()
   await destroy('persistent', 4_096)
   await machine.powerOn()
@@ -134,7 +134,7 @@ it('a hanging boot times out into recovery, which keeps the machine’s identity
   expect(await login.run('muster boot restore --yes')).toContain('the active system was reinstalled')
 })
 
-it('recovery reports two destroyed partitions, and the cloud-config’s account can log in', async () => {
+it('the recovery system reports two destroyed partitions, and the cloud-config’s account can log in', async () => {
   const shown = watchConsole()
   const counts = '# GRUB Environment Block\\nmuster_active=3\\nmuster_stood_in=recovery\\n'
   await login.run('mount /dev/disk/by-label/COS_STATE /mnt')

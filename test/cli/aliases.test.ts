@@ -12,7 +12,7 @@ describe.each([
   ['act break', 'lock break'],
   ['act output', 'rollout output'],
   ['page', 'dashboard'],
-])('the released command `%s`', (former, current) => {
+])('the former command name `%s`', (former, current) => {
   it.each([
     `${former} --help`,
     `help ${former}`,

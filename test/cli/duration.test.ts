@@ -14,7 +14,7 @@ it.each([
   ['1d', 86_400_000],
   ['2 days 1h', 176_400_000],
   ['168h', 604_800_000],
-])('the CLI parses the duration %s', (text, ms) => {
+])('the CLI parses the duration %s as %i ms', (text, ms) => {
   expect(parseDuration(text)).toBe(ms)
 })
 

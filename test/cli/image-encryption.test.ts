@@ -71,7 +71,7 @@ describe('the disk recovery key in an image build', () => {
   })
 })
 
-describe('disk_encryption', () => {
+describe('the image setting disk_encryption', () => {
   it('is required for copying S3 credentials into /oem', () => {
     files.write('secrets/s3', 'keys')
     expect([...read(ON, bucket('./secrets/s3')).oemFiles]).toEqual([['secrets/s3', 'keys']])
@@ -85,7 +85,7 @@ describe('disk_encryption', () => {
     ['', bucket('missing'), 'does not exist'],
     ['users: [{name: anna, passwd: open}]', '', 'password of anna in clear text'],
     ['chpasswd: {list: "root:open"}', '', 'password of root in clear text'],
-  ])('rejects the configuration %s%s', (top, muster, words) => {
+  ])('rejects %s%s with the error "%s"', (top, muster, words) => {
     expect(() => read(`${ON}${top}`, muster)).toThrow(words)
   })
 

@@ -71,7 +71,7 @@ it.each([
   [15, 0, { k3s: { server: { env: { MUSTER_FAILOVER_AFTER_MS: '6000' } } } }],
   [16, 20_000, { failoverAfterMs: 6_000 }],
   [16, undefined, { failoverAfterMs: 6_000 }],
-])('at level %i, `config unset failover_after` turns %s into the default', async (level, ms, settings) => {
+])('at format level %i, `config unset` resets failover_after from %s to 6 s', async (level, ms, settings) => {
   atLevel(level, ms)
   await muster('config unset failover_after --yes')
   expect(carriedOut()).toMatchObject([{ settings }])

@@ -104,7 +104,7 @@ it.each([
   ['node approve rack --server', null],
   ['run -- reboot --force', null],
   ['rollout …', null],
-])('the check for unknown commands and flags, given `muster %s`, reports %j', async (mention, unknown) => {
+])('the docs check of `muster %s` reports the unknown word %j', async (mention, unknown) => {
   expect(await unknownIn(mention)).toBe(unknown)
 })
 

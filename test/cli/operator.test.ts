@@ -61,12 +61,12 @@ describe('an operator key', () => {
   })
 })
 
-describe('--key', () => {
+describe('the CLI option --key', () => {
   it.each<readonly [string[], Command]>([
     [['node', 'revoke', 'rack-3', '--yes'], { verb: 'revoke', node: 'rack-3' }],
     [['node', 'approve', 'rack-3', '--server'], { verb: 'approve', node: 'rack-3', as: 'server' }],
     [['act', 'break', '7', '--yes'], { verb: 'act-break', attempt: 7 }],
-  ])('signs %j for this cluster and plan index', async (words, command) => {
+  ])('signs the command %j for this cluster and plan revision only', async (words, command) => {
     await lab().start()
     const act = { kind: 'join', node: 'rack-3', attempt: 7, ageMs: 65_000, by: null }
     lab().daemon.become({ ...readyStatus(), act })

@@ -9,18 +9,15 @@ const at = (...words: string[]): string[] => ['node', ...words, '--yes', '--sock
 const BUSY = no('another server is leaving', 'wait', true)
 
 it.each([
-  ['remove', 'the same machine', node(0).id],
-  ['promote', 'the server’s replacement', 'rack-1'],
-])(
-  '`node %s` waits while the cluster is busy, and then sends the command for %s',
-  async (verb, _, target) => {
-    const order = vi.spyOn(lab().daemon, 'order').mockResolvedValueOnce(BUSY).mockResolvedValue(yes('done'))
-    await lab().start()
-    const stderr = 'Waiting (at most 5 min): another server is leaving\n'
-    expect(await run(at(verb, 'rack-1'))).toEqual({ code: 0, stdout: 'done\n', stderr })
-    expect(order.mock.lastCall?.[0]).toEqual({ verb, node: target })
-  },
-)
+  ['remove', 'the machine that it first resolved', node(0).id],
+  ['promote', 'the machine that now has the name', 'rack-1'],
+])('`node %s` waits while the cluster is busy, and then applies to %s', async (verb, _, target) => {
+  const order = vi.spyOn(lab().daemon, 'order').mockResolvedValueOnce(BUSY).mockResolvedValue(yes('done'))
+  await lab().start()
+  const stderr = 'Waiting (at most 5 min): another server is leaving\n'
+  expect(await run(at(verb, 'rack-1'))).toEqual({ code: 0, stdout: 'done\n', stderr })
+  expect(order.mock.lastCall?.[0]).toEqual({ verb, node: target })
+})
 
 it('`node demote` exits with 1 and the reason if the cluster is still busy at the timeout', async () => {
   await lab().start()
@@ -30,7 +27,7 @@ it('`node demote` exits with 1 and the reason if the cluster is still busy at th
 })
 
 it.each([NO_LEADER, LEADER_TIMEOUT])(
-  '`node demote` is not retried after the error $message',
+  '`node demote` is not retried after the error "$message"',
   async (answer) => {
     await lab().start()
     lab().daemon.answer = answer

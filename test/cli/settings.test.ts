@@ -397,7 +397,7 @@ describe('muster config apply', () => {
   })
 })
 
-describe('failover_after', () => {
+describe('the cluster setting failover_after', () => {
   const planned = (ms: number | null) => ({ ...settings, k3s, ...(ms !== null && { failoverAfterMs: ms }) })
   const orderedMs = () => {
     const command = lab().daemon.orders.at(-1)?.command
@@ -421,7 +421,7 @@ describe('failover_after', () => {
   })
 
   it.each([null, 0, 6_000])(
-    'stays %s when the servers’ variables change, or a file leaves it out',
+    'keeps the value %s when the k3s environment changes or an applied file omits it',
     async (ms) => {
       await config(['set', '--yes', 'distribution.env', '{A: b}'], undefined, planned(ms))
       expect(orderedMs()).toBe(ms)
@@ -443,7 +443,7 @@ describe('failover_after', () => {
   it.each([
     ['10m', settings, 'from 0s to 5m'],
     ['6s', { ...settings, distribution: 'etcd', k3s: null }, 'cannot be used when distribution.kind is etcd'],
-  ] as const)('refuses %s, and says why', async (value, cluster, why) => {
+  ] as const)('rejects the value %s, and says why', async (value, cluster, why) => {
     const { code, stderr } = await config(['set', '--yes', 'failover_after', value], undefined, cluster)
     expect([code === 0, stderr]).toEqual([false, expect.stringContaining(why)])
   })

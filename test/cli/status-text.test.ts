@@ -273,7 +273,7 @@ rack  …ooWBravo            alive
     ['ready', 'is ready'],
     ['blocked', 'is blocked until an operator decides'],
     ['leaving', 'is leaving'],
-  ] as const)('describes the stage %s', (stage, words) => {
+  ] as const)('has a description for the node stage "%s"', (stage, words) => {
     const ready = readyStatus()
     expect(shown({ ...ready, self: { ...ready.self, stage } }).split('\n')[1]).toMatch(
       new RegExp(`; this machine rack-1 \\(server, 10\\.86\\.0\\.1\\) ${words}$`),

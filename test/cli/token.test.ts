@@ -137,7 +137,7 @@ version  1
     [['--file', '/'], '', '/'],
     [['hello', '--file', '-'], '', 'there are two tokens'],
     [['--config', '/nonexistent.yaml'], '', '/nonexistent.yaml'],
-  ])('with %j exits with 2 and the reason', async (options, stdin, words) => {
+  ])('exits with 2 and the error "$2" for invalid input in %j', async (options, stdin, words) => {
     const { code, stdout, stderr } = await run(['token', 'inspect', ...options], { stdin })
     expect([code, stdout]).toEqual([2, ''])
     expect(stderr).toContain(words)

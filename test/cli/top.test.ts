@@ -154,8 +154,8 @@ describe('keyboard input in muster top', () => {
     expect(stateAfter(what, plainRoom(), '/', 'q', 'escape')).toEqual(INITIAL_STATE)
   })
 
-  it.each([['q'], ['f10'], ['ctrl-c'], ['?', 'q'], ['/', 'ctrl-c']])('quits with %s %s', (...keys) => {
-    expect(stateAfter(seen(), plainRoom(), ...keys)).toBeNull()
+  it.each(['q', 'f10', 'ctrl-c', '? q', '/ ctrl-c'])('quits after the keys "%s"', (keys) => {
+    expect(stateAfter(seen(), plainRoom(), ...keys.split(' '))).toBeNull()
   })
 
   it('is described on the help screen', () => {

@@ -30,12 +30,12 @@ const parsed = (text: string): UserData => parse(text, { version: '1.1' })
 
 describe('muster user-data', () => {
   it.each([
-    ['a plain block', BLOCK],
+    ['only a `muster:` block', BLOCK],
     ['a BOM and CRLF', `\uFEFF#cloud-config\n${BLOCK}`.replaceAll('\n', '\r\n')],
     ['JSON with tabs', JSON.stringify({ muster: { token: TOKEN } }, null, '\t')],
     ['JSON', JSON.stringify({ muster: { token: TOKEN } })],
     ['document markers and an empty list', `#cloud-config\n---\nwrite_files: []\n${BLOCK}---\n`],
-  ])('turns %s into a private configuration file and the install scripts', async (_, text) => {
+  ])('turns input with %s into user data that installs and configures muster', async (_, text) => {
     const { code, stdout, stderr } = await userData(text)
     expect({ code, stderr }).toEqual({ code: 0, stderr: '' })
     expect(stdout).toMatch(/^#cloud-config\n/)
@@ -143,7 +143,7 @@ write_files:
     ['more than one YAML document', `#cloud-config\n${BLOCK}---\nhostname: a\n`, []],
     ['Kairos block', `#cloud-config\nk3s: {enabled: true}\n${BLOCK}`, []],
     ['cannot share YAML anchors', `#cloud-config\nx: &t ${TOKEN}\nmuster: {token: *t}\n`, []],
-  ])('rejects invalid input with the error "%s"', async (message, text, options) => {
+  ])('rejects invalid input with an error that contains "%s"', async (message, text, options) => {
     const { code, stdout, stderr } = await userData(text, ...options)
     expect({ code, stdout }).toEqual({ code: 2, stdout: '' })
     expect(stderr).toContain(message)

@@ -33,7 +33,7 @@ it.each([
   [['node', 'revoke', node(0).id], 'until you restore them on another machine'],
   [['node', 'replace', 'rack-1', 'rack-4'], 'only if it has the old disk'],
   [['reset'], 'until the machine rejoins'],
-])('%j lists the machine’s local volumes before it prompts', async (words, fate) => {
+])('the command %j lists the machine’s local volumes before it prompts', async (words, fate) => {
   has({ ...volume('till', 'rack-1'), backupAgeMs: 720_000 }, volume('stock', 'rack-2'))
   const question = await asked(...words)
   expect(question).toContain(fate)
@@ -50,15 +50,15 @@ const replicated = (...replicas: string[]): Volume => ({
   replicas,
 })
 
-it.each([['node', 'remove', 'rack-1'], ['node', 'replace', 'rack-1', 'rack-4'], ['reset']])(
-  '%s %s refuses to take the last good replica of a reachable machine, even if the daemon is too old to check',
-  async (...words) => {
+it.each(['node remove rack-1', 'node replace rack-1 rack-4', 'reset'])(
+  '`muster %s` refuses a reachable machine with a volume’s last good replica, even if the daemon is too old to check',
+  async (command) => {
     has(replicated('rack-1', 'long-gone'))
-    const { code, stderr } = await run(at(...words, '--yes'))
+    const { code, stderr } = await run(at(...command.split(' '), '--yes'))
     expect([code, lab().daemon.orders]).toEqual([1, []])
     expect(stderr).toContain('rack-1 has the last good replica of shop/till')
     has(replicated('rack-1', 'rack-2'))
-    expect((await run(at(...words, '--yes'))).code).toBe(0)
+    expect((await run(at(...command.split(' '), '--yes'))).code).toBe(0)
   },
 )
 

@@ -161,7 +161,7 @@ describe('configuration validation', () => {
       '4 muster.backups.s3: has a link-local host: such addresses belong to services of the machine or the cloud, not to S3',
     ],
     ['max_nodes:', '4 muster.max_nodes: has no value: it must be a whole number from 1 to 4096'],
-  ])('rejects %s', (line, error) => {
+  ])('rejects the invalid setting `%s`', (line, error) => {
     expect(errorsIn(muster(line))).toEqual([error])
   })
 

@@ -134,7 +134,7 @@ describe('a cloud-config', () => {
       'this key points to a remote configuration, but kairos-agent has not passed that configuration to muster',
     ],
     ['etc/muster/muster.yaml.txt', muster(), 'this file is ignored: its name does not end in .yaml'],
-  ])('that is ignored (%s) is named in the error if no configuration is found', (name, text, message) => {
+  ])('%s that is ignored is named in the "no configuration" error', (name, text, message) => {
     const { machine, root } = inPlaces(name, text)
     const [none, why] = errorsOf([], root)
     expect(none?.message).toMatch(/^no configuration/)
@@ -172,8 +172,8 @@ describe('the hint for a configuration typo', () => {
   it.each([
     ['a missing space', 'muster:\n  token:x\n  expect: 3\n', 'a space is missing after the colon'],
     ['an INI file', '[muster]\ntoken = "x"\n', 'write a colon and a space instead of ='],
-    ['the shell', `${muster()}EOF\n`, 'this line belongs to a shell command'],
-    ['two versions', `<<<<<<< ours\n${muster()}`, 'this line marks a merge conflict'],
+    ['a leftover shell line', `${muster()}EOF\n`, 'this line belongs to a shell command'],
+    ['a merge conflict', `<<<<<<< ours\n${muster()}`, 'this line marks a merge conflict'],
     ['an office document', 'PK\u0003\u0004\n', 'an office document'],
     ['a binary office document', Buffer.from('PK\u0003\u0004\u0014\0\u00ff', 'latin1'), 'an office document'],
     [
@@ -182,8 +182,8 @@ describe('the hint for a configuration typo', () => {
       'continues the one above',
     ],
     ['a web page', `<html>${muster()}`, 'the file is a web page'],
-    ['formatted text', `{\\rtf1 ${muster()}}`, 'the file is formatted text'],
-    ['capitals', 'MUSTER: {}', 'did you mean `muster:`?'],
+    ['an RTF file', `{\\rtf1 ${muster()}}`, 'the file is formatted text'],
+    ['an upper-case key', 'MUSTER: {}', 'did you mean `muster:`?'],
   ])('identifies a wrong syntax or file format: %s', (_what, text, is) => {
     expect(errorsOf([files.write('stray.yaml', text)])[0]?.hint).toContain(is)
   })

@@ -78,7 +78,7 @@ describe('the k0s configuration', () => {
     ['args: ["--kubelet-extra-args=--node-ip=1.2.3.4"]', 'args.0: --node-ip cannot be set here'],
     ['agent: {args: ["--labels=a=b"]}', 'agent.args.0: --labels cannot be set here'],
     ['env: {K0S_TOKEN: x}', 'env.K0S_TOKEN: cannot be set here'],
-  ])('rejects %s and names the key', (line, error) => {
+  ])('rejects the setting `%s` and names the key', (line, error) => {
     const found = errorsIn(line)
     expect(found).toHaveLength(1)
     expect(found[0]).toContain(`muster.distribution.${error}`)

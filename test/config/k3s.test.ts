@@ -147,7 +147,7 @@ describe('the k3s configuration', () => {
       'kubevip: {interface: eth0}',
       '4 muster.distribution.kubevip.interface: this kube-vip setting has no effect without distribution.kubevip.eip',
     ],
-  ])('refuses %s', (line, error) => {
+  ])('rejects the invalid setting `%s`', (line, error) => {
     expect(errorsIn(line)).toEqual([error])
   })
 })

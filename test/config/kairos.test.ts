@@ -164,8 +164,8 @@ const CASES: readonly (readonly [key: string, value: string, effect: Readonly<Re
   ['kubevip.image', 'example.org/kube-vip', {}],
 ]
 
-describe('the translation of Kairos keys', () => {
-  it.each(CASES)('produces the expected settings for %s: %s', (key, value, what) => {
+describe('translating a Kairos cloud-config', () => {
+  it.each(CASES)('maps `%s: %s` to its muster settings and warnings', (key, value, what) => {
     expect(effect(key, value)).toEqual(what)
   })
 
@@ -194,7 +194,7 @@ describe('the translation of Kairos keys', () => {
       '{K3S_DATASTORE_ENDPOINT: db}',
       'must begin with mysql://, postgres://, nats://, https:// or http:// (etcd)',
     ],
-  ])('rejects %s: %s', (key, value, message) => {
+  ])('rejects the invalid setting `%s: %s`', (key, value, message) => {
     const [error] = errorsOf([write(withKey(key, value))])
     expect(error).toMatchObject({ key, message, line: key.startsWith('p2p') ? 2 : 3 })
   })
@@ -413,7 +413,7 @@ describe('an EdgeVPN token', () => {
   })
 
   it.each(['key: a', 'key: A', 'room: ', 'rendezvous: ', 'mdns: '])(
-    'gives a different network ID if %s differs',
+    'gives a different network ID if the YAML value after "%s" differs',
     (part) => {
       expect(EDGEVPN_YAML).toContain(part)
       expect(idOf(EDGEVPN_YAML.replace(part, `${part}x`))).not.toBe(idOf(EDGEVPN_YAML))

@@ -34,7 +34,7 @@ items:
     [`${HEAD}---\n`, 6],
     ['---\n', null],
     ['# a comment\n', null],
-  ])('warns about flow-style YAML only where k3s would parse it as JSON: after %j', ([before, line]) => {
+  ])('warns about flow-style YAML after %j only if k3s would parse it as JSON', ([before, line]) => {
     expect(read(`${before}{apiVersion: v1, kind: Secret, metadata: {name: till}}`)).toMatchObject({
       warnings: line === null ? [] : [{ message: expect.stringContaining(`{ at line ${line}:`) }],
     })
@@ -51,14 +51,14 @@ items:
     ['a list in brackets, not indented', '  finalizers: [\n  "example.org/one",\n"a/b"\n  ]\n'],
     ['a map in braces, not indented', '  labels: {\na: "b\nc", d: e\n}\ndata:\n  text: |\n    "open [\n'],
     [
-      'quoted texts on two lines',
+      'multi-line quoted strings',
       `data:\n  a: "one\n  two"\n  b: >\n    it's\n  c: 'one\ntwo''s'\n  d: it's\n`,
     ],
     ['a comment without a space', 'data:\n  a: "one"# two\n'],
     ['an anchor that is used often', `  labels: &l {a: b}\nmore: [${'*l, '.repeat(500)}]\n`],
     ['merged maps', '  labels: &l {a: b}\n  annotations:\n    <<: *l\n    <<: *l\n    a: c\n'],
     ['placeholders in a script', `data:\n  a: |\n    echo \${HOME} {{ .Values.a }}\n`],
-    ['a page in a value', 'data:\n  a: |\n    ```\n    5\u00a0kg\n    ```\n'],
+    ['HTML in a value', 'data:\n  a: |\n    ```\n    5\u00a0kg\n    ```\n'],
     ['a date and a time of day', 'data: {a: 2026-01-02, b: 12:30, c: "yes"}\n'],
   ])('accepts %s', ([, rest]) => {
     expect(read(HEAD + rest)).toMatchObject({ kind: 'manifest', objects: [SHOP], warnings: [] })
@@ -76,14 +76,14 @@ items:
     [pod(`{image: "shop:\${version}"}`), 'has a template’s placeholder'],
     [`${HEAD}data:\n\u00a0 a: b\n`, 'has a no-break space or another unusual space at line 6'],
     ['apiVersion: v1\nkind: Pod\n', 'has a Pod without a name'],
-  ] as const)('warns of %j', ([text, message]) => {
+  ] as const)('warns that the file $1', ([text, message]) => {
     expect(read(text)).toMatchObject({
       warnings: [{ message: expect.stringContaining(`app.yaml ${message}`) }],
     })
   })
 
   it.for([
-    ['a wildcard', `${HEAD}data:\n  host: *.example.org\n`, /at line 6: a value that begins with \*/],
+    ['an unquoted *', `${HEAD}data:\n  host: *.example.org\n`, /at line 6: a value that begins with \*/],
     ['a quote that never ends', `${HEAD}data:\n  a: "one\n  b: two\n`, /is not valid YAML at line/],
     ['a wrong indentation', `${HEAD}---\n${HEAD} a: b\n`, /is not valid YAML at line 10/],
     ['a kustomization', 'apiVersion: kustomize.config.k8s.io/v1beta1\nkind: Kustomization\n', /kustomize/],
@@ -97,10 +97,10 @@ items:
       `${HEAD}  namespace: {{ .Release.Namespace }}\n`,
       /folder or archive.*muster app apply/,
     ],
-    ['another template', `${HEAD}  namespace: {{ site }}\n`, /template’s \{\{ … \}\} at line 5/],
+    ['a non-Helm template', `${HEAD}  namespace: {{ site }}\n`, /template’s \{\{ … \}\} at line 5/],
     ['a compressed file', gzipSync(HEAD), /gzip/],
     ['an alias bomb', `${HEAD}a0: &a0 [x]\n${bomb((a) => `[${a}, ${a}]`)}`, /more than 10000 times/],
-    ['a bomb of merges', `${HEAD}a0: &a0 {a: b}\n${bomb((a) => `{<<: [${a}, ${a}]}`)}`, /more than 10000/],
+    ['a YAML merge bomb', `${HEAD}a0: &a0 {a: b}\n${bomb((a) => `{<<: [${a}, ${a}]}`)}`, /more than 10000/],
   ] as const)('refuses %s, and names the file', ([, text, cause]) => {
     const reading = read(text)
     expect(reading).toMatchObject({ kind: 'error', message: expect.stringMatching(/^app\.yaml /) })

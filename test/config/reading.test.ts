@@ -232,7 +232,7 @@ describe('a token file', () => {
   })
 })
 
-describe('a token in the wrong place', () => {
+describe('a network token under the wrong configuration key', () => {
   it.each([
     ['token_file', `token_file: ${TOKEN}`],
     ['discovery.peers.0', `discovery: {peers: [${TOKEN}]}`],
@@ -509,7 +509,7 @@ describe('the `os` configuration block', () => {
     ['{slots: rauc, exec: /bin/sh}', /muster\.os\.exec: has no effect: os\.slots is rauc/],
     ['{slots: exec, exec: /bin/sh, talos_node: 192.0.2.1}', /muster\.os\.talos_node: has no effect/],
     ['{drain_timeout: 2h}', /must be a duration from 0s to 15m/],
-  ])('%s is refused', (keys, message) => {
+  ])('rejects the invalid value %s', (keys, message) => {
     expect(() => osOf(keys)).toThrow(message)
   })
 })

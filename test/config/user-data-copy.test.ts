@@ -18,7 +18,7 @@ const writeCopy = (yaml = `muster:\n    token: ${TOKEN}\nruncmd:\n- date\n`): st
 const read = (env: Record<string, string> = {}): NodeConfig =>
   readConfig({ files: [], env, flags: {}, root: files.directory })
 
-describe('a top-level block in cloud-init’s copy of the user data', () => {
+describe('a top-level muster block in cloud-init’s cached user data', () => {
   it('configures a machine that has no other configuration', () => {
     const sources = [writeCopy()]
     expect(read()).toMatchObject({ sources, settings: { expect: 3 }, warnings: [] })
@@ -39,7 +39,7 @@ describe('a top-level block in cloud-init’s copy of the user data', () => {
     ['muster.yaml', 'muster: [', 'is not valid YAML'],
     ['muster.conf', `muster: {token: ${tokenFor(5)}}`, 'does not end in .yaml'],
     ['extra.yaml', 'muster: {discovery: {mdns: false}}', 'cloud-config.txt: muster: is ignored, because'],
-  ])('does not replace an unusable %s', (name, text, message) => {
+  ])('is no fallback for an unusable configuration file %s', (name, text, message) => {
     writeCopy()
     files.write(`etc/muster/${name}`, text)
     expect(read).toThrow(message)
@@ -50,7 +50,7 @@ describe('a top-level block in cloud-init’s copy of the user data', () => {
     expect(read).toThrow(`${copy}:8: muster.tokn`)
   })
 
-  it('must be `muster:` for the user data to count as a configuration', () => {
+  it('is required for the user data to count as a muster configuration', () => {
     writeCopy('k3s:\n    enabled: true\n')
     expect(read).toThrow('no configuration found')
   })

@@ -114,7 +114,7 @@ describe('a value passed to `muster config`', () => {
   })
 
   it.for(['shop', 'apps/shop.yaml', '{file: shop.yaml}'])(
-    'can identify the manifest to remove as %s',
+    'can identify the manifest to remove as "%s"',
     (value) => {
       expect(edited({ kind: 'remove', key: 'distribution.manifests', value }).k3s?.manifests).toMatchObject([
         { name: 'till' },

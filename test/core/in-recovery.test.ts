@@ -80,7 +80,7 @@ describe('for a machine in the recovery system', async () => {
     expect(state.sharedProblems.others.has(machine.id)).toBe(true)
   })
 
-  test('log effects are kept and DHT publications are dropped', () => {
+  test('log messages are written, but nothing is published to the DHT', () => {
     const effects = ['log', 'publish'].map(
       (kind) => leader.effects.find((each) => each.kind === kind) ?? expect.fail(`no ${kind}`),
     )

@@ -85,7 +85,7 @@ describe('a new cluster', () => {
   })
 })
 
-describe('after a power cut between the genesis and the first entry', () => {
+describe('after a power cut between bootstrap and the first Raft log entry,', () => {
   const BACKUPS = { volumeBackupsMs: 3_600_000 }
 
   /** Cuts the power of the three initial members. The last one stays off. */
@@ -148,7 +148,7 @@ test.each([
   ['was raised to level 16', OLDEST, true, true],
   ['has level 15', OLDEST, false, false],
 ])(
-  'hints about unreachable machines mention an older muster only above level 15: the cluster %s',
+  'hints about unreachable machines suggest an outdated muster only above format level 15 (the cluster %s)',
   async (_, core, isRaised, isNamed) => {
     const world = await running({ count: 3, core: () => core })
     install(world, world.actors)
@@ -206,7 +206,7 @@ describe('a cluster formed by 0.2.0', () => {
   })
 
   test.each(['etcd', 'k3s'] as const)(
-    'gets the same raised etcd heartbeat interval for %s from both releases',
+    'raises the etcd heartbeat interval of %s to the same value under 0.2.0 and this release',
     async (distribution) => {
       const k3s = distribution === 'k3s' ? plainKubernetes() : null
       const world = await createWorld({
@@ -282,7 +282,7 @@ describe('the record that a machine was removed for a factory reset', () => {
   }
 
   test.each([agentsOf, followersOf])(
-    'is kept after its history entry has been dropped (%#)',
+    'outlives its entry in the plan’s history, for agents and servers (case %$)',
     async (which) => {
       const world = await formed({ count: 4 })
       world.pass(10_000)
@@ -298,7 +298,7 @@ describe('the record that a machine was removed for a factory reset', () => {
     [true, MARK],
     [false, MARK_FORGOTTEN],
   ])(
-    'written by 0.2.0 (format level raised: %s) is %s after its history entry has been dropped',
+    'by muster 0.2.0 outlives its history entry only if the format level was raised (raised: %s)',
     async (isRaised, mark) => {
       const world = await formed({ count: 4, core: () => OLDEST })
       const [{ id } = world.actor(0)] = agentsOf(world)

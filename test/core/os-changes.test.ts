@@ -36,7 +36,7 @@ const must = (plan: Plan | null): Plan => {
   return plan
 }
 
-describe('in the plan of an OS rollout', () => {
+describe('in an OS rollout,', () => {
   test('restarting a half-finished upgrade keeps the original previous Kubernetes version', async () => {
     const { plan } = await setUp()
     const begin = (on: Plan, digest: string, before: string): Plan => ({

@@ -155,7 +155,7 @@ describe('a machine that stays unhealthy in a trial boot after an operator ended
   })
 })
 
-describe('an unhealthy server that never booted the new image', () => {
+describe('an unhealthy server that never booted the new OS image', () => {
   test('does not block the rollback of agents, and is not shown as blocking it', async () => {
     const world = await slotted({ count: 5 })
     upgrade(world, leaderOf(world), 'good-1', { canary: 2 })
@@ -197,7 +197,7 @@ describe('a server that falls back and still fails a check that failed before th
 })
 
 describe.for(['server', 'agent'] as const)(
-  'a machine (%s) that always falls back from the new image',
+  'a machine (%s) that always falls back from the new OS image',
   (role) => {
     test('is retried last after a resume, so that the other machines of its role are upgraded', async () => {
       const world = await slotted({ count: 9, cluster: { servers: 5 } })
@@ -258,7 +258,7 @@ describe('removing the lost last machine of a halted OS rollout', () => {
   })
 })
 
-describe('a server without A/B slots', () => {
+describe('in an OS rollout, a server without A/B slots', () => {
   test('is not counted among the nodes that are left to upgrade', async () => {
     const world = await slotted({ count: 5 })
     const [without] = followersOf(world)

@@ -142,11 +142,11 @@ describe('the message size limits', () => {
   const hash = (n: number): Digest => digest(n.toString(16).padStart(64, '0'))
   const idOf = (n: number) => nodeId(`12D3KooW${n.toString().padStart(44, 'x')}`)
 
-  test('allow the largest records message', () => {
+  test('allow the largest batch of gossiped node records', () => {
     expect(RECORDS_PER_MESSAGE * RECORD_BYTES_MAX).toBeLessThan(MESSAGE_BYTES_MAX)
   })
 
-  test('allow the largest inventory', () => {
+  test('allow the largest gossip inventory of node records', () => {
     const seqs = Array.from({ length: RECORDS_MAX }, (_, i): [ReturnType<typeof idOf>, number] => [
       idOf(i),
       MAX_TERM,

@@ -75,8 +75,8 @@ describe('a token rotation', () => {
     expect(new Set(others.flatMap(told)).size).toBe(1)
   })
 
-  test.each(['moved to another machine', 'started before an agent has the new secret'])(
-    'is passed to the network layer at start-up on a node that was %s',
+  test.each(['moved to another machine', 'started before it got the new secret'])(
+    'still applies to peer connections after a restart, on a node that was %s',
     async (how) => {
       const world = await running({ count: 4 })
       const agent = first(agentsOf(world))
@@ -157,7 +157,7 @@ describe('a token rotation', () => {
     expect(gone.state.durable.agentSecret?.generation).toBe(0)
   })
 
-  test('does not clear secrets.exposed after a server was revoked, because the server had more than tokens', async () => {
+  test('does not clear the secrets.exposed warning about a revoked server, which knew more secrets than the tokens', async () => {
     const world = await running({ count: 5 })
     const reply = () =>
       statusIn(world, world.actor(0)).problems.find(({ code }) => code === 'secrets.exposed')?.message

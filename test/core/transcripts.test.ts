@@ -6,7 +6,7 @@ import { runSchedule } from '../../sim/engine/world.ts'
 import { scenarios } from './scenarios.ts'
 
 describe('the protocol’s messages match the golden transcript', () => {
-  test.each(scenarios)('$name', async ({ name, about, scenario }) => {
+  test.each(scenarios)('in the scenario $name', async ({ name, about, scenario }) => {
     const lines: string[] = []
     const trace = createTrace((line) => lines.push(line), { everything: false, hears: false })
     const result = await runSchedule(scheduleOf(scenario), trace)

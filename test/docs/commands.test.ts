@@ -22,7 +22,7 @@ function isTested({ text, place }: DocCommand): boolean {
   )
 }
 
-describe('the commands in the code blocks and tables of the pages', () => {
+describe('the shell commands in the manual', () => {
   const untested = allPages()
     .flatMap((page) => commandsIn(page))
     .filter((each) => each.place !== 'prose' && !isTested(each))

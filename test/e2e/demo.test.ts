@@ -66,19 +66,19 @@ describe('the demo on loopback addresses', () => {
 
 describe('the command line of the demo', () => {
   it.each([
-    ['--nodes', '0'],
-    ['--nodes', '31'],
-    ['--nodes', 'three'],
-    ['--nodes'],
-    ['--colour'],
-    ['5'],
-    ['--chaos', '--nodes', '2'],
-    ['--distribution', 'k0s'],
-    ['--k3s-bin', process.execPath],
-    ['--distribution', 'k3s', '--k3s-bin', '/nowhere/k3s'],
-    ['--distribution', 'k3s', '--loopback'],
-  ])('refuses %s %s', (...args) => {
-    expect(() => parseOptions(args.filter((word) => word !== undefined))).toThrow(UsageError)
+    '--nodes 0',
+    '--nodes 31',
+    '--nodes three',
+    '--nodes',
+    '--colour',
+    '5',
+    '--chaos --nodes 2',
+    '--distribution k0s',
+    `--k3s-bin ${process.execPath}`,
+    '--distribution k3s --k3s-bin /nowhere/k3s',
+    '--distribution k3s --loopback',
+  ])('rejects the arguments `%s`', (args) => {
+    expect(() => parseOptions(args.split(' '))).toThrow(UsageError)
   })
 
   it.each([

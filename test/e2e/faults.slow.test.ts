@@ -279,7 +279,7 @@ describe('a port conflict', () => {
   })
 })
 
-describe('a missing', () => {
+describe('a missing program:', () => {
   const TOOLS = ['nsenter', 'sh', 'ip', 'wg', 'wireguard-go', 'flock']
   const DIRECTORIES = ['/usr/local/sbin', '/usr/local/bin', '/usr/sbin', '/usr/bin', '/sbin', '/bin']
 

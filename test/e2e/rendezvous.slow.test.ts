@@ -72,7 +72,7 @@ const rendezvousServer = async (): Promise<readonly string[]> => [
 const otherDht = process.env.MUSTER_GO_DHT
 if (otherDht === undefined) leaveOut('three machines meet at another program’s DHT', 'MUSTER_GO_DHT')
 const PLACES: Readonly<Record<string, () => Promise<readonly string[]>>> = {
-  'muster’s own meeting point': rendezvousServer,
+  'muster’s rendezvous': rendezvousServer,
   ...(otherDht === undefined
     ? {}
     : { 'another program’s DHT': () => Promise.resolve([otherDht, '/ip4/0.0.0.0/tcp/4001']) }),

@@ -95,7 +95,7 @@ function expectNothingIn(where: string, text: string): void {
 }
 
 describe('secrets', () => {
-  it('are detected in the configuration file, which validates the search', () => {
+  it('are found in the configuration file, which proves that the leak search works', () => {
     const config = readFileSync(join(lab.directory, 'shared/muster.yaml'), 'utf8')
     expect(config).toContain(forbidden.get('the token'))
     expect(forbidden.size).toBe(1 + 2 * 5 + 3 * (4 * 5 + 3))

@@ -20,7 +20,7 @@ import { bucketAt } from '../features/backups/served-bucket.ts'
 import { behindFirewall, startTinyproxy } from '../host/base/outbound/tinyproxy.ts'
 
 it.each(['folder', 'record'])(
-  'a second backup server that can read only the %s does not upload the volume again',
+  'a server that takes over a volume’s backups finds the last one in the %s, and uploads nothing again',
   async (source) => {
     const [volume, usb] = [temporary(), temporary()]
     await execa('sh', ['-c', 'head -c 12000000 /dev/urandom > photos'], { cwd: volume })

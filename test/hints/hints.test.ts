@@ -277,7 +277,7 @@ const NOT_RUN: Readonly<Record<string, readonly ProblemRow[]>> = {
 /** Removes the upper-case placeholders, which only a running cluster can fill in. */
 const fixedPartOf = (row: string): string => row.replace(/^(KIND|CODE)\.|\.(NAME|PART)$/g, '')
 
-describe('every problem code', () => {
+describe('every status problem code', () => {
   const listed: readonly string[] = [
     ...Object.keys(SCENARIOS),
     ...Object.values(TESTED_ELSEWHERE).flat(),
@@ -304,7 +304,7 @@ describe('every problem code', () => {
   )
 })
 
-describe('following its hint resolves the problem', () => {
+describe('following the hint in the status resolves the problem with the code', () => {
   let machine: HintMachine
   let deferred: (() => void)[]
   beforeEach(async () => {

@@ -30,7 +30,7 @@ const VALUE = /(?:[(:?]| =)\s*['`]([\w.${}()-]+)['`]/g
 const valuesIn = (source: string): string[] =>
   [...source.matchAll(VALUE)].map(([, text = '']) => text.replace(/\$\{.*?\}/g, '*'))
 
-describe('the table of problems', () => {
+describe('the table of status problem codes', () => {
   it('matches docs/problems.md', async () => {
     await expect(page(), 'rewrite the page with `npx vitest run test/hints -u`').toMatchFileSnapshot(
       join(ROOT, 'docs/problems.md'),

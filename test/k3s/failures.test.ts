@@ -45,7 +45,7 @@ describe.concurrent('the bootstrap server', () => {
     })
   }
 
-  itNeeds([], 'bootstraps the datastore in the same epoch after a power cut', async (test) => {
+  itNeeds([], 'bootstraps the datastore within the same attempt after a power cut', async (test) => {
     const node = await fresh(test)
     node.start().apply('initialise')
     await node.until('it runs', ({ running }) => running)
@@ -60,7 +60,7 @@ describe.concurrent('the bootstrap server', () => {
 
   itNeeds(
     [],
-    'moves its data aside and joins the next epoch’s server after the plan replaces it',
+    'moves its data aside and joins the new datastore after another server has taken over',
     async (test) => {
       const node = await fresh(test)
       node.start().apply('initialise')

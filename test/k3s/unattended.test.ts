@@ -96,7 +96,7 @@ const endingsSince = (since: string, machines = hosts) =>
 
 itNeeds(
   [],
-  'a cluster whose certificates all expired while it was off comes back with its data',
+  'a k3s cluster whose certificates all expired while it was off comes back with its data',
   async () => {
     await (await clientOn(first))('before')
     await expireInDatastore()

@@ -11,7 +11,7 @@ const TAINT = { key: 'witness', effect: 'NoSchedule' }
 
 itNeeds(
   ['node'],
-  'a witness is tainted against apps, and keeps the quorum with one other machine',
+  'a small third server is tainted against apps, and keeps the quorum with one other machine',
   async (test) => {
     const rules = [{ names: ['*-3'], taints: ['witness:NoSchedule'] }]
     const cluster = await createK3sCluster({ name: 'k3s-witness', hosts: 3, settings: { rules } })

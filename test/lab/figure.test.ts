@@ -8,7 +8,7 @@ const figure = (samples: readonly number[], target: Figure['target']): Figure =>
   target,
 })
 
-it('spread returns the minimum, median and maximum of unsorted samples', () => {
+it('a benchmark summary returns the minimum, median and maximum of unsorted samples', () => {
   expect(spread([30, 1, 2])).toEqual({ min: 1, median: 2, max: 30 })
   expect(spread([10, 4, 1, 2])).toEqual({ min: 1, median: 3, max: 10 })
 })

@@ -14,7 +14,7 @@ describeNeeds(['containerd', 'images'], 'three servers', () => {
     ['small-packets', /the packet-size check fails/],
     ['no-driver', /the workloads check fails: default\/driver/],
     ['no-containers', NO_CONTAINERS],
-  ])('roll back the defective OS image %s at the first machine', async (version, failure) => {
+  ])('roll back an OS image with the defect "%s" at the first machine', async (version, failure) => {
     await site.upgrade(version)
     await site.expectFallback(version, failure, LASTING_MS)
     expect(longestGapMs()).toBeLessThan(15_000)

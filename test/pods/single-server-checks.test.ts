@@ -40,7 +40,7 @@ async function addArgument(argument: string): Promise<void> {
   )
 }
 
-describeNeeds(['containerd', 'images'], 'a single server', () => {
+describeNeeds(['containerd', 'images'], 'in a rollout, a single server', () => {
   useSite(1, 1)
 
   it('keeps a good image under restricted Pod Security and a default-deny policy', async () => {
@@ -64,13 +64,13 @@ describeNeeds(['containerd', 'images'], 'a single server', () => {
     expect(await kubectl('get pods -A')).not.toContain('muster-check')
   })
 
-  it('rolls back an image that drops forwarded packets, even without a baseline', async () => {
+  it('rolls back an image that drops forwarded packets, even without pre-upgrade health results', async () => {
     site.dropsBaseline = true
     await site.upgrade('forward-drop', '--accept-downtime')
     await site.expectFallback('forward-drop', /the (dns|ingress) check fails.*is unknown/, LASTING_MS)
   })
 
-  it('keeps a good image without a baseline, although one app is broken', async () => {
+  it('keeps a good image without pre-upgrade health results, although one app is broken', async () => {
     site.dropsBaseline = true
     await site.upgrade('unrecorded', '--accept-downtime', '--health-deadline', '3m')
     expect(await site.outcome('unrecorded')).toMatchObject({ state: 'done' })
@@ -86,7 +86,7 @@ describeNeeds(['containerd', 'images'], 'a single server', () => {
     await applyDefect(host, 'none')
   })
 
-  it('skips the serving check’s test pod if its Node has reached max-pods', async () => {
+  it('skips the health check’s test pod if its Node has reached max-pods', async () => {
     const pods = await kubectl(
       'get pods -A -o name --field-selector=status.phase!=Succeeded,status.phase!=Failed',
     )
@@ -95,7 +95,7 @@ describeNeeds(['containerd', 'images'], 'a single server', () => {
     expect(lastPasses()).toMatchObject([{ skipped: expect.stringContaining('the Node is full') }])
   })
 
-  it('runs the serving checks after a settings change, on itself and on an agent', async () => {
+  it('runs the health checks after a settings change, on itself and on an agent', async () => {
     await site.start([site.cluster.host(2)])
     await eventually('the load balancer is ready on the agent', async () =>
       /^svclb\S+ +2\/2 /m.test(
@@ -114,7 +114,7 @@ describeNeeds(['containerd', 'images'], 'a single server', () => {
   })
 })
 
-describeNeeds(['containerd', 'images'], 'a single server with another CNI', () => {
+describeNeeds(['containerd', 'images'], 'in an OS upgrade, a single server with another CNI', () => {
   useSite(1, 0, { hasOwnCni: true })
 
   it('keeps a good image without waiting for a slow app', async () => {

@@ -89,7 +89,7 @@ describe('a machine’s host name', () => {
     ['hostname: shop-{{ trunc 4 .MachineID }}', 'shop-3f2a'],
     ['hostname: {52:54:00:00:00:02: till}', 'till'],
     ['hostname: {52:54:00:00:00:01: till}', 'node-3f2a'],
-  ])('for %j is %s', (text, name) => {
+  ])('is derived from the cloud-config %j as %s', (text, name) => {
     boot(`${HEAD}${text}`)
     expect([textOf('etc/hostname'), textOf('usr/local/etc/hostname')]).toEqual([`${name}\n`, `${name}\n`])
   })
@@ -175,7 +175,7 @@ describe('the generated cloud-init configuration', () => {
     ['passwd', '$6$salt$hash', 'hashed_passwd'],
     ['hashed_passwd', '$6$salt$hash', 'hashed_passwd'],
     ['passwd', '!Secret7', 'plain_text_passwd'],
-  ])('converts the block scalar %s: %s to %s', (key, value, kind) => {
+  ])('passes the YAML block scalar `%s: %s` to cloud-init as %s', (key, value, kind) => {
     boot(`${HEAD}users:\n  - name: a\n    ${key}: |\n      ${value}\n`)
     expect(written(CLOUD_INIT).users).toMatchObject([{ [kind]: value, lock_passwd: false }])
   })
@@ -279,7 +279,7 @@ describe('cloud-config keys shipped with an OS upgrade', () => {
       { later: 'key', write_files: [{ path: '/etc/a', permissions: '0640' }] },
       expect.stringMatching(/^.etc.a .* is private/),
     ],
-  ])('are flagged for an encrypted machine only if they contain a private file: %j', (keys, exposure) => {
+  ])('are refused for an encrypted disk only if they have a private file: %j', (keys, exposure) => {
     files.write(
       'system.img',
       Buffer.concat([Buffer.alloc(4096), ...(keys === null ? [] : [trailerOf(keys)])]),

@@ -67,7 +67,7 @@ describe('validation of a cloud-config’s machine settings', () => {
     ['network: {ethernets: {eth0: {addresses: [192.0.2.11/24]}}}', 'would be the address of every machine'],
     ['network: {ethernets: {a: {}}, vlans: {v: {id: 7, link: b}}}', 'link: is not the name of another entry'],
     ['network: {ethernets: {a: {}}, bonds: {bond-of-machine-1: {interfaces: [a]}}}', 'at most 15'],
-  ])('reports the error in %j', (text, error) => {
+  ])('rejects %j with the error "%s"', (text, error) => {
     expect(errors(`${HEAD}${text}`)).toEqual([expect.stringContaining(error)])
   })
 
@@ -97,7 +97,7 @@ describe('validation of a cloud-config’s machine settings', () => {
     ['runcmd: [apt-get -y install htop, "curl -sfL https://get.k3s.io | sh -"]', ['runcmd.0', 'runcmd.1']],
     ['runcmd: ["test -e /srv/done || reboot", reboot-notifier]', []],
     ['users:\n- name: anna\n  ssh_authorized_keys:', []],
-  ])('accepts %j with warnings for %j', (text, keys) => {
+  ])('accepts %j, and warns about exactly the keys %j', (text, keys) => {
     expect(read(`${HEAD}${text}`)).toMatchObject({
       machineErrors: [],
       review: { warnings: keys.map((key) => ({ key })) },
@@ -126,7 +126,7 @@ describe('validation of a cloud-config’s machine settings', () => {
     ['users: [{name: anna, passwd: open}]', true],
     ['users: [{name: anna, passwd: "*"}]', false],
     [`ssh_authorized_keys: [${SSH_KEY}]`, true],
-  ])('determines whether %j allows a login', (text, hasLogin) => {
+  ])('reports for %j that a user can log in: %s', (text, hasLogin) => {
     expect(read(`${HEAD}${text}`)).toMatchObject({ machineErrors: [], hasLogin })
   })
 })

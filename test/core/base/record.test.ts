@@ -10,7 +10,7 @@ async function own() {
   return { a, b, signed }
 }
 
-describe('a node record', () => {
+describe('a node’s signed gossip record', () => {
   test('passes verification when its own node signed it', async () => {
     const { a, b, signed } = await own()
     expect(verifyRecord(b.keys.crypto, signed)).toBe(true)

@@ -229,7 +229,7 @@ describe('a Paxos promise during bootstrap', () => {
     expect(lastOf(a, 'founding.refused')).toMatchObject({ reason: 'expect', expect: 9 })
   })
 
-  test('is refused for a term more than TERM_JUMP_MAX ahead', async () => {
+  test('is refused for a term more than the maximum term jump ahead', async () => {
     const world = await quiet()
     const [a, b] = [world.actor(0), world.actor(1)]
     world.hear(a, b.id, prepare(TERM_JUMP_MAX + 1))
@@ -264,7 +264,7 @@ describe('a Paxos promise during bootstrap', () => {
   })
 })
 
-describe('a genesis proposal', () => {
+describe('in the Paxos round of bootstrap, a genesis proposal', () => {
   /** The proposal reaches `reach` other nodes before its candidate crashes. */
   async function halfAccepted(reach: number): Promise<{ world: TestWorld; candidate: Actor; first: string }> {
     const world = await createWorld({ count: 5, off: () => true })

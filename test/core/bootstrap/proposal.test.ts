@@ -76,7 +76,7 @@ const stepOf = ({ now }: TestWorld, { keys: { crypto }, state }: Actor): Step =>
   dirty: false,
 })
 
-describe('a genesis proposal', () => {
+describe('in the Paxos round of bootstrap, a genesis proposal', () => {
   test('is accepted and persisted if it is valid', async () => {
     const { world, candidate, acceptor, message } = await caught()
     world.hear(acceptor, candidate.id, message)
@@ -172,7 +172,7 @@ describe('a genesis proposal', () => {
     expect(refused(acceptor)).toContain('a second genesis in one term')
   })
 
-  test('is rejected if any promise does not apply to it', async () => {
+  test('is rejected if it includes a promise that is not valid for it', async () => {
     const { world, candidate, acceptor, message } = await caught()
     const { genesis, layers } = message.proposal
     const [first] = layers

@@ -182,7 +182,7 @@ describe('in leader elections, a node', () => {
     expect(isGranted(voter)).toBe(false)
   })
 
-  test('responds even as an agent, since it may have been promoted, unless it is barred from voting', async () => {
+  test('answers vote requests even as an agent, in case it was promoted, unless it is barred from voting', async () => {
     const world = await formed({ count: 4 })
     const { voters } = planIn(world.actor(0)).plan
     const agent = world.actors.find(({ id }) => !voters.includes(id))

@@ -51,7 +51,7 @@ test('an agent whose heartbeats are a few seconds late counts as alive in a larg
   expect(await aliveAfter(LARGE_CLUSTER_FROM - 1)).toBe(false)
 })
 
-describe('a leader', () => {
+describe('the cluster leader', () => {
   test('keeps its term when a single heartbeat is lost', async () => {
     const world = await formed({ count: 3 })
     world.pass(30_000)

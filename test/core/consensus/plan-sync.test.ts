@@ -36,7 +36,7 @@ async function agentBeside(): Promise<{ world: TestWorld; agent: Actor; server: 
   return { world, agent, server }
 }
 
-describe('a certified plan', () => {
+describe('a majority-signed plan that a node receives', () => {
   test('is adopted and persisted if it is newer, whoever sends it', async () => {
     const { world, agent } = await agentBeside()
     const base = planIn(agent)
@@ -71,7 +71,7 @@ describe('a certified plan', () => {
     expect(logged(agent, 'message.refused').at(-1)?.fields.what).toBe('plan')
   })
 
-  test('that promotes an agent makes the agent check for a stale disk before it votes', async () => {
+  test('that promotes an agent makes the agent check that its disk is not an old copy before it votes', async () => {
     const { world, agent, server } = await agentBeside()
     world.drop = () => true
     const base = planIn(agent)
@@ -138,7 +138,7 @@ describe('a certified plan', () => {
   })
 })
 
-describe('a signed log entry', () => {
+describe('a signed Raft log entry', () => {
   test('that contradicts a newer certified plan blocks the node with plan.conflict', async () => {
     const { world, agent, server } = await agentBeside()
     const base = planIn(server)

@@ -137,7 +137,7 @@ describe('a server whose disk was restored from an old copy', () => {
   })
 })
 
-describe('the stale-disk check at a voter’s start', () => {
+describe('a starting server’s check that its disk is not an old copy', () => {
   test('prevents voting until all peers have responded', async () => {
     const world = await formed({ count: 3, cluster: { distribution: 'etcd' } })
     const [voter, other] = followersOf(world)
@@ -252,7 +252,7 @@ describe('the stale-disk check at a voter’s start', () => {
     expect(voter.state.blocked?.code).toBe('state.restored')
   })
 
-  test('can rely on peers keeping the voter’s highest-term vote, in any arrival order', async () => {
+  test('can rely on peers to keep the server’s highest-term vote, in any arrival order', async () => {
     const world = await formed({ count: 3 })
     const [voter, other] = followersOf(world)
     if (voter === undefined || other === undefined) throw new Error('no followers')

@@ -87,7 +87,7 @@ async function three(): Promise<{ world: TestWorld; leader: Actor; voter: Actor;
   return { world, leader, voter, other }
 }
 
-describe('a log entry', () => {
+describe('a Raft log entry', () => {
   test('is committed once a majority has signed it, and reaches every node', async () => {
     const { world, leader, voter } = await three()
     const before = planIn(leader).index
@@ -119,7 +119,7 @@ describe('a log entry', () => {
     expect(voter.disk?.voting.accepted).toMatchObject({ term: offer.term, index: offer.index })
   })
 
-  test('is signed only if its plan follows from its base plan and causes', async () => {
+  test('is signed only if its listed changes turn the previous plan into its plan', async () => {
     const { world, leader, voter, other } = await three()
     world.drop = (_from, _to, message) => message.kind === 'offer' || message.kind === 'signed'
     proposeInitialise(world, leader, voter)
@@ -318,7 +318,7 @@ describe('a log entry', () => {
   })
 })
 
-describe('a voter change', () => {
+describe('a change of the Raft voter set', () => {
   const five = async () => {
     const world = await formed({ count: 5, cluster: { distribution: 'none', servers: 5 } })
     world.pass(2_000)

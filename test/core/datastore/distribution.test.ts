@@ -100,7 +100,7 @@ describe('the datastore', () => {
 })
 
 describe('the server that initialises the datastore', () => {
-  test('is replaced by another server, in a new epoch, if it crashes before finishing', async () => {
+  test('is replaced by another server, which starts a new datastore, if it crashes before finishing', async () => {
     const { world, first } = await begun()
     world.switchOff(first)
     world.pass(2 * INITIALISE_DEADLINE_MS)
@@ -155,7 +155,7 @@ describe('the server that initialises the datastore', () => {
     expect(logged(world.actor(0), 'act.given-up')).toEqual([])
   })
 
-  test('continues in the same epoch after a restart', async () => {
+  test('continues with the same datastore after a restart', async () => {
     const { world, first } = await begun()
     world.switchOff(first)
     world.pass(1_000)
@@ -167,7 +167,7 @@ describe('the server that initialises the datastore', () => {
 })
 
 describe('a server’s desired datastore state', () => {
-  test('omits a member that is being removed, and says `join` only under a join lock', async () => {
+  test('omits an etcd member that is being removed, and says `join` only while the server holds the disruption lock', async () => {
     const { world } = await begun()
     completeAll(world)
     const [server, other, third] = world.actors

@@ -50,7 +50,7 @@ function follower(world: TestWorld): Actor {
   return first
 }
 
-describe('the lease that lets a server give manifests to Kubernetes', async () => {
+describe('the time-limited permission of a server to apply manifests', async () => {
   const world = await withShop(3)
   const [leader, other] = [leaderOf(world), follower(world)]
   const { plan, index, term } = planIn(leader)
@@ -90,7 +90,7 @@ describe('the lease that lets a server give manifests to Kubernetes', async () =
   test.each([
     ['leads', leader],
     ['follows', other],
-  ])('expires while the server %s in a term without a committed entry', (_, actor) => {
+  ])('expires while the server %s in a Raft term without a committed entry', (_, actor) => {
     const own = server(actor)
     own.pass(100, { term })
     const next = { term: (term + 1) as Term }
@@ -99,7 +99,7 @@ describe('the lease that lets a server give manifests to Kubernetes', async () =
     expect(own.pass(10_000, next)).toMatchObject([{ due: [], until: null }])
   })
 
-  test('keeps an existing manifest exposed while a new one waits for the other servers', () => {
+  test('keeps an existing manifest applied while a new one waits for the other servers', () => {
     const own = server()
     own.plan([shop('1'), { ...shop('1'), name: 'till' }])
     own.state.heartbeats.indexes.clear()
@@ -161,7 +161,7 @@ describe('a new manifest version', () => {
     expect(orderOf(leaderOf(world)).settings).toMatchObject({ registry: false, manifests: [shop('2')] })
   })
 
-  test('is not exposed until the lease of a partitioned server has expired', async () => {
+  test('is not applied until a partitioned server’s permission to apply the old one has expired', async () => {
     const world = await withShop(3)
     const lost = follower(world)
     world.drop = (from, to) => from === lost || to === lost
@@ -175,7 +175,7 @@ describe('a new manifest version', () => {
     untilAllHave(world, '2')
   })
 
-  test('is not exposed until the leases of a deposed leader and its follower have expired', async () => {
+  test('is not applied until a deposed leader and its follower may no longer apply the old one', async () => {
     const world = await withShop(5)
     const deposed = leaderOf(world)
     const minority = [deposed, follower(world)]
@@ -192,7 +192,7 @@ describe('a new manifest version', () => {
 })
 
 describe('a server that missed a manifest update', () => {
-  test('exposes no manifest while isolated, and only the new version after it reconnects', async () => {
+  test('applies no manifest while isolated, and only the new version after it reconnects', async () => {
     const world = await withShop(3)
     const late = follower(world)
     world.switchOff(late)
@@ -207,7 +207,7 @@ describe('a server that missed a manifest update', () => {
     untilAllHave(world, '2')
   })
 
-  test('does not expose the old version while it receives heartbeats but lacks the leader’s plan', async () => {
+  test('does not apply the old version while it receives heartbeats but lacks the leader’s plan', async () => {
     const world = await withShop(3)
     const late = follower(world)
     world.drop = (_from, to, { kind }) => to === late && kind !== 'lead'
@@ -216,7 +216,7 @@ describe('a server that missed a manifest update', () => {
     expect(planIn(late).index).toBeLessThan(planIn(leaderOf(world)).index)
   })
 
-  test('does not renew its lease from delayed heartbeats', async () => {
+  test('does not renew its permission to apply manifests from delayed heartbeats', async () => {
     const world = await withShop(3)
     const [leader, late] = [leaderOf(world), follower(world)]
     const old = sent(leader, 'lead').slice(-4)

@@ -117,7 +117,7 @@ describe('an unreachable machine', () => {
     expect([own.after(59_000), own.after(1_000)]).toEqual([0, 1])
   })
 
-  test('gets no extra time if its path changed to relayed only because it went down', () => {
+  test('is marked as failed without extra delay if its connection became relayed only because it went down', () => {
     const own = without(agent)
     own.path('relayed')
     expect(own.after(20_000)).toBe(1)
@@ -126,7 +126,7 @@ describe('an unreachable machine', () => {
   })
 })
 
-describe('voters’ reports that a machine is unreachable', () => {
+describe('servers’ reports that a machine is unreachable', () => {
   /** The agent is unreachable from the leader, which waits for a second voter to confirm that. */
   function asking() {
     const own = without(agent)
@@ -231,7 +231,7 @@ test.each([
   ['an agent', agent, third.claim.name],
   ['a server', second, null],
 ])(
-  'a failover request lists the live servers, and includes a host name shared with %s only if no lease could be confused',
+  'failover releases a machine’s Leases by host name only if no server shares that name (shared with %s)',
   (_, twin, hostName) => {
     const own = without(third)
     const { record } = own.state.gossip.records.get(twin.id)?.signed ?? expect.fail('no record')

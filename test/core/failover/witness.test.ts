@@ -42,17 +42,17 @@ test('a voter probes both daemon and kubelet, and reports a machine as unreachab
 })
 
 test.each([
-  ['it is the suspect itself', { nodes: [second.id] }],
+  ['it is that peer', { nodes: [second.id] }],
   ['the sender is not its leader', { from: third.id }],
   ['it is an agent', { who: agents[1] }],
   ['its mesh is down', { before: loseMesh }],
-])('a machine replies to a failover probe without a verdict if %s', (_, how) => {
+])('a machine that is asked to probe an unreachable peer gives no verdict if %s', (_, how) => {
   const own = asked(how)
   own.knocked()
   expect(own.answers()).toEqual([null])
 })
 
-describe('a machine does not reply to a failover probe', () => {
+describe('a machine ignores a request to probe an unreachable peer', () => {
   test('from a non-member, or if it has no plan', () => {
     const before = (state: NodeState): void => {
       state.durable = { ...state.durable, certified: null }

@@ -98,7 +98,7 @@ describe('the proof of a new cluster generation', () => {
   })
 })
 
-describe('a recovery proposal from another server', () => {
+describe('a quorum recovery proposal from another server', () => {
   test('is ignored by a server that it excludes', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other, third] = gone
@@ -184,7 +184,7 @@ describe('a server that has confirmed a quorum recovery', () => {
 })
 
 describe('a new cluster generation', () => {
-  test('keeps the agent secret, unless the secret comes from a rotation that was lost', async () => {
+  test('keeps the agents’ join secret, unless it comes from a token rotation that the recovery lost', async () => {
     for (const generation of [0, 1]) {
       const { world, left } = await lostQuorum()
       const { era } = planIn(left).plan

@@ -59,7 +59,7 @@ const give = (world: TestWorld, command: object) => {
 const serversIn = (world: TestWorld): Actor[] =>
   world.actors.filter(({ id }) => planIn(leaderOf(world)).plan.voters.includes(id))
 
-test('a cluster at the limit of voter changes replaces no server, but accepts other changes', async () => {
+test('a cluster whose history of voter changes is full replaces no server, but accepts other changes', async () => {
   const world = await full()
   const { voters, members } = planIn(leaderOf(world)).plan
   const agent = members.find(({ role }) => role === 'agent')
@@ -95,7 +95,7 @@ test('repeatedly removing and adding the same server does not exhaust the limit 
   expect(planIn(sleeper).chain).toHaveLength(2)
 })
 
-test('at the limit of voter changes, confirming recovery on each server starts a new cluster generation', async () => {
+test('if the history of voter changes is full, confirming recovery on each server starts a new cluster generation', async () => {
   const world = await full()
   const servers = serversIn(world)
   const before = generationIn(leaderOf(world))
@@ -114,7 +114,7 @@ test('at the limit of voter changes, confirming recovery on each server starts a
   world.until(() => planIn(leaderOf(world)).chain.length > 0)
 })
 
-test('at the limit of voter changes, an operator-signed recovery on the leader moves all machines to a new generation', async () => {
+test('if the history of voter changes is full, an operator-signed recovery on the leader moves all machines to a new generation', async () => {
   const operator = (await createWorld({ count: 1, off: () => true })).actor(0)
   const world = await full([operator.id])
   const leader = leaderOf(world)

@@ -347,7 +347,7 @@ describe('a new cluster generation', () => {
     expect(a.state.durable.consent).not.toBeNull()
   })
 
-  test('is not adopted by a member with only another server’s confirmation or the token', async () => {
+  test('is not adopted by a member on the basis of only another server’s confirmation or the network token', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     world.switchOn(other)
@@ -361,7 +361,7 @@ describe('a new cluster generation', () => {
     expect(other.state.durable.eras).toEqual([])
   })
 
-  test('confirmed by its survivors is followed by a returning member once an operator confirms on that member', async () => {
+  test('that the surviving servers confirmed is adopted by a returning member once an operator confirms there', async () => {
     const { world, left, gone } = await lostQuorum()
     const [back] = gone
     const { id } = proposed(survey(world, left))
@@ -380,7 +380,7 @@ describe('a new cluster generation', () => {
     expect(statusIn(world, back).problems.map(({ code }) => code)).toContain('node.removed')
   })
 
-  test('signed by an operator is followed by a returning member, unless that member has a newer plan', async () => {
+  test('signed by an operator is adopted by a returning member, unless that member has a newer plan', async () => {
     const key = (await formed({ count: 3 })).actor(2)
     const { world, left, gone } = await lostQuorum({ cluster: { operators: [key.id] } })
     const [ahead, back] = gone

@@ -80,7 +80,7 @@ const WORDS: Readonly<
 }
 
 test.each(Object.entries(WORDS))(
-  'a `%s` message has an effect only within its own cluster generation',
+  'a peer message of type `%s` is ignored in another cluster generation',
   async (_kind, wordsOf) => {
     const here = await fixture()
     const isMovedBy = (era: Digest): boolean => {

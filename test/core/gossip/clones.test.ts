@@ -81,7 +81,7 @@ describe('clone detection when a server starts', () => {
   })
 })
 
-test('`adopt` does not unblock a copied disk while the original machine still responds', async () => {
+test('`muster adopt` does not unblock a copied disk while the original machine still responds', async () => {
   const world = await formed({ count: 3 })
   const { state } = world.actor(0)
   state.blocked = { code: 'state.other-machine', message: '', hint: '' }

@@ -190,7 +190,7 @@ describe('gossip with many peers', () => {
   })
 })
 
-describe('the sequence number of a node record', () => {
+describe('the sequence number of a node’s gossip record', () => {
   test('is reserved on disk before it is signed', async () => {
     const world = await createWorld({ count: 2, expect: 9 })
     world.pass(120_000)

@@ -83,7 +83,7 @@ async function running(reboots = false): Promise<{ world: TestWorld; leader: Act
 }
 
 describe('a guarded command (`muster run`)', () => {
-  test('starts with permits from a majority, and releases the disruption lock once its node has stayed healthy afterwards', async () => {
+  test('starts once a majority of the servers permits it, and releases the disruption lock once its node has stayed healthy afterwards', async () => {
     const { world, a } = await running()
     expect(a.effects).toContainEqual({ kind: 'errand', process: '7 7' })
     world.pass(3_600_000)
@@ -147,7 +147,7 @@ describe('a guarded command (`muster run`)', () => {
     world.until(() => lockIn(world) === null)
   })
 
-  test('does not start without enough permits, and names the servers that have not granted one', async () => {
+  test('does not start until a majority of the servers permits it, and names those that have not', async () => {
     const { world, a, b, leader } = await three()
     expect(askFor(world, a).ok).toBe(true)
     world.until(() => planIn(a).plan.act !== null)
@@ -159,7 +159,7 @@ describe('a guarded command (`muster run`)', () => {
     expect(begin(world, a).ok).toBe(true)
   })
 
-  test('releases the disruption lock if it never gets enough permits', async () => {
+  test('releases the disruption lock if too few servers permit it to start', async () => {
     const { world, a } = await three()
     expect(askFor(world, a).ok).toBe(true)
     world.until(() => planIn(a).plan.act !== null)
@@ -186,7 +186,7 @@ describe('a guarded command (`muster run`)', () => {
     expect(begin(world, a)).toMatchObject({ ok: false })
   })
 
-  test('allows one pending start request for its own lock, until it is cancelled or the lock is lost', async () => {
+  test('accepts only one start request at a time, until that is cancelled or the disruption lock is lost', async () => {
     const { world, a, leader } = await three()
     expect(askFor(world, a).ok).toBe(true)
     world.until(() => planIn(a).plan.act !== null)
@@ -348,7 +348,7 @@ describe('a guarded command (`muster run`)', () => {
     expect(errorOf(bare.voters)).toBe('a lost server is being replaced')
   })
 
-  test('gets a response to its start request within a bounded time if no permits arrive', async () => {
+  test('gets a response to its start request within a bounded time if no server permits it', async () => {
     const { world, a } = await three()
     expect(askFor(world, a).ok).toBe(true)
     world.until(() => planIn(a).plan.act !== null)

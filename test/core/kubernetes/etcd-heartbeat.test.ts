@@ -29,7 +29,7 @@ describe('the etcd heartbeat interval', () => {
     ['k3s', 300, 500],
     ['k3s', 650, 1_000],
     ['k3s', 4_000, 1_000],
-  ] as const)('of %s with servers %i ms apart is %i ms', (kind, longestMs, heartbeatMs) => {
+  ] as const)('of %s with %i ms of latency between servers is %i ms', (kind, longestMs, heartbeatMs) => {
     expect(heartbeatFor(kind, longestMs, heartbeatsOf(kind)[0] ?? 0)).toBe(heartbeatMs)
   })
 

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { etcdError, type ReleaseFeature, releasesWith } from '../../../src/core/kubernetes/releases.ts'
 
-describe('k3s feature support', () => {
+describe('the table of k3s and k0s features', () => {
   it.each<[ReleaseFeature, string | null, boolean]>([
     ['token-rotation', 'v1.21.3+k3s1', false],
     ['token-rotation', 'v1.25.14+k3s1', false],
@@ -17,7 +17,7 @@ describe('k3s feature support', () => {
     // An unknown version is assumed to be recent.
     ['registry', null, true],
     ['registry', 'a build of my own', true],
-  ])('for %s in version %s is %s', (feature, version, hasIt) => {
+  ])('says that "%s" is supported in version %s: %s', (feature, version, hasIt) => {
     expect(releasesWith(feature, version) === null).toBe(hasIt)
   })
 

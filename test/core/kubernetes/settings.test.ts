@@ -93,7 +93,7 @@ describe('a node label rule', () => {
     [['*'], 'server', 'rack-1', false],
     [['shelf', 'rack-1'], 'agent', 'rack-1', true],
     [['rack.1'], null, 'rack-1', false],
-  ] as const)('with names %j and role %j matches the agent %s: %s', (names, role, name, isFor) => {
+  ] as const)('for the names %j and the role %j selects the agent %s: %s', (names, role, name, isFor) => {
     expect(matchesRule(rule(names === null ? null : [...names], role), name, 'agent')).toBe(isFor)
   })
 })

@@ -56,7 +56,7 @@ async function cutOff(seen: Seen = {}): Promise<{ world: SlotWorld; server: Acto
 const stepOf = (server: Actor) => osOrderOf(server)?.step
 
 describe('a server that is isolated during the trial boot of a new OS image', () => {
-  test('falls back without permits after the health deadline and the isolation timeout, and gives the reason', async () => {
+  test('falls back without the other servers’ permission after the health deadline and the isolation timeout, and gives the reason', async () => {
     const { world, server } = await cutOff()
     world.pass(ISOLATED_MS - 10_000)
     expect(stepOf(server)).toEqual({ kind: 'wait' })
@@ -152,7 +152,7 @@ describe('a server that is isolated during the trial boot of a new OS image', ()
     expect(stepOf(server)).toEqual({ kind: 'wait' })
   })
 
-  test('grants no permits after deciding to fall back, until a timeout shows that it has not rebooted', async () => {
+  test('permits no other server’s restart after deciding to fall back, until a timeout shows that it has not rebooted', async () => {
     const { world, server } = await cutOff()
     world.pass(2 * ISOLATED_MS)
     expect(stepOf(server)?.kind).toBe('rollback')
@@ -161,7 +161,7 @@ describe('a server that is isolated during the trial boot of a new OS image', ()
     expect(permitsAnother(world, server)).toBe(true)
   })
 
-  test('still grants no permits if its daemon restarts before the fallback reboot', async () => {
+  test('still permits no other server’s restart if its daemon restarts before the fallback reboot', async () => {
     const { world, server } = await cutOff()
     world.pass(2 * ISOLATED_MS)
     world.restart(server)

@@ -44,7 +44,7 @@ const permitBy = (
 }
 const orders = (holder: Actor): string => (holder.order?.kind === 'etcd' ? holder.order.action : 'none')
 
-describe('the holder of the disruption lock', () => {
+describe('a disruption lock holder, which needs permits from a majority of the servers,', () => {
   test('does not start before a majority has granted permits', async () => {
     const { world, holder, voters } = await asking()
     expect(orders(holder)).toBe('stop')
@@ -124,7 +124,7 @@ describe('the holder of the disruption lock', () => {
     expect(orders(holder)).toBe('initialise')
   })
 
-  test('reports success only when its datastore is healthy and has the right epoch and cluster ID', async () => {
+  test('reports success only when its datastore is healthy and is the one that the plan names', async () => {
     const { world, holder, voters } = await asking()
     const permit = permitBy(world, voters[0], holder)
     if (permit === undefined) throw new Error('not permitted')
@@ -169,7 +169,7 @@ describe('the holder of the disruption lock', () => {
   })
 })
 
-describe('a voter', () => {
+describe('a server that is asked to permit a disruptive operation', () => {
   test('grants a permit only for the disruption lock in its latest plan', async () => {
     const { world, holder, voters } = await asking()
     const [voter, other] = voters
@@ -181,7 +181,7 @@ describe('a voter', () => {
     expect(permitBy(world, voter, holder, ask)).toBeDefined()
   })
 
-  test('grants no permit for a disruption lock that an entry it has signed releases', async () => {
+  test('refuses if it has already signed the release of that disruption lock', async () => {
     const { world, holder, voters } = await asking()
     const [voter] = voters
     const { certified } = voter.state.durable
@@ -234,14 +234,14 @@ describe('a voter', () => {
     }
   })
 
-  test('grants no permits while it is blocked', async () => {
+  test('refuses while a fatal problem blocks it', async () => {
     const { world, holder, voters } = await asking()
     voters[0].state.blocked = { code: 'node.cloned', message: '', hint: '' }
     expect(permitBy(world, voters[0], holder)).toBeUndefined()
   })
 })
 
-test('a server that fails to reboot needs fresh permits before it tries again', async () => {
+test('a server that fails to reboot needs the other servers’ renewed permission before it tries again', async () => {
   const world = await slotted({ count: 3 })
   upgrade(world, leaderOf(world), 'good-1')
   for (const actor of world.actors) world.deaf.add(actor)

@@ -17,7 +17,7 @@ test.each<[string, Partial<HardwareIds>, boolean]>([
   ['all disks and one of two interfaces', { networks: [part('d'), part('b')], disks: [part('e')] }, false],
   ['all disks, while no interface is found', { networks: [], disks: [part('e')] }, false],
 ])(
-  'hardware counts as a different machine only if all interfaces and disks changed: %s',
+  'a disk counts as moved to another machine only if all NIC and disk IDs changed (changed: %s)',
   (_, changes, isOther) => {
     expect(isOtherMachine(KNOWN, { ...KNOWN, ...changes })).toBe(isOther)
   },

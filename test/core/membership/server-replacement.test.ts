@@ -82,7 +82,7 @@ describe('a dead server', () => {
     expect(back.members.find(({ id }) => id === dead.id)).toMatchObject({ name, address, mayServe: true })
   })
 
-  test('stops being a spare after repeated failures', async () => {
+  test('is no longer eligible for promotion after repeated failures', async () => {
     const world = await threeAndTwo({ promote: 'founders' })
     const lost = world.actors.find((actor) => actor !== leaderOf(world) && roleOf(world, actor) === 'server')
     if (lost === undefined) throw new Error('no server')
@@ -167,7 +167,7 @@ describe('a dead server', () => {
   })
 })
 
-describe('the voter set', () => {
+describe('the set of voting servers', () => {
   test('grows from one to three, one server at a time, and the new voter signs its own promotion', async () => {
     const world = await formed({
       count: 3,
@@ -367,7 +367,7 @@ describe('the voter set', () => {
     expect(keepServer(act('demoted'), node, 2, next)).toBeNull()
   })
 
-  test('records that etcd dropped a server even if no removal is in progress', async () => {
+  test('is updated in the plan when etcd drops a server, even if no removal is in progress', async () => {
     const world = await formed({ count: 3, cluster: { servers: 3 } })
     const { plan } = planIn(leaderOf(world))
     const [node, other] = plan.voters

@@ -114,7 +114,7 @@ describe('a server', () => {
     expect(error({})).toBe('only 2 of 3 servers answer')
   })
 
-  test('is chosen for a leadership transfer only if it meets the transfer’s condition', async () => {
+  test('receives a leadership transfer only if it meets the condition that the leader asks for', async () => {
     const { world, state, server, plan } = await setUp()
     const next = (suits: (id: NodeId) => boolean) => successorOf(state, plan, world.now, suits)
     expect(next((id) => id === server.id)).toBe(server.id)
@@ -122,7 +122,7 @@ describe('a server', () => {
   })
 })
 
-describe('the next membership change', () => {
+describe('the leader’s next membership change', () => {
   test('re-adds a server that etcd dropped', async () => {
     const { world, leader, state, server, plan, nameOf } = await setUp()
     const step = { now: world.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
@@ -256,7 +256,7 @@ describe('a leader', () => {
     expect(stays({})).toBe(true)
   })
 
-  test('transfers leadership to a datastore member if only a member can remove a stale etcd member', async () => {
+  test('transfers leadership to an etcd member if it cannot remove a stale etcd member itself', async () => {
     const hands = async ({
       isNewEra = true,
       isListed = true,

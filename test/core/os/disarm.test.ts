@@ -29,7 +29,7 @@ async function armed(): Promise<{ world: SlotWorld; server: Actor }> {
   return { world, server }
 }
 
-test('aborting an OS rollout disarms the trial boot, then releases the disruption lock, without a reboot', async () => {
+test('aborting an OS rollout cancels the pending trial boot, then releases the disruption lock, without a reboot', async () => {
   const { world, server } = await armed()
   expect(command(world, leaderOf(world), { verb: 'rollout', to: 'abort', kind: 'os' })).toBe('ok')
   world.pass(2 * DECLINE_MS)
@@ -42,7 +42,7 @@ test('aborting an OS rollout disarms the trial boot, then releases the disruptio
   expect(world.boots).toEqual([])
 })
 
-test('after `lock break`, a machine disarms its trial boot before it can start a guarded command', async () => {
+test('after `lock break`, a machine cancels its pending trial boot before it can start a guarded command', async () => {
   const { world, server } = await armed()
   const attempt = planIn(server).plan.act?.attempt ?? 0
   expect(command(world, leaderOf(world), { verb: 'act-break', attempt })).toBe('ok')
@@ -58,7 +58,7 @@ test('after `lock break`, a machine disarms its trial boot before it can start a
   expect(isWanted()).toBe(true)
 })
 
-test('an OS image that a power cut booted is rolled back after a rollout abort, and is only marked as rejected without the disruption lock', async () => {
+test('after a rollout abort, an OS image that a power cut booted is rolled back, with a reboot only under the disruption lock', async () => {
   const { world, server } = await armed()
   const { os, act } = planIn(server).plan
   if (os === null) throw new Error('no rollout')

@@ -25,7 +25,7 @@ describe('a server that is blocked because its new OS image changed the machine 
     return { world, server }
   }
 
-  test('falls back without permits after the health deadline', async () => {
+  test('falls back without the other servers’ permission after the health deadline', async () => {
     const { world, server } = await blocked()
     world.pass(DEFAULT_POLICY.healthDeadlineMs - 60_000)
     expect(stepOf(server)?.kind).not.toBe('rollback')
@@ -62,7 +62,7 @@ describe('in a cluster without an OS rollout', () => {
     expect(stepOf(server)).toEqual({ kind: 'confirm', attempt: 7 })
   })
 
-  test('an armed trial boot is disarmed', async () => {
+  test('a pending trial boot is cancelled', async () => {
     const world = await slotted({ count: 3 })
     const server = world.actor(1)
     expect(osOrderOf(server)).toBeNull()

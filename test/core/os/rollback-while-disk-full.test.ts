@@ -92,7 +92,7 @@ describe('a server whose disk rejects writes', () => {
     expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS, { healthy: false })?.kind).toBe('rollback')
   })
 
-  test('clears its cached OS action on fallback, so that the next action is sent once writes succeed', async () => {
+  test('resends its OS instruction to the host after a fallback, once writes succeed again', async () => {
     const fixture = await onTrial()
     fixture.server.state.lastOrders.os = 'the order of before'
     expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS)?.kind).toBe('rollback')

@@ -9,7 +9,7 @@ import {
 } from '../../../src/core/plan/plan.ts'
 import { type Actor, formed, genesisIn, planIn } from '../harness.ts'
 
-describe('a plan certificate', () => {
+describe('the servers’ signature certificate of a plan', () => {
   async function proven(): Promise<{
     actor: Actor
     certified: CertifiedPlan

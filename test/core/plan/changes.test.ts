@@ -98,8 +98,8 @@ describe('replacing', () => {
     expect(next.departed).toMatchObject([{ id: agent.id, why: 'replaced', successor: id }])
   })
 
-  test.each(['itself', 'by a server'] as const)(
-    'an agent is refused unless the replacement is a different agent (%s)',
+  test.each(['itself', 'a server'] as const)(
+    'an agent with %s is refused, because only another agent can replace it',
     async (how) => {
       const { plan, agent, server, causeOf, result } = await setUp()
       const by = how === 'itself' ? agent.id : server.id
@@ -121,7 +121,7 @@ describe('a cluster command', () => {
     }
   })
 
-  test('is accepted only within its window of log indexes', async () => {
+  test('is accepted only within a limited number of plan changes after it was issued', async () => {
     const { plan, agent, causeOf, result } = await setUp()
     const remove = (index: number) => causeOf({ verb: 'remove', node: agent.id }, [agent.id], [], index)
     expect(result(plan, remove(INDEX))).toHaveProperty('departed')
@@ -130,7 +130,7 @@ describe('a cluster command', () => {
     expect(result(plan, remove(INDEX + 1))).toHaveProperty('refused')
   })
 
-  test('is deduplicated within its window of log indexes, and forgotten afterwards', async () => {
+  test('is deduplicated until it expires, and forgotten afterwards', async () => {
     const { plan, agent, causeOf, executed, result } = await setUp()
     const approve = causeOf({ verb: 'approve', node: agent.id, as: 'server' }, [agent.id])
     const members = plan.members.map((member) =>

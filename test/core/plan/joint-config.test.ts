@@ -11,7 +11,7 @@ const ids = (names: string) => [...names].map(nodeId)
 const outcome = (electorate: JointConfig, yes: string, no = '') =>
   voteOutcome(electorate, new Set(ids(yes)), new Set(ids(no)))
 
-describe('a vote with a single voter set', () => {
+describe('a majority vote (one letter for each voter)', () => {
   test.each([
     ['abc', 'a', '', 'open'],
     ['abc', 'ab', '', 'won'],
@@ -22,7 +22,7 @@ describe('a vote with a single voter set', () => {
     ['abcd', 'ab', 'cd', 'lost'],
     ['a', 'a', '', 'won'],
     ['abc', 'axy', '', 'open'],
-  ])('among %s, with yes from %s and no from %s, is %s', (voters, yes, no, expected) => {
+  ])('among "%s", with yes from "%s" and no from "%s", is %s', (voters, yes, no, expected) => {
     expect(outcome(simpleConfig(ids(voters)), yes, no)).toBe(expected)
   })
 

@@ -68,7 +68,7 @@ describe('an OS upgrade of five machines', () => {
     expect(world.boots).not.toContain(agent)
   })
 
-  test('need not be running for unreadable slots to be reported as a problem', async () => {
+  test('is not required for the status to report unreadable slots', async () => {
     const world = await five()
     const actor = world.actor(0)
     const slot = world.slots.get(actor)
@@ -143,7 +143,7 @@ describe('an OS upgrade of five machines', () => {
     expect(world.boots).toHaveLength(5)
   })
 
-  test('reboots a machine into its old image, with a majority’s permits, if it misses the health deadline', async () => {
+  test('reboots a machine into its old image, with a majority’s permission, if it misses the health deadline', async () => {
     const world = await five()
     upgrade(world, leaderOf(world), 'sick-1', { healthDeadlineMs: 60_000 })
     world.workUntil(() => world.boots.length === 1)
@@ -220,7 +220,7 @@ describe('an OS upgrade of five machines', () => {
     world.workUntil(() => isOver(world))
   })
 
-  test('has a healthy server release the disruption lock if it gets no permits, and retries later', async () => {
+  test('has a healthy server release the disruption lock if the others do not permit its reboot, and retries later', async () => {
     const world = await five()
     world.drop = (_from, _to, message) => message.kind === 'permit'
     upgrade(world, leaderOf(world), 'good-1')
@@ -337,7 +337,7 @@ describe('an OS upgrade of five machines', () => {
   })
 
   test.for(['server', 'agent'] as const)(
-    'halts with the reason if a machine (%s) cannot arm its trial boot, without ending its step',
+    'halts with the reason if a machine (%s) cannot set up its trial boot, without ending its step',
     async (role) => {
       const world = await five()
       const reason = 'the trial cannot be armed: no room for grubenv'

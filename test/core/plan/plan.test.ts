@@ -97,7 +97,7 @@ describe('a plan change', () => {
     if (one !== null) expect(planHashOf(crypto, one)).not.toBe(planHashOf(crypto, plan))
   })
 
-  test('is rejected entirely if one of its causes is invalid', async () => {
+  test('is rejected entirely if one of its operations is invalid', async () => {
     const { plan, crypto, server, agent } = await setUp()
     const cause = (what: Cause['what']): Cause => ({ what, by: server.id, term: 1, index: 2, at: 3 })
     const good = cause({ kind: 'initialise', node: server.id })
@@ -158,7 +158,7 @@ describe('admitting a node to the plan', () => {
 })
 
 describe('a disruption lock for the datastore', () => {
-  test('lets only servers initialise, each time with a new epoch and lock number', async () => {
+  test('lets only servers initialise the datastore, each attempt with a new number', async () => {
     const { plan, apply, must, server, second, agent } = await setUp()
     expect(apply(plan, { kind: 'initialise', node: agent.id })).toBeNull()
     const first = must(plan, { kind: 'initialise', node: server.id })
@@ -181,7 +181,7 @@ describe('a disruption lock for the datastore', () => {
     expect(apply(done, { kind: 'join', node: server.id })).toBeNull()
   })
 
-  test('is released only by its holder’s signed result for the current lock number and epoch', async () => {
+  test('is released only by its holder’s signed result for the current lock number and initialisation attempt', async () => {
     const { plan, apply, must, server, second } = await setUp()
     const first = must(plan, { kind: 'initialise', node: server.id })
     expect(apply(first, outcomeOf(server, first))).not.toBeNull()
@@ -195,7 +195,7 @@ describe('a disruption lock for the datastore', () => {
     expect(apply(first, { kind: 'outcome', outcome: { ...forged.outcome, clusterId: 'ds-2' } })).toBeNull()
   })
 
-  test('rejects a result from an earlier epoch, so that only one datastore is initialised', async () => {
+  test('rejects a result from an earlier initialisation attempt, so that only one datastore is initialised', async () => {
     const { plan, apply, must, server, second } = await setUp()
     const first = must(plan, { kind: 'initialise', node: server.id })
     const late = outcomeOf(server, first)

@@ -25,7 +25,7 @@ describe('a majority', () => {
   })
 })
 
-describe('the quorum check for a reboot (upper case is healthy)', () => {
+describe('the quorum check for a reboot (one letter for each server, upper case if healthy)', () => {
   test.each([
     ['ABC', 'a', true],
     ['ABc', 'a', false],
@@ -42,7 +42,7 @@ describe('the quorum check for a reboot (upper case is healthy)', () => {
     // The machine is not a server, but the servers must still have a quorum.
     ['ABc', 'x', true],
     ['Abc', 'x', false],
-  ])('with servers %s lets %s go down: %s', (all, name, mayGo) => {
+  ])('with the servers "%s" allows rebooting "%s": %s', (all, name, mayGo) => {
     expect(quorumLackWithout(name, { voters: votersOf(all), datastore: null }) === null).toBe(mayGo)
     expect(quorumLackWithout(name, { voters: null, datastore: votersOf(all) }) === null).toBe(mayGo)
   })
@@ -61,7 +61,7 @@ describe('the quorum check for a reboot (upper case is healthy)', () => {
   })
 })
 
-describe('the quorum check for a removal (upper case is healthy)', () => {
+describe('the quorum check for a removal (one letter for each server, upper case if healthy)', () => {
   test.each([
     // The dead server of three can be removed, but neither healthy server can.
     ['ABc', 'c', true],
@@ -72,7 +72,7 @@ describe('the quorum check for a removal (upper case is healthy)', () => {
     ['AB', 'b', true],
     ['Ab', 'b', false],
     ['A', 'a', false],
-  ])('with servers %s lets %s leave: %s', (all, name, mayGo) => {
+  ])('with the servers "%s" allows removing "%s": %s', (all, name, mayGo) => {
     expect(quorumLackWithout(name, { voters: votersOf(all), datastore: null }, true) === null).toBe(mayGo)
   })
 })

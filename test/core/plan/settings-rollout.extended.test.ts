@@ -243,7 +243,7 @@ describe('a server’s step in a settings rollout', () => {
 })
 
 describe('during its step in a settings rollout, a server', () => {
-  test('downloads the binary and takes the snapshot before it requests permits', async () => {
+  test('downloads the binary and takes the snapshot before it asks the other servers for permission to restart', async () => {
     const world = await running({ count: 3 })
     configure(world, { version: NEW })
     workUntil(
@@ -265,7 +265,7 @@ describe('during its step in a settings rollout, a server', () => {
     expect(orderOf(holder)).toMatchObject({ revision: 1, version: NEW, action: 'run' })
   })
 
-  test('does not switch while another server is unhealthy, because its own permit does not count', async () => {
+  test('does not restart k3s while another server is unhealthy, because it cannot count itself towards the quorum', async () => {
     const world = await running({ count: 3 })
     configure(world, { version: NEW })
     const isHeld = (): boolean => changing(world) !== undefined
@@ -283,7 +283,7 @@ describe('during its step in a settings rollout, a server', () => {
     workUntil(world, () => orderOf(holder).revision === 1)
   })
 
-  test('keeps its on-disk settings after a restart until it gets new permits', async () => {
+  test('keeps its on-disk settings after a restart until the other servers permit the change again', async () => {
     const world = await running({ count: 3 })
     configure(world, { version: NEW })
     workUntil(
@@ -327,8 +327,8 @@ describe('a k3s settings rollout', () => {
   })
 
   test.each([
-    ['tells of an error for a minute', UPGRADE_ERROR_MS, 'it is on fire'],
-    ['is not well after ten minutes', UPGRADE_DEADLINE_MS, 'not healthy'],
+    ['reports an error for a minute', UPGRADE_ERROR_MS, 'it is on fire'],
+    ['is unhealthy after ten minutes', UPGRADE_DEADLINE_MS, 'not healthy'],
   ])('halts when a server %s', async (what, afterMs, why) => {
     const world = await running({ count: 5 })
     configure(world, { version: NEW })

@@ -329,7 +329,7 @@ const CASES: Readonly<
   },
 }
 
-describe('every voter', () => {
+describe('every voting server', () => {
   let here: PlanFixture
   beforeAll(async () => {
     here = await planFixture()

@@ -76,7 +76,7 @@ const outOf = (plan: Plan, id: NodeId): Plan => ({
   members: plan.members.filter((member) => member.id !== id),
 })
 
-describe('voters accept a command', () => {
+describe('servers accept a cluster command', () => {
   test('only from a server, or with an operator’s signature over that exact command and log index', () => {
     const { plan: bare, agent: origin, keys, other } = here
     const plan: Plan = { ...bare, settings: { ...bare.settings, operators: [keys.id] } }
@@ -123,7 +123,7 @@ describe('voters accept a command', () => {
   })
 })
 
-describe('voters’ validation of membership commands', () => {
+describe('servers’ validation of membership commands', () => {
   test('allows revoking a known node once, but not a server during another server’s removal', () => {
     const { plan, agent: node, server, other, recordOf } = here
     const revoke = asked({ verb: 'revoke', node }, [node])
@@ -246,7 +246,7 @@ describe('breaking the disruption lock', () => {
   })
 })
 
-describe('voters’ validation of settings and rollout commands', () => {
+describe('servers’ validation of settings and rollout commands', () => {
   const configured = (plan: Plan, settings: Partial<Plan['settings']>) =>
     execute(plan, asked({ verb: 'config', settings, acceptDowntime: false }))
 

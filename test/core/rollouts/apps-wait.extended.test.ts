@@ -96,7 +96,7 @@ describe('a rollout', () => {
   })
 
   test.each([null, 'silent'] as const)(
-    'continues if Kubernetes gives no replica counts (%s)',
+    'continues if Kubernetes gives no replica counts (response: %s)',
     async (answer) => {
       const world = await rolling()
       world.shortApps = answer

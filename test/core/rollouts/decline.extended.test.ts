@@ -27,7 +27,7 @@ test('an unhealthy server keeps the disruption lock while it waits for permissio
   world.until(() => holder.disk?.declined !== null)
 })
 
-test('an agent never reboots for a rollout step that it declined, unless the decline is from another cluster generation', async () => {
+test('an agent never reboots for a rollout step that it gave up, unless it did so in another cluster generation', async () => {
   const world = await slotted({ count: 5 })
   const { voters } = planIn(leaderOf(world)).plan
   upgrade(world, leaderOf(world), 'good-1')

@@ -78,7 +78,7 @@ test.each([
   ['v1.30.4+k3s1', 'v1.30.4-rc1+k3s1', false],
   ['v1.30.10+k3s1', 'v1.30.9+k3s1', false],
   ['v1.31.0+k0s.0', 'v1.30.9+k0s.1', false],
-])('the downgrade check for installing %s over %s returns %s', (version, before, isOne) => {
+])('installing %s over %s counts as a downgrade: %s', (version, before, isOne) => {
   expect(downgradeIn({ ...UNNAMED, version: before }, { ...UNNAMED, version }, [before]) !== null).toBe(isOne)
 })
 

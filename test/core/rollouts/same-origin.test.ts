@@ -47,10 +47,10 @@ test('an OS rollout halts before a machine boots an image built from changed pac
 })
 
 test.each<[string, (turn: number) => ImageOrigin | null]>([
-  ['the same', () => on('monday')],
+  ['from the same sources', () => on('monday')],
   ['from different repositories', (turn) => (turn === 1 ? on('theirs', 'arm64') : on('monday'))],
   ['without reporting its origin', (turn) => (turn === 1 ? on('monday') : null)],
-])('an OS rollout completes if machines stage the image %s', async (_, originOf) => {
+])('an OS rollout completes if machines build the image %s', async (_, originOf) => {
   const world = await rolled(originOf)
   expect(osOf(world)?.moved).toHaveLength(3)
 })

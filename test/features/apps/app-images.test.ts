@@ -250,7 +250,7 @@ it.for([
   ['shop:2', ['GET', 'PATCH']],
   ['redis:7', ['GET']],
 ] as const)(
-  'a rollback to an earlier build of shop:2 sends a Deployment with %s the requests %j',
+  'an app rollback to an earlier build of shop:2 restarts only Deployments that use it (image: %s)',
   async ([image, expected]) => {
     const sent: string[] = []
     const request = async (method: string, path: string): Promise<string> => {
@@ -262,7 +262,7 @@ it.for([
   },
 )
 
-it('a dry run asks the leader about the upload, and an upload warns if the daemon never frees old ones', async () => {
+it('`app apply --image` checks a dry run with the leader, and warns if the daemon never deletes old uploads', async () => {
   await apply('shop:2', await saved(['shop:2']), { flags: ['--dry-run'] })
   expect(lab().daemon.orders.at(-1)?.command).toMatchObject({ verb: 'archives', dryRun: true })
   expect((await apply('shop:2', await saved(['shop:2']))).stderr).toContain('earlier uploads of shop stay')

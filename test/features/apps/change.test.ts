@@ -9,7 +9,7 @@ import { refuseMistakenName } from '../../../src/features/apps/cli/app-name.ts'
 import { neutralValues, packChart, unreadValues } from '../../../src/features/apps/cli/charts/chart-files.ts'
 import { inNamespace, scoped } from '../../../src/features/apps/cli/namespace.ts'
 
-describe('an app name derived from a file name', () => {
+describe('`app apply` of a file with the same name as an existing app', () => {
   const objectsOf = (list: string): AppObject[] =>
     list.split(' ').map((word) => {
       const [kind = '', name = ''] = word.replace('PVC', 'PersistentVolumeClaim').split('/')
@@ -38,7 +38,7 @@ describe('an app name derived from a file name', () => {
     ['PVC/data Deployment/shop', 'PVC/data Deployment/blog'],
     ['Deployment/redis Deployment/shop PVC/shop', 'Deployment/redis Deployment/blog'],
     ['Deployment/shop PVC/shop', 'Deployment/blog', 'no matches for kind "Ingres"'],
-  ])('does not replace %s with %s', (given) => {
+  ])('refuses to replace the objects [%s] with the unrelated [%s]', (given) => {
     expect(check(...given)).toThrow('already exists')
   })
 
@@ -47,7 +47,7 @@ describe('an app name derived from a file name', () => {
     ['Deployment/shop PVC/old', 'Deployment/shop'],
     ['Service/shop Deployment/shop', 'Service/shop StatefulSet/shop'],
     ['ConfigMap/Hours', 'ConfigMap/hours', 'metadata.name: Invalid value'],
-  ])('updates %s to %s', (given) => {
+  ])('updates the objects [%s] to the related [%s]', (given) => {
     expect(check(...given)).not.toThrow()
   })
 })
@@ -93,7 +93,7 @@ describe('a Helm chart', () => {
     ).toEqual(omitted)
   })
 
-  it('has its further values files found in its archive', async () => {
+  it('is searched for additional values files inside its archive', async () => {
     const files = filesOf({ 'values.yaml': 'a', 'values-live.yaml': 'a', 'templates/secret.yaml': 'a' })
     expect(extraValuesFiles(await packChart(files))).toEqual(['values-live.yaml'])
   })
@@ -103,7 +103,7 @@ describe('a Helm chart', () => {
     ['debug: no', '"debug": false\n'],
     ['# none', '"global": {}\n'],
   ] as const)(
-    'with the defaults %j is reset to them by passing the values %j',
+    'with the defaults %j gets the no-op values %j, which make Helm discard earlier values',
     async ([defaults, neutral]) => {
       expect(await neutralValues(await packChart(filesOf({ 'values.yaml': defaults })))).toBe(neutral)
     },
@@ -112,7 +112,7 @@ describe('a Helm chart', () => {
   it.for([
     Buffer.from('archive'),
     { chart: 'till', repo: 'http://charts.example', version: '1.0.0', plainHTTP: true },
-  ])('is read back from its stored manifest (%#)', (source) => {
+  ])('from an archive or a repository round-trips through its HelmChart manifest (case %$)', (source) => {
     const chart = { source, values: ['a: 1', 'b: 2'], timeout: '9ms' }
     expect(chartOfManifest('till', chartManifest('till', 'shop', chart, 'again'))).toEqual({
       ...chart,

@@ -37,7 +37,7 @@ const configText = (entry: string, kind = 'k3s'): string =>
   `muster: {token: ${TOKEN}, distribution: {kind: ${kind}, manifests: [${entry}]}}`
 const config = (entry: string, kind?: string): string[] => [file('muster.yaml', configText(entry, kind))]
 
-describe('muster app apply without Helm', () => {
+describe('`muster app apply` of a chart, without the Helm CLI,', () => {
   let release: ReleaseReport
   const readRelease = vi.fn(async () => release)
   const apply = (...words: string[]) =>
@@ -122,7 +122,7 @@ describe('muster app apply without Helm', () => {
   it.for([
     ['twice', 'a: 1\na: 2'],
     ['no-break space', 'a:\n\u00a0\u00a0b: 2'],
-  ] as const)('warns about a values file with "%s"', async ([words, text]) => {
+  ] as const)('prints a warning that contains "%s" for a suspicious values file', async ([words, text]) => {
     expect((await apply(file('till.tgz', ARCHIVE), '-f', file('v.yaml', text))).stderr).toContain(words)
   })
 
@@ -194,7 +194,7 @@ describe('muster app apply without Helm', () => {
     ['overrides the failure policy', 'k3s', { isPolicyOverridden: true }],
     ['takes over the existing Helm release', 'k3s', { rendered: '' }],
     ['cannot preview', 'k3s', { objects: [{ group: '', kind: 'Service', namespace: 'shop', name: 'till' }] }],
-  ])('does not apply a chart when it reports "%s"', async ([message, kind, changes]) => {
+  ])('stops before the upload with a message that contains "%s"', async ([message, kind, changes]) => {
     useDistribution(kind)
     release = { ...release, ...changes }
     expect((await apply(file('till.tgz', ARCHIVE))).stderr).toContain(message)
@@ -247,7 +247,7 @@ describe('a chart in a cloud-config', () => {
       'not a valid entry',
     ],
     ['{chart: "oci://registry.example/till", version: 1.5.0}', 'k0s', 'only with k3s'],
-  ] as const)('%s is refused with %s', ([entry, kind, message]) => {
+  ] as const)('%s is refused on %s with the error "%s"', ([entry, kind, message]) => {
     expect(errorsOf(config(entry, kind))[0]?.message).toContain(message)
   })
 })
@@ -312,7 +312,7 @@ describe('the status check of a Helm chart installation', () => {
     ['pending', [['NEW', 'failed', 'status forced by helm-set-status']]],
     ['failed', [['OLD', 'deployed'], HOOK_FAILED, ['NEW', 'pending-upgrade']]],
     ['deployed', [HOOK_FAILED, ['NEW', 'deployed']]],
-  ])('reports %s for the release revisions %j', async ([kind, revisions]) => {
+  ])('reports "%s" if the Helm release history is %j', async ([kind, revisions]) => {
     expect(await check(revisions)).toMatchObject({ kind, patches: [] })
   })
 

@@ -27,7 +27,7 @@ const BACKUP: ListedBackup = {
   ],
 }
 
-describe('snapshot', () => {
+describe('muster snapshot', () => {
   it('save prints the backup’s size and locations', async () => {
     await lab().start()
     lab().daemon.found = { backups: [BACKUP], silent: [], unreadable: [] }

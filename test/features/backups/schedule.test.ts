@@ -120,7 +120,7 @@ describe('backup retention', () => {
     expect(outdatedBackups([...changes, ...days.map((day) => backup(day))], 4, now)).toEqual(['20T01:30'])
   })
 
-  it('does not let backups for new volumes displace daily backups', () => {
+  it('does not let datastore backups that new volumes trigger displace daily backups', () => {
     const extra = ['01', '02', '03', '04'].map((hour) => backup(`20T${hour}:30`, { occasion: 'new-volume' }))
     expect(outdatedBackups([...extra, ...days.map((day) => backup(day))], 4, now)).toEqual(['20T01:30'])
   })

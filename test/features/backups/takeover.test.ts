@@ -10,7 +10,7 @@ function cluster(...args: string[]): RestoringCluster {
   return { kind: 'k3s', isSame: false, settings: { ...plain, server: { ...plain.server, args } } }
 }
 
-describe('a restore in another cluster', () => {
+describe('restoring a datastore backup in another cluster', () => {
   it.each([
     [['--cluster-cidr', '10.52.0.0/16'], [], '--cluster-cidr=10.52.0.0/16'],
     [[], ['--service-cidr=10.53.0.0/16'], '--service-cidr=10.43.0.0/16'],

@@ -28,7 +28,7 @@ const imageFor = (arch: string, version = 'v2'): Partial<SystemFile> => ({
   ...{ arch, name: `${arch}-${version}.img`, source: `https://files.test/${arch}/${version}.img` },
 })
 
-it('a bundle’s summary suggests one `muster upgrade` command for all architectures', () => {
+it('an offline bundle’s summary suggests one `muster upgrade` command for all architectures', () => {
   const wordFor = (arch: string, version: string) =>
     `${arch}=https://files.test/${arch}/${version}.img@sha256:${SUM}`
   expect(
@@ -42,7 +42,7 @@ it('a bundle’s summary suggests one `muster upgrade` command for all architect
   ])
 })
 
-it('a bundle’s summary refers to a single OS image by its shell-quoted name', () => {
+it('an offline bundle’s summary refers to a single OS image by its shell-quoted name', () => {
   expect(linesOf(imageFor('arm64'), {})).toEqual([
     'muster upgrade bundle:arm64-v2.img',
     'muster upgrade bundle:os.img',

@@ -402,7 +402,7 @@ const listOf = (path: string): BundleManifest =>
     execFileSync('tar', ['-xOf', path, 'muster-bundle.json'], { encoding: 'utf8' }),
   ) as BundleManifest
 
-it('a bundle starts with an index of its contents', async () => {
+it('an offline bundle starts with an index of its contents', async () => {
   await make(configure())
   const { network, distribution, files: all } = listOf(bundlePath())
   expect({ network, distribution }).toEqual({

@@ -62,7 +62,7 @@ describe('in a real browser, the dashboard', () => {
   })
 })
 
-it('the list of clusters keeps its headings whole, and an open dashboard names a removed key as the cause', async () => {
+it('in a browser, the cluster list does not break its headings, and the dashboard reports a removed operator key', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'muster-laptop-'))
   const { type, newKey } = laptop(directory)
   const key = await newKey('me.pem')

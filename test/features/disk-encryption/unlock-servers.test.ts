@@ -52,7 +52,7 @@ describe('an encrypted disk', () => {
     expect(wantedUnlockServers(around({ tang: [TANG], ...left('a', 'revoked') }), [])).toEqual([])
   })
 
-  it('keeps its clear key until it has a tested binding to an unlock server that is still a member', () => {
+  it('keeps its plain-text key until it has a tested binding to an unlock server that is still a member', () => {
     const header = { bindings: [B], hasClearKey: true }
     expect(settle(around(), header, []).hasClearKey).toBe(true)
     expect(settle(around(left('b', 'removed')), header, [B]).hasClearKey).toBe(true)
@@ -73,9 +73,9 @@ describe('an encrypted disk', () => {
       [C],
       false,
     ],
-    ['gets a clear key when its last unlock server is revoked', left('b', 'revoked'), [B], [], [B], true],
+    ['gets a plain-text key if its last unlock server is revoked', left('b', 'revoked'), [B], [], [B], true],
     ['drops all bindings when its machine is revoked', left('a', 'revoked'), [B, C], [B], [B, C], false],
-    ['gets no clear key after its machine has left the cluster', left('a', 'removed'), [], [], [], false],
+    ['gets no plain-text key after leaving the cluster', left('a', 'removed'), [], [], [], false],
     [
       'keeps its bindings to machines until a configured Tang server works',
       { tang: [TANG] },
@@ -122,7 +122,7 @@ it.each([
   [report({ b: false, c: false }), ['disk.locked-out.a']],
   [report({ b: false, c: true }), ['disk.keeper-fails.a']],
   [report({ b: true, c: false }), []],
-])('with only unlock server b alive, the disk report %j causes the problems %j', (given, codes) => {
+])('the status reports $1 for an encrypted disk whose unlock tests gave %j', (given, codes) => {
   expect(diskProblems('a', given, new Set('b')).map(({ code }) => code)).toEqual(codes)
 })
 
@@ -141,7 +141,7 @@ it.each([
     [],
     'unknown',
   ],
-])('removing unlock server b, which disk a uses, %s', (_, ofA, keptByB, keptByC, verdict) => {
+])('removing b, an unlock server of machine a, %s', (_, ofA, keptByB, keptByC, verdict) => {
   const refusal = lockOutRefusal({ id: 'b', name: 'b', report: null, keeps: keptByB }, [
     { id: 'a', name: 'a', report: ofA, keeps: ofA && [] },
     { id: 'c', name: 'c', report: null, keeps: keptByC },
@@ -157,7 +157,7 @@ it.each([
   ['only a tang server', report({ [TANG.id]: false }), null],
   ['unknown machines', 'unknown', 'disk of a could not be checked'],
 ] as const)(
-  'removing unlock server b warns only if a disk may lose its protection: the disk uses %s',
+  'removing unlock server b warns only if a disk may lose its protection (the disk is unlocked by %s)',
   (_, disk, warning) => {
     const remaining = [
       { id: 'a', name: 'a', disk },

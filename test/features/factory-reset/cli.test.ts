@@ -37,14 +37,14 @@ describe('muster node reset', () => {
     expect([code, marks, lab().daemon.orders]).toEqual([1, [], []])
   })
 
-  it('removes the machine with the same reset marker that it sent to the machine', async () => {
+  it('records the same reset ID in the removal that it sent to the machine', async () => {
     expect((await reset(['rack-2', '--why', 'full'], 'y\n')).code).toBe(0)
     expect(lab().daemon.orders).toMatchObject([
       { command: { verb: 'remove', node: id }, by: { why: `factory reset ${marks[0]}: full` } },
     ])
   })
 
-  it('sends the reset marker in its own field from format level 16 on', async () => {
+  it('sends the reset ID in its own field from format level 16 on', async () => {
     const { daemon } = lab()
     daemon.current = { ...daemon.current, cluster: { ...daemon.current.cluster, level: 16 } }
     await reset(['rack-2', '--yes'])

@@ -55,7 +55,7 @@ it.each([
     undefined,
   ],
 ])(
-  'with %s, an image is pre-pulled only if that helps, and a risk is reported only if the registry is certainly needed',
+  'an app’s image is pre-pulled for failover only if that avoids a later registry pull (case: %s)',
   async (_, lists, kind, why) => {
     const index = await indexOf(lists)
     expect(nextPull(new Map(), index, true, 0).action.kind).toBe(kind)

@@ -86,7 +86,7 @@ describe('Traefik', () => {
     ['node.kubernetes.io/unreachable', 'NoExecute', true],
     ['muster.dev/lost', 'NoSchedule', true],
     ['node.cloudprovider.kubernetes.io/uninitialized', 'NoSchedule', true],
-  ])('is pinned to the servers if they have the taint %s:%s: %s', async (key, effect, isBound) => {
+  ])('is pinned to servers with the taint %s:%s only if it can run there', async (key, effect, isBound) => {
     const api = withChart()
     await spreadIngress(api, [...tainted(nodes(2), key, effect), ...nodes(1, 2)])
     expect(api.objects.has(CONFIG)).toBe(isBound)

@@ -120,6 +120,6 @@ it.each<[string, Lists, string]>([
   expect(apps.find(({ name }) => name === 'shop')?.risk?.hint).toContain(hint)
 })
 
-it('no pod is evicted if the only other machines are witnesses', async () => {
+it('pod spreading evicts nothing if all other machines are tainted against apps', async () => {
   expect(await new Leader().sees(600, { nodes: othersWith('witness') })).toEqual([])
 })

@@ -54,7 +54,7 @@ it('`snapshot recover` lists what will and will not be restored before it prompt
   )
 })
 
-it('refuses a backup that this version of Kubernetes cannot read', async () => {
+it('`snapshot recover` refuses a backup that this version of Kubernetes cannot read', async () => {
   running('v1.32.1+k3s1')
   expect(await recover(await preview(), { stdin: 'y\n' })).toContain('upgrade this cluster')
 })
@@ -63,7 +63,7 @@ it('`snapshot recover` fails with a list of what was not restored if an app stay
   expect(await recover(null)).toMatch(/is incomplete.*shop\/till: it crashes.*till:1: it is lost/s)
 })
 
-it('shows the age and origin of each volume’s backup, and which volume waits for a decision', async () => {
+it('`snapshot recover` shows the age and origin of each volume’s backup, and which volume waits for a decision', async () => {
   running('v1.33.10+k3s1')
   const shown = await preview()
   const made = {

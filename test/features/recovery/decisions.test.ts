@@ -58,7 +58,7 @@ describe('in a disaster recovery, the cluster settings', () => {
 describe('in a disaster recovery, the operator keys', () => {
   const keys = (...names: string[]) => ({ operators: names.map(nodeId) })
 
-  it('lose a removed key that the configuration file still lists, and keep a new key', () => {
+  it('exclude a key that the lost cluster had removed, even if the configuration lists it, and include a new key', () => {
     expect(merge(keys('stolen'), keys('anna'), keys('stolen', 'new')).wanted.operators).toEqual([
       'new',
       'anna',
@@ -70,7 +70,7 @@ describe('in a disaster recovery, the operator keys', () => {
     ['the backup is from this cluster', merge({}, keys('anna'), {}, { isInPlace: true })],
     ['it was deleted from the configuration file', merge(keys('anna'), keys('anna'), keys())],
     ['it is now read-only', merge({}, keys('anna'), { readers: [nodeId('anna')] })],
-  ])('do not readmit a key if %s', (_, { wanted, missing }) => {
+  ])('do not get a key back from the backup if %s', (_, { wanted, missing }) => {
     expect(wanted.operators).toEqual([])
     expect(missing[0]?.why).toContain('`muster operator add anna`')
   })
@@ -78,7 +78,7 @@ describe('in a disaster recovery, the operator keys', () => {
 
 // A backup is written as its cluster's letter and its hour. `b2<a2` is from a cluster that was recovered from a2.
 it.each([
-  ['ignores its own backups', 'z2 z1 a2 a1', 'a2'],
+  ['ignores the new cluster', 'z2 z1 a2 a1', 'a2'],
   ['ignores a replacement that was never used', 'b1 a2 a1', 'a2'],
   ['follows an earlier recovery', 'b2<a2 b1 a2 a1', 'b2'],
   ['does not mistake a trial cluster for a successor', 'b2<a1 a2 b1 a1', 'b2 a2'],
@@ -111,7 +111,7 @@ it.each([
   ['restore restored restore', 'running'],
   ['restore restored act-broken', 'done'],
   ['restore act-broken restored', 'cancelled'],
-])('after the plan history "%s", the state of the last restore is %s', (causes, state) => {
+])('the last datastore restore counts as $1 after the history events "%s"', (causes, state) => {
   const history = causes
     .split(' ')
     .map((cause, index) => ({ cause, index, term: 1, node: null, at: 0, by: null }))

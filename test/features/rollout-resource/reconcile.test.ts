@@ -357,7 +357,7 @@ describe('a halted or paused Rollout resource', () => {
     return next.command.verb === 'rollout' ? next.command.to : next.command.verb
   }
 
-  it.each([HALTED, CANARY])('resumes only when `resume` is incremented: $state', (held) => {
+  it.each([HALTED, CANARY])('resumes from "$state" only when `resume` is incremented', (held) => {
     const world = begun()
     world.see(rolloutOf(4, held))
     expect(orderedBy(world, { why: 'a better text' })).toBeNull()

@@ -28,7 +28,7 @@ test('a shutdown first requests a member’s clock, then immediately sends the d
   expect(afterCall(told, null, 9_000).callee).toEqual({ ...told, answer: 'none' })
 })
 
-test('a member reports why it stays on only in reply to a shutdown order', () => {
+test('a member that cannot power off gives the reason only in its reply to a shutdown request', () => {
   expect(answerToCall(GOING, ORDER, true)).toEqual({ stage: 'announce', stays: null })
   expect(answerToCall(null, null, true)).toEqual({ stage: null, stays: null })
   expect(answerToCall(null, ORDER, false).stays).toBe('it does not know the requesting server')

@@ -29,7 +29,7 @@ test('a cluster has returned from a shutdown when it has a leader and all previo
 })
 
 test.each([{ alive: false }, { stage: 'joining' }] as const)(
-  'after a shutdown, apps wait up to two minutes for a machine with %j',
+  'after a shutdown, apps wait up to two minutes for a machine whose status is %j',
   (a) => {
     expect(areAllBack(BACK, seeing(a))).toBe(false)
     expect([APPS_WAIT_MS - 1, APPS_WAIT_MS].map((ms) => mayStartApps(['a'], seeing(a), ms))).toEqual([
@@ -47,7 +47,7 @@ test.each<[string, ShutdownRecord | null, StatusDocument | null]>([
   ['this machine did not power off with the cluster: denied', { ...BACK, failure: 'denied' }, null],
   ['the cluster is starting after a shutdown', BACK, null],
   ['the cluster is starting after a shutdown, and waits for a', BACK, seeing({ alive: false })],
-])('the status message for a shutdown record is "%s"', (text, record, seen) => {
+])('the status shows the message "%s" in the matching phase of a cluster shutdown', (text, record, seen) => {
   expect(
     shutdownProblems(record, seen)
       .map(({ message }) => message)
@@ -59,6 +59,6 @@ test.each([
   [null, 'power on the other machines;'],
   [seeing({ alive: false }), 'power on a;'],
   [seeing({ stage: 'joining' }), 'all machines are on'],
-])('the hint after a shutdown asks to power on only the machines that are off (%#)', (seen, hint) => {
+])('the hint after a cluster shutdown names only machines that are off: "$1"', (seen, hint) => {
   expect(shutdownProblems(BACK, seen)[0]?.hint).toContain(hint)
 })

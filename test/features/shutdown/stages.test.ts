@@ -41,11 +41,11 @@ test.each<[string, Partial<ShutdownPeer>]>([
   ['off', GONE],
   ['silent', { ...GONE, reported: null }],
   ['stays', STAYS],
-])('a member’s shutdown state is %s with %j', (state, changes) => {
+])('a cluster shutdown shows a member as "%s" if its last known state is %j', (state, changes) => {
   expect(stateOfPeer(server(changes))).toBe(state)
 })
 
-describe('during a shutdown, a server', () => {
+describe('during a cluster shutdown, a server', () => {
   test.each<[ShutdownStage, number, ShutdownPeer]>([
     ['announce', 10, agent(UNTOLD)],
     ['apps', 40, server()],
@@ -53,7 +53,7 @@ describe('during a shutdown, a server', () => {
     ['backup', 70, server()],
     ['servers', 75, server()],
     ['servers', 75, server(UNTOLD)],
-  ])('waits in the stage %s for at most %i s', (stage, seconds, peer) => {
+  ])('stops waiting for peers in the stage "%s" %i s after the start', (stage, seconds, peer) => {
     expect(from(stage, seconds - 0.01, [peer]).stage).toBe(stage)
     expect(from(stage, seconds + 0.01, [peer]).stage).not.toBe(stage)
   })
@@ -62,7 +62,7 @@ describe('during a shutdown, a server', () => {
     ['announce', 'apps', server()],
     ['agents', 'backup', server()],
     ['servers', 'off', server(reported('servers'))],
-  ])('goes from %s to %s without waiting for machines that are gone or stay on', (stage, next, peer) => {
+  ])('goes from the stage "%s" to "%s" without waiting for absent machines', (stage, next, peer) => {
     expect(from(stage, 0, [peer, agent(GONE), agent(STAYS)]).stage).toBe(next)
   })
 
@@ -79,7 +79,7 @@ describe('during a shutdown, a server', () => {
   })
 
   test.each([0, 90])(
-    'without apps or a datastore powers off directly, with no warnings, at %i s',
+    'without apps or a datastore powers off at once and without warnings, %i s into the shutdown',
     (seconds) => {
       expect(from('announce', seconds, [], { hasApps: false, hasDatastore: false })).toEqual({
         ...GOING,
@@ -100,7 +100,7 @@ test('in a shutdown, an agent powers off in the agents stage, or when the time f
 })
 
 describe('in a shutdown, apps are stopped', () => {
-  test('by the first server that is reachable, has the order and is serving', () => {
+  test('by the first server that is reachable, has received the request and is serving', () => {
     const unfit = [{ id: 'z' }, { answer: 'none' } as const, STAYS, reported('apps', { isServing: false })]
     expect(isWorker(viewOf(unfit.map(server)))).toBe(true)
     expect(isWorker(viewOf([server()]))).toBe(false)

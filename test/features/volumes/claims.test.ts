@@ -38,7 +38,7 @@ it.for([
   ['CustomResourceDefinition', null, 'clusters.postgresql.cnpg.io', true],
   ['Deployment', 'shop', 'db', false],
 ] as const)(
-  'deleting the %s %s/%s deletes the claim of an operator’s StatefulSet: %s',
+  'the deletion preview of a %s (%s/%s) lists the database’s PVC shop/books as affected: %s',
   async ([kind, namespace, name, isDeleted]) => {
     const ownerReferences = [{ apiVersion: 'postgresql.cnpg.io/v1', kind: 'Cluster', name: 'db' }]
     const metadata = {

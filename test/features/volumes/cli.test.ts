@@ -49,7 +49,7 @@ beforeEach(async () => {
   }
 })
 
-it('`volume list` flags live copies, and names volumes that are not backed up', async () => {
+it('`volume list` flags backups that were taken without pausing the app, and names volumes that are not backed up', async () => {
   expect((await muster('volume list')).stdout).toMatch(
     /shop\/till +rack-2 +41 MB +\d+ days ago +live, may be corrupt +rack-3\nnot saved: shop\/logs: it is a hostPath/,
   )

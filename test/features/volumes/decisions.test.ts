@@ -92,7 +92,7 @@ describe('a volume backup', () => {
     ).toEqual(['b', 'a', 'c'])
   })
 
-  it('goes to a witness only while no other server can take it', () => {
+  it('goes to a quorum-only server only while no other server can take it', () => {
     const backupServer = (unreachable: string) => {
       const machines = view('a', unreachable).machines.map((one) => ({ ...one, isTainted: one.id === 'b' }))
       return backupServerOf(on('a', savedAgo(1)), view('a', unreachable, { machines }))?.id
@@ -128,7 +128,7 @@ it.each([
   ['swap', 0, 'b', 'a: finish, c: finish'],
   ['bind', 0, '', 'b: finish'],
 ] as const)(
-  'a restore job of server b at step %s, idle for %d h, with "%s" unreachable, leads to: %s',
+  'if server b’s volume restore is at the step "%s" for %d h, with [%s] unreachable, the servers decide "%s"',
   (step, hours, unreachable, expected) => {
     const order: Order = {
       id: '',
@@ -345,7 +345,7 @@ it('a backup on the volume’s own machine is a problem until another server has
   expect(['', 'b'].map((off) => otherServerOf(storedOn('b', 1), view('a', off)))).toEqual(['b', null])
 })
 
-describe('a job that takes a volume from the machine d to c', () => {
+describe('a volume job that server b runs from machine d to machine c', () => {
   const running = (kind: Order['kind'], step: Order['step']): LocalVolume => {
     const backup = { id: '', at: 0, kind: 'live', bytes: 1, machine: 'd', volume: '', cluster: '' } as const
     const snapshot =
@@ -362,7 +362,7 @@ describe('a job that takes a volume from the machine d to c', () => {
     ['restore', 'prepare', 'd', 'bc'],
     ['save', 'prepare', '', ''],
   ] as const)(
-    'as a %s at the step %s, with "%s" unreachable, blocks the removal of "%s"',
+    'of the kind "%s", at the step "%s" and with [%s] unreachable, blocks removing the machines [%s]',
     (kind, step, off, blocked) => {
       const isBlocked = (node: string) =>
         jobsNeedingDisk(node, [running(kind, step)], view('a', off)).length > 0

@@ -34,6 +34,6 @@ it.for<[string, StatusNode]>([
   ['via rack-3, over TCP, 34 ms', relayed({ via: 'rack-3', udp: false, rttMs: 34, obstacle: null })],
   // A daemon that reports no details about the relay.
   ['relayed', node('relayed')],
-])('the status describes the network path to a peer as “%s”', ([words, shown]) => {
+])('the status shows "%s" in the path column for a peer with that kind of connection', ([words, shown]) => {
   expect(pathText(shown)).toBe(words)
 })

@@ -58,7 +58,7 @@ it('runProgram returns the start of an output that exceeds outputMax', async () 
 it.each([
   [false, ['out'], 'error'],
   [true, ['error', 'out'], ''],
-])('streamProgram with mergesStderr %s streams %j', async (mergesStderr, lines, stderr) => {
+])('streamProgram includes stderr only with mergesStderr (%s: %j)', async (mergesStderr, lines, stderr) => {
   const { output, ended } = streamProgram('sh', ['-c', 'echo out; echo error >&2; exit 3'], { mergesStderr })
   expect((await text(output)).trim().split('\n').sort()).toEqual(lines)
   expect(await ended).toMatchObject({ exitCode: 3, stdout: '', stderr })

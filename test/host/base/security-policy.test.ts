@@ -33,6 +33,6 @@ it.each<[string, string, string, string, Record<string, string>]>([
   ],
   ['no module', 'permissive SELinux', 'wg', EACCES, { ...FEDORA, '/sys/fs/selinux/enforce': '0' }],
   ['no module', 'a kernel without either', 'wg', EACCES, ROOT],
-])('the diagnosis of a permission error blames %s for %s', (module, _, program, error, files) => {
+])('the diagnosis of a permission error blames %s in the case of %s', (module, _, program, error, files) => {
   expect(likelyDenial(program, error, (path) => files[path] ?? null)?.module ?? 'no module').toBe(module)
 })

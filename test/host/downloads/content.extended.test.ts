@@ -36,7 +36,7 @@ const allConnected = async (all: readonly ContentNode[]): Promise<void> => {
 const fetched = (all: readonly ContentNode[]): Record<string, unknown>[] =>
   all.flatMap(({ log }) => log.filter(({ event }) => event === 'content.fetched').map(({ fields }) => fields))
 
-describe('an artefact', { timeout: 120_000 }, () => {
+describe('a download that the machines share', { timeout: 120_000 }, () => {
   it('is downloaded from its origin once, and reaches all nodes that want it at the same moment', async () => {
     disableOriginFallback()
     const nodes = setUp()
@@ -215,7 +215,7 @@ describe('an artefact', { timeout: 120_000 }, () => {
     expect(sha256(await readFile(await content.ensure(artefact)))).toBe(artefact.sha256)
   })
 
-  it('can be executed, and is removed when no owner keeps it', async () => {
+  it('can be executed, and is removed when no component needs it', async () => {
     const nodes = setUp()
     const bytes = new TextEncoder().encode('#!/bin/sh\necho started\n')
     const origin = await nodes.origin(bytes)

@@ -36,13 +36,13 @@ it.each([
   ['a link between two offices', { bytesPerSecond: 1_250_000, roundTripMs: 30 }],
   ['a satellite link', { bytesPerSecond: 1_000_000, roundTripMs: 600 }],
   ['a LAN', { bytesPerSecond: 12_500_000, roundTripMs: 1 }],
-])('flow control uses most of the bandwidth of %s without building a long queue', (_, line) => {
+])('file transfer flow control uses most of the bandwidth of %s without building a long queue', (_, line) => {
   const { queueMs, share } = minuteOn(line)
   expect(share).toBeGreaterThan(0.75)
   expect(queueMs).toBeLessThan(1_100)
 })
 
-it('exceeding the flow control window is a protocol violation', () => {
+it('exceeding a file transfer’s flow control window is a protocol violation', () => {
   const window = new FlowWindow(1)
   window.took(128 * 1024, 0)
   expect(() => window.took(2 ** 21, 1)).toThrow(/exceeded the flow control window/)

@@ -16,7 +16,7 @@ const setUp = (...reports: WrongFileReport[]): { record: OriginRecord; reports: 
   reports,
 })
 
-describe('a peer’s report of a checksum mismatch at the origin', () => {
+describe('a peer’s report of a checksum mismatch at a download’s origin URL', () => {
   it('pauses downloads for a minute, and names the checksum that the origin serves', () => {
     const { record } = setUp(ADA)
     expect(record.isReported).toBe(true)

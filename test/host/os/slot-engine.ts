@@ -36,7 +36,7 @@ export interface EngineUnderTest {
 }
 
 export function slotContract({ name, machine: make, death }: EngineUnderTest): void {
-  describe(`the slot engine for ${name}`, () => {
+  describe(`the OS upgrade backend for ${name}`, () => {
     const machines: TestMachine[] = []
     afterEach(async () => {
       for (const machine of machines.splice(0)) await machine.remove?.()
@@ -64,13 +64,13 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       if (machine.isSilent !== true) await operation()
     }
 
-    it('reports no trial and no fallback on a fresh machine', async () => {
+    it('reports no trial boot and no fallback on a fresh machine', async () => {
       const machine = await machineOn()
       expect(await status(machine)).toMatchObject({ staged: null, trial: null, fallback: null })
       expect((await status(machine)).booted.slot).not.toBeNull()
     })
 
-    it('stages, arms, trial-boots and confirms an upgrade, which then persists', async () => {
+    it('stages, trial-boots and confirms a new image, which then persists', async () => {
       const machine = await machineOn()
       const target = machine.target('v2')
       const engine = await machine.engine()
@@ -170,7 +170,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect((await status(machine)).reversible).toBeNull()
     })
 
-    it('does not boot a staged but unarmed image, unless it declares that staging arms', async () => {
+    it('does not boot an image that is only staged, unless its tool always boots staged images', async () => {
       const machine = await machineOn()
       const engine = await machine.engine()
       await engine.stage(machine.target('v2'))
@@ -212,7 +212,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await upgrade(machine, 'v3', 2)).toBe('v3')
     })
 
-    it('can cancel a trial before its boot, and allows another upgrade', async (test) => {
+    it('can cancel a pending trial boot, and allows another upgrade', async (test) => {
       const machine = await machineOn()
       const engine = await machine.engine()
       if (engine.declares.rollbackReboots) notApplicable(test, 'an engine that rolls back without a reboot')
@@ -229,7 +229,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await upgrade(machine, 'v3', 4)).toBe('v3')
     })
 
-    it('can unstage an image if staging also arms it', async (test) => {
+    it('can discard a staged image if staging also sets it to boot next', async (test) => {
       const machine = await machineOn()
       const engine = await machine.engine()
       if (!engine.declares.stageArms || engine.declares.rollbackReboots)
@@ -243,7 +243,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await upgrade(machine, 'v3', 2)).toBe('v3')
     })
 
-    it('can re-arm an unbooted image for another attempt', async (test) => {
+    it('can schedule the trial boot of a not yet booted image again for a new attempt', async (test) => {
       const machine = await machineOn()
       const target = machine.target('v2')
       const engine = await machine.engine()
@@ -299,7 +299,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await upgrade(machine, 'v3', 2)).toBe('v3')
     })
 
-    it('refuses to arm an unstaged image, to settle a trial that is not running, or to stage during a trial', async () => {
+    it('refuses to boot an unstaged image, to end a trial boot that is not running, or to stage during one', async () => {
       const machine = await machineOn()
       const { digest } = machine.target('v2')
       const arm = (await machine.engine()).arm({ attempt: 1, digest })

@@ -80,15 +80,15 @@ async function change(
   return { ...(await round()), isUncordoned: machine.uncordon.mock.calls.length > 0 }
 }
 
-describe('if Kubernetes did not answer the serving checks before a change,', () => {
+describe('if Kubernetes did not answer the health checks before a rollout step,', () => {
   test.each([NO_PODS, till({ isReady: false }), null])(
-    'a new OS image has to pass all checks (%#)',
+    'a new OS image fails on any check that fails afterwards (case %$)',
     async (after) => {
       expect((await change(null, after)).failure).toContain('its result before the change is unknown')
     },
   )
 
-  test('a command is not blocked, and its checks are reported as unknown', async () => {
+  test('a guarded command is not blocked, and its checks are reported as unknown', async () => {
     expect(await change(null, NO_PODS, { isTrial: false })).toMatchObject({
       failure: null,
       skipped:
@@ -97,7 +97,7 @@ describe('if Kubernetes did not answer the serving checks before a change,', () 
   })
 })
 
-describe('a serving-check baseline that cannot be saved', () => {
+describe('a pre-upgrade health baseline that cannot be saved', () => {
   test('delays a new image until it is saved, and the status says why', async () => {
     const { machine, checks, round } = start({ phase: 'before' }, {})
     machine.saveBaseline.mockRejectedValueOnce(new Error('ENOSPC'))
@@ -115,8 +115,8 @@ describe('a serving-check baseline that cannot be saved', () => {
   })
 })
 
-describe('without a serving-check baseline, as after an upgrade from 0.3.0,', () => {
-  test('a good image passes', async () => {
+describe('without a pre-upgrade health baseline, as after an upgrade from 0.3.0,', () => {
+  test('a working OS image passes the health checks', async () => {
     expect(await start({}, {}).round()).toMatchObject({ failure: null, skipped: null })
   })
 
@@ -145,7 +145,7 @@ describe('without a serving-check baseline, as after an upgrade from 0.3.0,', ()
     expect(await round()).toMatchObject({ failure: null, skipped: 'all (no built-in containerd)' })
   })
 
-  test('an agent that is upgraded before all servers passes', async () => {
+  test('an agent that is upgraded before all servers passes the health checks', async () => {
     const { machine, round } = start({}, null)
     machine.canSurvey = () => false
     expect(await round()).toMatchObject({ failure: null, skipped: expect.stringContaining('0.3.0') })
@@ -159,17 +159,17 @@ test.each([
   ['registry.example.org:5001/pause:3.10', false],
   ['example.org/rancher/mirrored-pause:3.10', false],
   ['busybox', false],
-])('the pause-image allowlist for an agent’s test pod accepts %s: %s', (image, isAllowed) => {
+])('an agent’s health check pod may use only a pause image (%s, allowed: %s)', (image, isAllowed) => {
   expect(isSandboxImage(image, 'registry.example.org:5000/pause:3.10', null)).toBe(isAllowed)
 })
 
-test('the serving check has other servers probe the NodePort, which their kube-proxy does not intercept', async () => {
+test('the post-upgrade health check has other servers probe the NodePort, which their kube-proxy does not intercept', async () => {
   const { machine, round } = start({ phase: 'before' }, {})
   await round()
   expect(machine.probeFromLan).toHaveBeenCalledWith(30_080)
 })
 
-describe('the serving check after a change', () => {
+describe('a machine’s health check after a rollout step', () => {
   test('keeps the cause of its failure when a later request to Kubernetes is lost', async () => {
     expect((await change({}, NO_PODS, { losesLastRequest: true })).failure).toBe(
       'the pod check fails: a new pod does not start: no runc; now Kubernetes does not answer: timeout',
@@ -215,7 +215,7 @@ describe('the serving check after a change', () => {
       {},
       { ...NO_PODS, skipAnnotation: 'pod' },
     ],
-  ] as const)('passes, and reports that it skipped %s', async (skipped, before, after) => {
+  ] as const)('passes, and reports the skipped checks as "%s"', async (skipped, before, after) => {
     expect(await change(before, after)).toMatchObject({ failure: null, skipped })
   })
 
@@ -241,18 +241,21 @@ test.each([
   ['..xx.xx.xx.', []],
   ['xxx..x..x', ['refused']],
   ['xxx...', ['refused', null]],
-])('the continuous serving check reports the results %s (x = failure) as %j', async (rounds, expected) => {
-  const [left, changes] = [[...rounds], [] as (string | null)[]]
-  const round = watchEntryPoint({
-    find: async () => HEALTHY.entryPoint,
-    probe: async () => (left.shift() === 'x' ? failed('refused') : PASSED),
-    onChange: (failure) => changes.push(failure),
-  })
-  while (left.length > 0) await round()
-  expect(changes).toEqual(expected)
-})
+])(
+  'the Ingress monitor reports only three equal probes in a row (%s, x = failed)',
+  async (rounds, expected) => {
+    const [left, changes] = [[...rounds], [] as (string | null)[]]
+    const round = watchEntryPoint({
+      find: async () => HEALTHY.entryPoint,
+      probe: async () => (left.shift() === 'x' ? failed('refused') : PASSED),
+      onChange: (failure) => changes.push(failure),
+    })
+    while (left.length > 0) await round()
+    expect(changes).toEqual(expected)
+  },
+)
 
-test('a new OS image fails its serving check if the directory of a volume is missing after the reboot', async () => {
+test('a new OS image fails its health check if the directory of a volume is missing after the reboot', async () => {
   const { failure } = await change({ volumes: ['/tmp'] }, { volumes: ['/tmp', '/unmounted/till'] })
   expect(failure).toMatch(/^the volumes check fails: .*\/unmounted\/till/)
 })

@@ -49,7 +49,7 @@ const failure = async (attempt: Promise<unknown>): Promise<StoreError> => {
   return error
 }
 
-describe('a state directory', () => {
+describe('the daemon’s state directory', () => {
   it('is created empty and owner-only if it is missing', async () => {
     const store = await open()
     expect(store.load()).toEqual({ kind: 'fresh' })

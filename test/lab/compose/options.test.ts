@@ -22,13 +22,13 @@ describe('the command line of the Compose test', () => {
   })
 
   it.for([
-    ['--distribution', 'k0s'],
-    ['--k3s-bin', process.execPath],
-    ['--distribution', 'k3s', '--k3s-bin', '/nowhere/k3s'],
-    ['--distribution', 'etcd', '--short'],
-    ['--colour'],
-    ['three'],
-  ])('refuses %s %s', (args) => {
-    expect(() => parseOptions(args)).toThrow(UsageError)
+    '--distribution k0s',
+    `--k3s-bin ${process.execPath}`,
+    '--distribution k3s --k3s-bin /nowhere/k3s',
+    '--distribution etcd --short',
+    '--colour',
+    'three',
+  ])('rejects the arguments `%s`', (args) => {
+    expect(() => parseOptions(args.split(' '))).toThrow(UsageError)
   })
 })

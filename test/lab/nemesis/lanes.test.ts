@@ -11,7 +11,7 @@ const OPTIONS: ScheduleOptions = {
 }
 const LANES: readonly Lane[] = ['servers', 'agents']
 
-describe('a nemesis fault schedule', () => {
+describe('the chaos test’s fault schedule', () => {
   it('is determined by its seed', () => {
     const options = { ...OPTIONS, lengthMs: 60_000 }
     expect(drawSchedule(7, options)).toEqual(drawSchedule(7, options))

@@ -17,7 +17,7 @@ function written(): Ledger {
 const judge = (content: Readonly<Record<string, string>>): string[] =>
   written().judge(new Map(Object.entries(content)))
 
-describe('the nemesis write ledger', () => {
+describe('the chaos test’s record of client writes', () => {
   it.for(['2', '3'])(
     'accepts the final value %s, which was either acknowledged last or unanswered',
     (value) => {
@@ -47,7 +47,7 @@ describe('the nemesis write ledger', () => {
   })
 })
 
-it('the nemesis write ledger flags a read that differs from the last acknowledged value as stale', () => {
+it('the chaos test flags a read that differs from the last acknowledged value as stale', () => {
   const ledger = new Ledger()
   ledger.next('a')
   ledger.acknowledged('a')

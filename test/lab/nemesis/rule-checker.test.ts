@@ -55,7 +55,7 @@ function status(nodes: readonly { readonly id: string; readonly address: string 
 const permitted = (host: string, act: string, attempt: number) => on(host, 'act.permitted', { act, attempt })
 const done = (host: string, attempt: number) => on(host, 'act.done', { act: 'join', attempt })
 
-describe('the nemesis log checker, with logs that break no rule,', () => {
+describe('the chaos test’s log checker', () => {
   it.for<[Rule, string, News[]]>([
     [
       'genesis',
@@ -84,27 +84,27 @@ describe('the nemesis log checker, with logs that break no rule,', () => {
     ],
     [
       'plan',
-      'a node that goes back',
+      'a decreasing plan index',
       [[5, 4].map((index) => on('one', 'plan.certified', { term: 1, index, cause: 'lead' }))],
     ],
     [
       'acts',
-      'a join that begins before the other has ended',
+      'two overlapping etcd joins',
       [[permitted('one', 'join', 2)], [permitted('two', 'join', 3)], [done('one', 2)]],
     ],
-    ['acts', 'an attempt with two holders', [[permitted('one', 'join', 2), permitted('two', 'join', 2)]]],
+    ['acts', 'a lock with two holders', [[permitted('one', 'join', 2), permitted('two', 'join', 2)]]],
     [
       'acts',
-      'an attempt that is permitted after a later one',
+      'locks that are granted out of order',
       [[permitted('one', 'join', 3), done('one', 3)], [permitted('one', 'join', 2)]],
     ],
     ['ownHand', 'two servers down', [[on('one', 'datastore.ending')], [on('two', 'datastore.ending')]]],
-  ])('detects a violation of the rule "%s": %s', ([rule, , polls]) => {
+  ])('reports $1 as a safety violation', ([rule, , polls]) => {
     expect(broken([[started, startedToo], ...polls])).toEqual([rule])
   })
 })
 
-describe('the nemesis log checker', () => {
+describe('the chaos test’s log checker', () => {
   it.for<[string, News[]]>([
     [
       'consecutive disruption locks',
@@ -118,7 +118,7 @@ describe('the nemesis log checker', () => {
       ],
     ],
     [
-      'the next epoch of an initialisation',
+      'a retried etcd initialisation',
       [[permitted('one', 'initialise', 1)], [permitted('two', 'initialise', 2)]],
     ],
     [
@@ -144,7 +144,7 @@ describe('the nemesis log checker', () => {
   })
 })
 
-describe('the nemesis status checker', () => {
+describe('the chaos test’s status checker', () => {
   it.for([
     ['that two nodes share', [{ id: 'A', address: '10.0.0.1' }], [{ id: 'B', address: '10.0.0.1' }]],
     ['that changes', [{ id: 'A', address: '10.0.0.1' }], [{ id: 'A', address: '10.0.0.2' }]],

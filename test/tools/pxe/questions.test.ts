@@ -58,7 +58,7 @@ it.each([
   { boot: 'b' },
   { address: '192.0.2.66' },
   { card: SECOND.card },
-])('a confirmed install prompt does not apply to a question that differs in %j', async (other) => {
+])('a confirmation to erase a disk does not apply to a request that differs in %j', async (other) => {
   const { answerTo, type } = laptop()
   answerTo(FIRST)
   await type('y\r')

@@ -293,7 +293,7 @@ export function machineContract(
 
     it.each([
       ['of another cluster', { genesis: OTHER_GENESIS, epoch: 1 }],
-      ['of a later epoch', { genesis: GENESIS, epoch: 2 }],
+      ['of a later initialisation', { genesis: GENESIS, epoch: 2 }],
       ['with a marker that cannot be read', '{"version":1,"genesis":"a1'],
       ['with a marker of a later version', { version: 2, genesis: GENESIS, epoch: 1 }],
     ])('%s is never modified, and etcd is not started', async (_what, marker) => {
@@ -321,7 +321,7 @@ export function machineContract(
       expect(node.events).toEqual([])
     })
 
-    it('from an obsolete epoch is moved to a new directory each time, and never deleted', async () => {
+    it('from an obsolete initialisation is moved to a new directory each time, and never deleted', async () => {
       const { node } = machine()
       const first = put(node, { genesis: GENESIS, epoch: 1 })
       node.start().apply('initialise', { epoch: 2 })

@@ -98,7 +98,7 @@ describe('joining etcd', () => {
   })
 })
 
-describe('a k3s server without data', () => {
+describe('before it joins etcd, a k3s server without data', () => {
   const remove = (api: EtcdClient) => removeStaleLearner(api, 'https://10.86.0.1:2379', '10.86.0.3')
 
   it.each([

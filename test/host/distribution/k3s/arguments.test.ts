@@ -205,7 +205,7 @@ describe('k3s', () => {
 })
 
 describe('k3s tokens', () => {
-  it('differ by epoch and role, and include the CA hash', () => {
+  it('differ by datastore instance and role, and include the CA hash', () => {
     const secret = new Uint8Array(32).fill(1)
     const made = [serverPassword(secret, 1), serverPassword(secret, 2), agentPassword(secret, 1)]
     expect(new Set(made).size).toBe(3)

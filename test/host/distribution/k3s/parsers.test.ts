@@ -207,7 +207,7 @@ describe('the diagnosis of a k3s exit', () => {
     ],
     ['failed to create temporary datastore client: failed to read consistent index', 'never-began'],
     ['something that nobody foresaw', 'other'],
-  ])('recognises "%s"', (message, cause) => {
+  ])('classifies the log line "%s" as "%s"', (message, cause) => {
     expect(k3sExitReason(fatal(message))).toEqual({ cause, text: message })
   })
 

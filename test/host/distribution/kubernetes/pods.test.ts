@@ -51,7 +51,7 @@ it.each([
   [404, null],
   [409, null],
   [429, 'refused'],
-])('an eviction that gets HTTP %i returns %s', async (status, reason) => {
+])('a pod eviction that gets HTTP %i reports the error: %s', async (status, reason) => {
   expect(await evictPod(responding(status), POD)).toBe(reason)
 })
 

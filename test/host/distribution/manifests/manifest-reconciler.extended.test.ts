@@ -78,7 +78,7 @@ async function server(
 
 const [ONE, TWO] = ['kind: One', 'kind: Two']
 
-describe('the manifest reconciler, with one app on disk and no other manifest in the store,', () => {
+describe('the manifest reconciler', () => {
   const [shop, bar, till] = [named('shop', ONE), named('bar', TWO), named('till', '')]
 
   function named(name: string, text: string) {
@@ -147,7 +147,7 @@ describe('the manifest reconciler, with one app on disk and no other manifest in
     await expect.poll(downloads).toHaveLength(2)
   })
 
-  test('lets the guard process withdraw outdated manifests while a pass hangs', async () => {
+  test('lets the watchdog process withdraw outdated manifests while a pass hangs', async () => {
     const { content, order, seen } = started()
     const stalled = Promise.withResolvers<null>()
     onTestFinished(() => stalled.resolve(null))
@@ -201,7 +201,7 @@ describe.each(['k3s', 'k0s'] as const)('the manifest reconciler for %s', (kind) 
     expect(seen('shop')).toBe('left alone')
   })
 
-  test('withdraws all manifests when the daemon’s pipe to the guard process closes', async () => {
+  test('withdraws all manifests when the daemon’s pipe to the watchdog process closes', async () => {
     const { directory, write, seen } = disk(kind)
     for (const name of ['shop', 'bar']) write(name, ONE)
     startManifestGuard(directory).release()
@@ -236,7 +236,7 @@ test('a manifest that cannot be fetched is a problem on a server, and an agent f
   expect(existsSync(directory.path)).toBe(false)
 })
 
-test('a manifest is written once, however long its lease is renewed', async () => {
+test('a manifest file is written only once, however often the permission to apply it is renewed', async () => {
   const { order, seen, logged } = await server('k3s')
   await order({ shop: ONE, bar: TWO })
   await expect.poll(() => [seen('shop'), seen('bar')]).toEqual([ONE, TWO])

@@ -18,9 +18,6 @@ it.for<[string, string[], string[], boolean]>([
     false,
   ],
   ['one has a link-local IPv4 address', ['192.0.2.1:51871'], ['169.254.7.7', '2001:db8::2'], false],
-])(
-  'haveCommonIpVersion detects whether two machines share an IP version when %s',
-  ([, endpoints, own, expected]) => {
-    expect(haveCommonIpVersion(endpoints, own)).toBe(expected)
-  },
-)
+])('the check whether two machines share an IP version returns $3 if %s', ([, endpoints, own, expected]) => {
+  expect(haveCommonIpVersion(endpoints, own)).toBe(expected)
+})

@@ -7,7 +7,7 @@ it.each([
   ['[{"dev":"tailscale0"}]\n', 'tailscale0'],
   ['[{"type":"local","dev":"lo"}]\n', null],
   ['', null],
-])('a route lookup that prints %j finds the device %s', async (stdout, device) => {
+])('the `ip route get` output %j is parsed as the outgoing device %s', async (stdout, device) => {
   expect(await routedDevice(Promise.resolve({ stdout }))).toBe(device)
 })
 

@@ -21,9 +21,9 @@ const link = (ifname: string, mtu: number, ...addresses: [string, number][]): Ip
   addr_info: addresses.map(([local, prefixlen]) => ({ family: 'inet', local, prefixlen })),
 })
 
-describe('the check for routes that overlap the mesh CIDR', () => {
+describe('the check for routes that overlap the mesh CIDR 10.86.0.0/16', () => {
   it.each([['10.86.0.0/16'], ['10.86.3.0/24'], ['10.86.3.4'], ['10.0.0.0/8'], ['10.86.0.0/15']])(
-    'finds %s',
+    'reports the route %s',
     (dst) => {
       expect(overlappingRoute(CIDR, [route('default'), route(dst)], 'muster0')).toEqual(route(dst))
     },
@@ -36,7 +36,7 @@ describe('the check for routes that overlap the mesh CIDR', () => {
     ['10.85.255.0/24'],
     ['192.168.0.0/16'],
     ['10.87.0.0'],
-  ])('ignores %s', (dst) => {
+  ])('ignores the route %s', (dst) => {
     expect(overlappingRoute(CIDR, [route(dst)], 'muster0')).toBeNull()
   })
 
@@ -155,7 +155,7 @@ it('the Service CIDR gets a lowest-priority route through the mesh interface', (
   expect(serviceRoutes('muster0', [])).toBe('')
 })
 
-describe('parseSurvey', () => {
+describe('the parser of the host’s interfaces and routes', () => {
   it('parses the JSON output of ip, and skips empty entries', () => {
     const links = '[{"ifname":"lo","mtu":65536,"flags":["UP"],"addr_info":[]},{}]'
     const routes = '[{"type":"unicast","dst":"default","gateway":"192.0.2.1","dev":"eth0"}]'

@@ -28,9 +28,9 @@ it('a CIDR with several routes is assigned to the first gateway', () => {
 it.each([
   ['a route to another peer’s address', route('0500560A', '0200560A', 'FFFFFFFF')],
   ['a route that covers the mesh CIDR', route('0000000A', '0200560A', '000000FF')],
-  ['everything', route('00000000', '0200560A', '00000000')],
+  ['a default route', route('00000000', '0200560A', '00000000')],
   ['a route with a gateway outside the mesh', route('00012A0A', '010200C0', '00FFFFFF')],
   ['a malformed routing table line', 'muster0\tx\ty\n'],
-])('no peer gets allowed IPs from %s', (_, line) => {
+])('no WireGuard peer gets allowed IPs from %s', (_, line) => {
   expect(behind(line)).toEqual({})
 })

@@ -113,7 +113,7 @@ describe('the generated `wg set` command', () => {
     )
   })
 
-  it('keeps an active beacon peer, and removes one that an earlier daemon left', () => {
+  it('keeps an active port discovery peer, and removes one that an earlier daemon left', () => {
     const beacon = { ...UNKNOWN, endpoint: '192.0.2.7:4001', keepaliveS: KEEPALIVE_S }
     const peers = new Map([
       ['B', beacon],
@@ -139,7 +139,7 @@ describe('the generated `wg set` command', () => {
   })
 })
 
-describe('parseEndpoint', () => {
+describe('the WireGuard endpoint parser', () => {
   it.each([
     ['192.0.2.1:51871', '192.0.2.1:51871'],
     ['[2001:DB8:0::1]:51871', '[2001:db8::1]:51871'],
@@ -153,8 +153,8 @@ describe('parseEndpoint', () => {
     ['an IPv4 loopback address', '127.0.0.1:51871'],
     ['the IPv6 loopback address', '[::1]:51871'],
     ['an IPv4-mapped loopback address', '[::ffff:127.0.0.1]:51871'],
-    ['nowhere', '0.0.0.0:51871'],
-    ['everyone', '255.255.255.255:51871'],
+    ['the unspecified address', '0.0.0.0:51871'],
+    ['the broadcast address', '255.255.255.255:51871'],
     ['a multicast address', '224.0.0.251:5353'],
     ['a link-local address without a zone', '[fe80::1]:51871'],
     ['an address inside the mesh', '10.86.3.4:51871'],

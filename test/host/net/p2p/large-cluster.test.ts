@@ -5,7 +5,7 @@ import { nextPauseMs, shouldAnswer } from '../../../../src/host/net/p2p/discover
 import { pauseMs } from '../../../../src/host/net/p2p/relay/relay-dialling.ts'
 
 describe('in a large cluster', () => {
-  it('a relayed peer is dialled directly even at the connection target, but after disconnected peers', () => {
+  it('a relayed peer is dialled directly even if there are enough connections, but after disconnected peers', () => {
     const absent = Array.from({ length: 5 }, (_, id) => ({
       id,
       written: null,

@@ -46,7 +46,7 @@ async function wireguard(peers: readonly string[]) {
   return { mesh, beacons, heard, port: socket.address().port }
 }
 
-it('a machine relayed by a rendezvous learns its public UDP port, and removes the beacon afterwards', async () => {
+it('a machine relayed by a rendezvous learns its public UDP port, and removes the temporary WireGuard peer afterwards', async () => {
   const point = await points.open()
   const rendezvous = [String(point.addresses()[0])]
   const token = makeToken(randomBytes(32), 3, 'shop-12', null)
@@ -108,7 +108,7 @@ async function ask(observer: PortObserver, key: Uint8Array, source = HOME) {
   return { near: near as Stream, frames, served, word: await frames.receive(textSchema, signal) }
 }
 
-it('the port observer matches a real WireGuard initiation only to the request with the same key', async () => {
+it('the rendezvous’ UDP port discovery matches a real WireGuard initiation only to the request with the same key', async () => {
   const observer = new PortObserver()
   const [one, other] = [await ask(observer, RECEIVER), await ask(observer, randomBytes(32))]
   expect([one.word, other.word]).toEqual(['yes', 'yes'])
@@ -120,14 +120,14 @@ it('the port observer matches a real WireGuard initiation only to the request wi
   await other.served
 })
 
-it('the port observer accepts UDP from a different address than the TCP connection', async () => {
+it('the rendezvous’ UDP port discovery accepts UDP from a different address than the TCP connection', async () => {
   const observer = new PortObserver()
   const { frames } = await ask(observer, RECEIVER)
   observer.saw(INITIATION, { address: '198.51.100.9', port: 40_001 }, performance.now())
   expect(await frames.receive(textSchema, signal)).toBe('198.51.100.9:40001')
 })
 
-it('the port observer rejects invalid requests, and limits each client address separately', async () => {
+it('the rendezvous’ UDP port discovery rejects invalid requests, and limits each client address separately', async () => {
   const observer = new PortObserver()
   expect((await ask(observer, randomBytes(31))).word).toBe('no')
   const words: string[] = []

@@ -8,7 +8,7 @@ test.each([
   ['across an octet boundary in a large network', '10.1.1.0', ['10.1.7.7/16'], '10.1.0.255', '10.1.1.1'],
   ['next to the shared address itself', '10.1.1.0', ['10.1.1.0/32', '10.1.7.7/16'], '10.1.0.255', '10.1.1.1'],
 ])(
-  'neighboursOf picks nearby hosts for announcing the shared address %s',
+  'ARP announcements of the shared address target nearby hosts %s',
   (_where, address, own, first, second) => {
     expect(neighboursOf(address, own).slice(0, 2)).toEqual([first, second])
   },

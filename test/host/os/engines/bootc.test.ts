@@ -32,7 +32,7 @@ describe.each(['ostree', 'composefs'] as const)('with %s and a manually queued r
   })
   afterEach(() => machine.remove())
 
-  it('a newly armed image still gets its trial boot', async () => {
+  it('a new OS image still gets its trial boot', async () => {
     const target = machine.target('v3')
     await engine.stage(target)
     await engine.arm({ attempt: 2, digest: target.digest })

@@ -16,7 +16,7 @@ const disks: readonly (readonly [string, () => Disk])[] = [
 
 if (cgpt === null) leaveOut('on the real cgpt', 'CGPT_BIN')
 
-describe.each(disks)('Flatcar on %s', (name, make) => {
+describe.each(disks)('an OS upgrade of Flatcar on %s', (name, make) => {
   const made: FlatcarFake[] = []
   afterEach(async () => {
     for (const machine of made.splice(0)) await machine.remove()

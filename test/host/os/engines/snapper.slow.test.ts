@@ -20,7 +20,7 @@ const kinds: readonly (readonly [string, () => Snapshots])[] = [
 
 if (snapper === null) leaveOut('on the real snapper', 'SNAPPER_BIN, or a kernel with btrfs')
 
-describe.each(kinds)('with the snapper engine on %s,', (name, make) => {
+describe.each(kinds)('with snapper-based OS upgrades on %s,', (name, make) => {
   slotContract({
     name: `transactional-update with health-checker, on ${name}`,
     death: 'died',

@@ -20,7 +20,7 @@ function cutBefore(word: string): void {
 }
 const { digest } = new RaucFake(false).target('v2')
 
-it('a power cut before the update tool sets the next boot leaves no trial, and arming can be retried', async () => {
+it('a power cut before the update tool sets the next boot starts no trial boot, and the step can be retried', async () => {
   await (await machine.engine()).stage(machine.target('v2'))
   const { run } = machine.shell
   cutBefore('mark-active')
@@ -66,14 +66,14 @@ it('a rollback that was interrupted before the update tool ran completes when re
   expect(fallback).toMatchObject({ attempt: 1, reason: 'unhealthy', evidence: 'sick' })
 })
 
-it('a slot that another program overwrote after staging cannot be armed', async () => {
+it('a slot that another program overwrote after staging cannot be set to boot next', async () => {
   await (await machine.engine()).stage(machine.target('v2'))
   await machine.shell.run('rauc', ['install', '/bundles/v3.raucb'])
   const arm = (await machine.engine()).arm({ attempt: 1, digest })
   await expect(arm).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_NOT_STAGED' })
 })
 
-it('a corrupt engine state file fails with MUSTER_E_SLOT_LAYOUT', async () => {
+it('a corrupt OS upgrade state file fails with MUSTER_E_SLOT_LAYOUT', async () => {
   writeFileSync(machine.record, '{"version":1')
   await expect((await machine.engine()).status()).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_LAYOUT' })
 })

@@ -74,7 +74,7 @@ describe('the image reference', () => {
   })
 })
 
-describe('the image source', () => {
+describe('the OS image source', () => {
   it.each([
     ['oci:quay.io/a/b:1', 'registry'],
     ['docker://quay.io/a/b:1', 'registry'],
@@ -84,7 +84,7 @@ describe('the image source', () => {
     ['dir:/root', 'directory'],
     ['file:/a.img', 'file'],
     ['https://shop.test/a.img', 'address'],
-  ])('%s is of the kind %s', (text, kind) => {
+  ])('%s is classified as "%s"', (text, kind) => {
     expect(parseSource(text).kind).toBe(kind)
   })
 
@@ -185,7 +185,7 @@ describe('planning a layer extraction', () => {
   it.each([
     ['a parent directory at the start', [file('../etc/passwd')]],
     ['a parent directory in the middle', [file('a/../../b')]],
-    ['absolute', [file('/etc/passwd')]],
+    ['an absolute path', [file('/etc/passwd')]],
     ['through a symlink in the same layer', [link('a'), file('a/b')]],
     ['through a link of a lower layer', [file('out/passwd')]],
     ['a whiteout through a link', [file('out/.wh.passwd')]],
@@ -270,7 +270,7 @@ describe('kernel architecture detection', () => {
     ],
     [null, gzipSync(head(() => undefined))],
     [null, head(() => undefined)],
-  ])('recognises %s', (architecture, bytes) => {
+  ])('returns %s for the header of a kernel file (case %$)', (architecture, bytes) => {
     expect(kernelArchitecture(bytes)).toBe(architecture)
   })
 

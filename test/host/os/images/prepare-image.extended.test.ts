@@ -89,7 +89,7 @@ const trusting = () => {
   return [key]
 }
 
-describe('a slot image is prepared', () => {
+describe('a bootable OS image is prepared', () => {
   it('from a directory, with its file modes and its os-release version', async () => {
     const image = await prepareImage(wanted(`dir:${tree}`), options())
     expect(image).toMatchObject({ version: '1.2', digest: digestOf(await readFile(image.path)) })
@@ -227,7 +227,7 @@ describe('a slot image is prepared', () => {
   })
 })
 
-describe('image preparation rejects', () => {
+describe('OS image preparation rejects', () => {
   const arm = containerOf([Buffer.alloc(1_024)], { architecture: 'arm64' })
   const refused = (what: PrepareRequest, code: string, more: Partial<PrepareOptions> = {}) =>
     expect(prepareImage(what, options(more))).rejects.toMatchObject({ code })

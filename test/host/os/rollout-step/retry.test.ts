@@ -109,7 +109,7 @@ it('a trial boot that a power cut interrupts is retried exactly once', async () 
   await order({ kind: 'wait' }, { fallback: expect.objectContaining({ attempt: 2 }) })
 })
 
-it('after a power cut at any step, an image is reported as staged only if it can be armed', async () => {
+it('after a power cut at any step, an image is reported as staged only if it can be set to boot next', async () => {
   await slots.stop()
   await machine.engine().stage(v2)
   for (let step = 0; machine.running.version === 'v1'; step++) {
@@ -128,7 +128,7 @@ it('an OS image is set to boot again in the next attempt if the maintenance wind
 })
 
 it.each(['rest', 'stage'] as const)(
-  'a machine keeps its current image if its rollout step changes to "%s" before the reboot',
+  'a machine keeps its OS image if its rollout step is set back to "%s" before the reboot',
   async (kind) => {
     await order({ kind: 'stage' }, { staged: 1 })
     await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
@@ -148,7 +148,7 @@ it('a machine keeps its current image if the rollout is cancelled before the reb
   expect(await reboot()).toBe('v1')
 })
 
-it('a cancelled image is disarmed even if no API server is available for uncordoning', async () => {
+it('a cancelled OS image no longer boots next, even if no API server is available for uncordoning', async () => {
   await order({ kind: 'stage' }, { staged: 1 })
   await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
   restore = () => Promise.reject(new Error('the API server is away'))
@@ -157,7 +157,7 @@ it('a cancelled image is disarmed even if no API server is available for uncordo
   expect(await reboot()).toBe('v1')
 })
 
-it('a machine is uncordoned even if its cancelled image cannot be disarmed', async () => {
+it('a machine is uncordoned even if the boot of its cancelled OS image cannot be undone', async () => {
   await order({ kind: 'stage' }, { staged: 1 })
   await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
   writeFileSync(machine.layout.passive, 'broken')

@@ -32,7 +32,7 @@ const fetching = {
 const SUM = 'a'.repeat(64)
 const COMMIT = Buffer.from('v2').toString('hex').padEnd(64, '0')
 
-describe('the slot engine', () => {
+describe('the OS upgrade backend', () => {
   it.each<[SlotKind, string, () => FakeOs, string]>([
     ['ostree', 'ref:debian:v2', () => new OstreeFake(), 'ostree pull debian v2'],
     ['rpm-ostree', 'ref:fedora:v2', () => new RpmOstreeFake(), 'rpm-ostree rebase --bypass-driver fedora:v2'],
@@ -160,7 +160,7 @@ it('an up-to-date MicroOS finishes its upgrade without a reboot', async () => {
   await machine.remove()
 })
 
-describe('a `ref:` source', () => {
+describe('an OS-specific upgrade source (`ref:`)', () => {
   it('identifies the image if it is immutable, and otherwise gets a timestamp', async () => {
     const named = async (source: string, kind: SlotKind) => (await offer(source, kind)).images[0]?.digest
     expect(await named('ref:pc-kernel=2', 'snap')).toBe('pc-kernel=2')

@@ -33,7 +33,7 @@ const entropy = () => fc.uint8Array({ minLength: 32, maxLength: 32 })
 const flip = (value: Uint8Array, bit: number): Uint8Array =>
   value.map((byte, index) => (index === (bit >> 3) % value.length ? byte ^ (1 << (bit & 7)) : byte))
 
-describe('signatures', () => {
+describe('a node’s Ed25519 signatures', () => {
   it('verify only for the original signer and message', () => {
     fc.assert(
       fc.property(bytes(), bytes(), fc.nat(), (message, other, bit) => {
@@ -90,7 +90,7 @@ describe('signatures', () => {
   })
 })
 
-describe('hashes', () => {
+describe('the protocol’s hashes', () => {
   it('are SHA-256 in hexadecimal', () => {
     expect(asAlice.hash(new TextEncoder().encode('abc'))).toBe(
       'ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad',

@@ -54,7 +54,7 @@ describe('Node label and taint sync', () => {
     ['topology.kubernetes.io/zone', true],
     ['node-role.kubernetes.io/worker', false],
     ['kubernetes.io/anything', false],
-  ])('lets the kubelet set the label %s itself: %s', (label, may) => {
+  ])('passes the label %s as a kubelet flag only if a kubelet may set it (%s)', (label, may) => {
     expect(isForKubelet(label)).toBe(may)
   })
 
@@ -63,7 +63,7 @@ describe('Node label and taint sync', () => {
     ['a:NoExecute', { key: 'a', effect: 'NoExecute' }],
     ['a=b', null],
     ['a:Sometimes', null],
-  ])('parses or rejects the taint %s', (text, taint) => {
+  ])('parses the taint "%s" as %j', (text, taint) => {
     expect(parseTaint(text)).toEqual(taint)
   })
 

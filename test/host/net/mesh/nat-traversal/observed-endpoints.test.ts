@@ -12,7 +12,7 @@ const seenAt = (...endpoints: (string | null)[]): ObservedEndpoint[] =>
   endpoints.map((endpoint) => ({ endpoint, dialled: null }))
 const outside = (observations: readonly ObservedEndpoint[]) => publicEndpoints(observations, own, PORT)
 
-describe('a machine', () => {
+describe('in NAT traversal, a machine', () => {
   it('on the same LAN as all peers announces no public endpoint', () => {
     expect(outside(seenAt('192.168.1.10:51871', '192.168.1.10:51871'))).toEqual({ endpoints: [], nat: null })
   })

@@ -66,7 +66,7 @@ it('a UDP relay client opens only once the other side has a client too', { timeo
   }, SOON)
 })
 
-it('a direct connection gets no UDP relay ticket', async () => {
+it('a directly connected peer gets no ticket for the UDP relay', async () => {
   const relay = await peers.start()
   const a = await peers.start({ listen: [], peers: [relay.address] })
   await vi.waitFor(() => expect(a.network.connected()).toHaveLength(1), SOON)

@@ -44,7 +44,7 @@ it.each<[string, Ways, boolean]>([
   ['at an unknown location', [null, null], false],
   ['of which one is still off', [{ via: 'x' }, null], false],
   ['when there are none besides this machine', [], false],
-])('remote-site detection classifies servers %s', (_, ways, areElsewhere) => {
+])('a machine concludes that it is at another site than servers %s: $2', (_, ways, areElsewhere) => {
   expect(judged(ways)).toBe(areElsewhere)
 })
 

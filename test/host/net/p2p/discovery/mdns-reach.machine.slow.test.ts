@@ -110,7 +110,7 @@ it.each([
   ['a link-local address', { eth0: [on('169.254.7.1'), on('fe80::1')] }, undefined],
   ['IPv6 alone', { eth0: [on('fd78::1'), on('fe80::1')] }, undefined],
 ])(
-  'the mDNS interface check reports a problem only if multicast is unusable, on a machine with %s',
+  'the mDNS check reports a problem only if multicast is unusable (machine with %s, problem: $2)',
   (_, interfaces, code) => {
     expect(multicastProblem(['192.168.78.1'], interfaces)?.code).toBe(code)
   },

@@ -23,7 +23,7 @@ it.each([
   [{ slot: 'recovery' }, null, false, {}],
   [{ slot: null, fell: 'boots' }, null, false, {}],
 ] as const)(
-  'afterBoot updates the GRUB counters for a boot of %j (last fallback: %s, reboots again: %s)',
+  'after a boot of %j with the previous fallback %s, muster updates GRUB’s counters and reboots again: %s',
   (booted, stoodIn, isAgain, changes) => {
     const env = new Map(stoodIn === null ? [] : [['muster_stood_in', stoodIn]])
     expect(afterBoot(booted, env)).toEqual({ changes, isAgain })
@@ -35,7 +35,7 @@ it.each([
   ['1', true, 1],
   ['2', true, null],
   ['x', false, null],
-])('a trial boot with muster_tries=%s (booted: %s) has %s tries left', (count, isBooted, left) => {
+])('GRUB’s muster_tries=%s (new image running: %s) means %s trial boots left', (count, isBooted, left) => {
   expect(triesLeft(new Map([['muster_tries', count]]), isBooted)).toBe(left)
 })
 

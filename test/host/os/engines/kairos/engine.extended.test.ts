@@ -31,7 +31,7 @@ async function machineOn(grub: Grub, active: PreparedImage = v1): Promise<Kairos
   return machine
 }
 
-describe.each<Grub>(['muster', 'kairos'])('the Kairos engine with the GRUB configuration of %s', (grub) => {
+describe.each<Grub>(['muster', 'kairos'])('a Kairos OS upgrade with the GRUB configuration of %s', (grub) => {
   it('keeps a new image on trial until it is confirmed', async () => {
     const machine = await machineOn(grub)
     await machine.engine().stage(v2)
@@ -161,7 +161,7 @@ describe('the recovery image', () => {
   })
 })
 
-describe('before it changes any slot, the Kairos engine rejects', () => {
+describe('before it changes any slot, the Kairos upgrade backend rejects', () => {
   it('an image with the wrong digest', async () => {
     const machine = await machineOn('muster')
     const damaged = join(machine.root, 'damaged.img')
@@ -184,7 +184,7 @@ describe('before it changes any slot, the Kairos engine rejects', () => {
     expect((await machine.engine().status()).staged).toBeNull()
   })
 
-  it('arming an image that is not staged or has changed since staging', async () => {
+  it('activating an image that is not staged or has changed since staging', async () => {
     const machine = await machineOn('muster')
     const arm = () => machine.engine().arm({ attempt: 1, digest: v2.digest })
     await expect(arm()).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_NOT_STAGED' })
@@ -224,7 +224,7 @@ describe('before it changes any slot, the Kairos engine rejects', () => {
   })
 })
 
-it('every operation of the Kairos engine is idempotent', async () => {
+it('every operation of the Kairos upgrade backend is idempotent', async () => {
   const machine = await machineOn('muster')
   for (let i = 0; i < 2; i++) await machine.engine().stage(v2)
   for (let i = 0; i < 2; i++) await machine.engine().arm({ attempt: 1, digest: v2.digest })

@@ -29,11 +29,11 @@ const ways: Readonly<Record<string, (machine: KairosTestMachine) => Promise<void
     await giveUp(machine)
     await machine.boot()
   },
-  'after its trial, and still runs': async (machine) => {
+  'after its trial, but not yet rebooted': async (machine) => {
     await upgrade(machine, unhealthy, 1)
     await giveUp(machine)
   },
-  'after it was kept, and still runs': async (machine) => {
+  'after confirmation, but not yet rebooted': async (machine) => {
     await upgrade(machine, unhealthy, 1)
     await machine.engine().confirm(1)
     await giveUp(machine)

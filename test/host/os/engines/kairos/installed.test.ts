@@ -40,7 +40,7 @@ function setUp(): Fixture {
   return { disk, path: here, visits: () => visits }
 }
 
-it('the on-demand slot partition is mounted for one read at a time, and results are cached', async () => {
+it('a normally unmounted OS slot partition is mounted for one read at a time, and results are cached', async () => {
   const { disk, path, visits } = setUp()
   const [text, size, digest] = await Promise.all([disk.read(path), disk.size(path), disk.digest(path)])
   expect([String(text), size, digest.length]).toEqual(['one', 3, 64])
@@ -49,7 +49,7 @@ it('the on-demand slot partition is mounted for one read at a time, and results 
   expect(visits()).toBe(3)
 })
 
-it('the on-demand slot partition is mounted once for a batch of writes, which clears the cache', async () => {
+it('a normally unmounted OS slot partition is mounted once for a batch of writes, which clears the cache', async () => {
   const { disk, path, visits } = setUp()
   expect(await disk.size(path)).toBe(3)
   await disk.writable(async () => {

@@ -7,7 +7,7 @@ const read = (header: string): unknown[] =>
 
 it.each([
   [
-    'Gitea’s',
+    'Gitea’s header',
     'Bearer realm="https://git.example.org/v2/token",service="container_registry",scope="*", Basic realm="Gitea Container Registry"',
     [
       ['bearer', { realm: 'https://git.example.org/v2/token', service: 'container_registry', scope: '*' }],
@@ -15,7 +15,7 @@ it.each([
     ],
   ],
   [
-    'Forgejo’s',
+    'Forgejo’s header',
     'Bearer realm="https://git.example.org/v2/token", Basic',
     [
       ['bearer', { realm: 'https://git.example.org/v2/token' }],
@@ -49,7 +49,7 @@ it.each([
       ],
     ],
   ],
-  ['Nexus’', 'BASIC realm="Sonatype Nexus"', [['basic', { realm: 'Sonatype Nexus' }]]],
+  ['Nexus’ header', 'BASIC realm="Sonatype Nexus"', [['basic', { realm: 'Sonatype Nexus' }]]],
   [
     'a challenge next to a token68 challenge',
     'Negotiate YII+/==, Basic realm = lab',
@@ -63,7 +63,7 @@ it.each([
     'Bearer realm=https://a.example/token?a=b',
     [['bearer', { realm: 'https://a.example/token?a=b' }]],
   ],
-  ['none', '', []],
+  ['an empty header', '', []],
   ['parameters without a scheme', 'realm="https://a.example/token"', []],
   [
     'two challenges with unparsable text between them',
