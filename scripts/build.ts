@@ -2,7 +2,7 @@
  * `npm run build`: the bundle, and two packages of it that need neither Node nor npm on the machine. A tarball, which
  * unpacks below a prefix such as /usr/local, and where dpkg-deb is, a Debian package (debian.ts), whose prefix is /usr:
  *
- *     bin/muster            what people start; beside it agent-provider-muster for kairos-agent
+ *     bin/muster            the launcher, next to agent-provider-muster for kairos-agent
  *     lib/muster/           the bundles and the Node that they were tested with
  *     lib/muster/carried/   in the tarball: what systems with another C library, or few tools, lack (carried.ts)
  *     lib/systemd/          the units and their preset, where systemd looks below either prefix

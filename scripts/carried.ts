@@ -39,10 +39,7 @@ const TOOLS: Readonly<Record<string, readonly string[]>> = {
 const SYSTEM_DIRECTORIES = ['/usr/bin', '/usr/sbin', '/bin', '/sbin']
 const MUSL: Readonly<Record<string, string>> = { x64: 'x86_64', arm64: 'aarch64' }
 
-/**
- * Node is tried out, because a glibc may be there and too old, or without the library of C++. On a system with
- * musl another one's loader is made for some program of its own.
- */
+/** Probes Node, because glibc may be too old or lack libstdc++, or its loader may belong to another program on musl. */
 const CHOOSE = `# Read by bin/muster.
 lacks=no
 if [ -e /lib/ld-musl-${MUSL[process.arch]}.so.1 ] || ! "$node" --version >/dev/null 2>&1; then
@@ -57,7 +54,7 @@ if [ $lacks = yes ]; then PATH=$home/carried/tools:$PATH; else PATH=$PATH:$home/
 export PATH
 `
 
-/** Starts a program by the carried loader. @param program below carried/ @param up from script to carried/ */
+/** Starts a program through the bundled loader. `program` is relative to carried/, and `up` leads there from the script. */
 const byLoader = (program: string, up: string): string => `#!/bin/sh
 self=$(command -p readlink -f -- "$0")
 home=\${self%${up}}
@@ -115,7 +112,7 @@ export function carry(directory: string, licences: string): string[] {
     copyFileSync(library, place(`${HOME}/lib/${basename(library)}`, 0o644))
   for (const program of found) {
     const tool = basename(program)
-    // Some distributions link wireguard-go statically: it needs no loader, and the loader does not take it.
+    // Some distributions link wireguard-go statically: it needs no loader, and the loader rejects it.
     if (isStatic.has(program)) {
       copyFileSync(program, place(`${HOME}/tools/${tool}`, 0o755))
       continue
@@ -133,7 +130,7 @@ export function carry(directory: string, licences: string): string[] {
 function licencesOf(files: readonly string[]): string {
   // dpkg knows some files by their paths from before Debian's usr-merge.
   const paths = files.map((file) => [realpathSync(file), realpathSync(file).replace(/^\/usr/, ''), file])
-  // It reads the lists of all packages each time: one call for all files saves most of the build's time.
+  // dpkg reads all package lists on each call, so one call for all files saves most of the build time.
   const { stdout: owned } = execaSync('dpkg', ['-S', ...new Set(paths.flat())], { reject: false })
   const owners = new Map(
     [...owned.matchAll(/^([^:,\s]+)(?:[:,].*)?: (\/.*)$/gm)].map(([, name = '', path = '']) => [path, name]),

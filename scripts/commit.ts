@@ -8,7 +8,7 @@ export interface Commit {
   readonly name: string
   /** UTC, as 20261226093000. */
   readonly time: string
-  /** Of all commits up to it that the clone has. */
+  /** The number of commits in the clone, up to this commit. */
   readonly count: number
 }
 

@@ -1,5 +1,5 @@
 /**
- * The Debian package: the tarball's files below /usr, and what Debian wants beside them. The scripts in the
+ * The Debian package: the tarball's files below /usr, and Debian's metadata. The scripts in the
  * folder debian say what happens when the package is installed, updated, removed and purged
  * (docs/installing.md).
  */
@@ -22,10 +22,10 @@ import packageJson from '../package.json' with { type: 'json' }
 import { ROOT, replaceFile } from './bundle.ts'
 import { type Commit, commitOf, debianVersion } from './commit.ts'
 
-/** Debian's names of the processors for which there is the pinned Node. */
+/** Debian's names of the CPU architectures for which the pinned Node exists. */
 const ARCHITECTURES: Readonly<Record<string, string>> = { x64: 'amd64', arm64: 'arm64' }
 
-/** What Node needs, then the programs that make the mesh, and the group of those who may use the daemon. */
+/** Node's libraries, the mesh tools, and the tool that creates the `muster` group. */
 const DEPENDS = 'libc6 (>= 2.28), libgcc-s1, libstdc++6 (>= 9), iproute2, passwd, wireguard-tools'
 /** arping announces the shared address, and restic and rsync copy volumes. The others build and install an image. */
 const RECOMMENDS = [
@@ -39,10 +39,10 @@ const RECOMMENDS = [
  */
 const SUGGESTS = 'wireguard-go, etcd-server, etcd-client, qemu-user-static, npm'
 
-/** Whoever publishes the package answers for it, and says so as Debian's own tools want it. */
+/** The maintainer comes from the same environment variables that Debian's own tools use. */
 const MAINTAINER = `${process.env.DEBFULLNAME || 'muster'} <${process.env.DEBEMAIL || 'root@localhost'}>`
 
-/** Files that people change: dpkg asks before it replaces them, and keeps them until the package is purged. */
+/** The conffiles: dpkg asks before it replaces them, and keeps them until the package is purged. */
 const CONFFILES = [
   { from: 'config/muster.default', to: 'etc/default/muster', mode: 0o644 },
   { from: 'usr/share/muster/muster.initd', to: 'etc/init.d/muster', mode: 0o755 },
@@ -84,7 +84,7 @@ export function debianPackage(
     else copyFileSync(join(ROOT, from), target)
     chmodSync(target, mode)
   }
-  // People put the cluster's settings here.
+  // The directory for the user's configuration.
   mkdirSync(join(directory, 'etc/muster'))
   writeFileSync(join(directory, 'usr/share/doc/muster/copyright'), COPYRIGHT)
   const commit = commitOf(ROOT)
@@ -117,7 +117,7 @@ export function debianPackage(
   return made
 }
 
-/** What `dpkg --verify` goes by. */
+/** The checksums that `dpkg --verify` uses. */
 const checksums = (directory: string): string =>
   globSync('usr/**', { cwd: directory, withFileTypes: true })
     .filter((entry) => entry.isFile())

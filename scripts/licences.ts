@@ -1,4 +1,4 @@
-/** The licences of what a bundle contains: one text with every package's name, version, terms and words. */
+/** Collects the name, version, licence and licence text of every bundled package into one file. */
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 
@@ -24,7 +24,7 @@ function licenceOf(directory: string): string {
   return `${[`${name} ${version}, ${license}`, ...words].join('\n\n')}\n`
 }
 
-/** Node's own licence, from the package that brings Node; its address where npm has removed the file. */
+/** Returns Node's licence text from its npm package, or the licence's URL if npm has removed the file. */
 export function nodeLicence(root: string, version: string): string {
   const file = join(root, `node_modules/node-linux-${process.arch}/LICENSE`)
   return existsSync(file)

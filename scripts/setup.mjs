@@ -1,11 +1,11 @@
 /**
- * The first word of every npm script: makes sure that node_modules is what package-lock.json says, so that
+ * Runs first in every npm script. It ensures that node_modules matches package-lock.json, so that
  * `npm run demo` and `npm test` work in a fresh checkout on a machine that has no more than an older Node and
- * npm. Hence plain JavaScript without dependencies. Everything it says goes to standard error: a script's
+ * npm. Hence plain JavaScript without dependencies. All its output goes to standard error: a script's
  * standard output may be a document.
  *
- * Among the packages is the Node that runs everything else. The scripts go on with `exec env node`: env, for
- * the shell remembers where it found the first `node`; exec, so that a signal reaches what runs.
+ * One package is the pinned Node. The scripts continue with `exec env node`: `env` bypasses the path that
+ * the shell has cached for `node`, and `exec` lets signals reach the program.
  */
 import { spawnSync } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'
@@ -28,7 +28,7 @@ if (process.env.npm_config_user_agent?.startsWith('yarn/'))
 const reason = whyIncomplete()
 if (reason !== null) install(reason)
 
-/** @returns null where everything is there. npm keeps a lock file of what it installed. */
+/** Returns null if all packages are installed, according to npm's lock file in node_modules. */
 function whyIncomplete() {
   const wanted = packagesOf('package-lock.json')
   const installed = packagesOf('node_modules/.package-lock.json')

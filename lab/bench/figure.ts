@@ -4,7 +4,7 @@ export interface Figure {
   readonly name: string
   readonly unit: string
   readonly samples: readonly number[]
-  /** Null where the figure only explains another. */
+  /** Null for an informational figure. */
   readonly target: { readonly bound: 'below' | 'at-least'; readonly value: number } | null
 }
 

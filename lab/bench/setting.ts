@@ -12,14 +12,14 @@ import { StatusWatch } from '../machines/watch.ts'
 export interface Bench {
   readonly program: MusterProgram
   readonly runs: number
-  /** On stderr. */
+  /** Prints a line to stderr. */
   say(line: string): void
 }
 
 export interface Setting {
   readonly lab: Lab
   readonly watch: StatusWatch
-  /** Only before daemons start. */
+  /** Call it only before the daemons start. */
   configure(options: Partial<ConfigurationOptions>): void
 }
 

@@ -1,4 +1,4 @@
-/** What `muster upgrade` sends of the real system, from a laptop to a daemon, counted at the laptop's card. */
+/** Measures the bytes that `muster upgrade` uploads for a real OS image, at the laptop's network interface. */
 import { cp, mkdtemp, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { buildDisk, SOURCES, systemOf, writeCloudConfig } from '../boot/built-disk.ts'
@@ -19,7 +19,7 @@ const LAN_MEGABITS = 1_000
 const INTO_SLOT =
   'mkdir -p /run/initramfs/cos-state/cOS && ln -s "$0" /run/initramfs/cos-state/cOS/active.img'
 
-/** The goals are for a system with k3s, as people build it. K3S_BIN brings that. */
+/** The targets assume an OS image that contains k3s. Set K3S_BIN to include it. */
 export async function updates(bench: Bench): Promise<Figure[]> {
   await installMissing('boot', bench.say)
   const directory = await mkdtemp('/var/tmp/muster-bench-updates-')
@@ -79,7 +79,7 @@ async function send({ lab }: Setting, disk: string, slot: string | null) {
   await machines.start(member)
   await machines.stop()
   const key = await type(laptop, `operator new ${DISK_PATH}/key.pem`)
-  await until('the key is let in', () => type(member, `operator add ${key} --yes`), {
+  await until('the key is authorized', () => type(member, `operator add ${key} --yes`), {
     timeoutMs: 300_000,
     everyMs: 1_000,
   })

@@ -1,5 +1,5 @@
 /**
- * How much later muster starts on encrypted disks, after a power cut of two machines that open each other.
+ * How much later muster starts on encrypted disks, after a power cut of two machines that unlock each other.
  * Their clocks are slowed, so that computing costs about what it would on a small PC, and each wait counts in full.
  * It needs root, two idle cores and some 40 minutes: `npm run lab -- cold-start`.
  */

@@ -1,4 +1,4 @@
-/** The containers of one compose project, as a user handles and sees them. */
+/** Controls and inspects the containers of one Compose project. */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'

@@ -115,7 +115,7 @@ async function killAndStart(project: Project): Promise<string | false> {
   const was = before.get(index ?? 0)
   if (victim === undefined || was === undefined) return false
   await project.docker('kill', victim)
-  await until('the others have another leader and miss the killed', async () => {
+  await until('the others elect a leader, and report the killed node', async () => {
     const others = await poll(project)
     const successor = commonLeader(others)
     const isMissed = ({ nodes }: StatusDocument): boolean =>

@@ -12,7 +12,7 @@ export async function installTools(directory: string): Promise<Record<string, st
   const bin = join(await cached('tools', PACKAGES.join(' '), install), 'bin')
   mkdirSync(directory, { recursive: true })
   writeFileSync(join(directory, 'config.json'), JSON.stringify({ cliPluginsExtraDirs: [bin] }))
-  // BuildKit would need buildx. Debian 12 has none, and Compose refuses conda-forge's, which tells no version.
+  // BuildKit would need buildx. Debian 12 has none, and Compose refuses conda-forge's, which reports no version.
   return { DOCKER_CONFIG: directory, DOCKER_BUILDKIT: '0', PATH: `${bin}:${process.env.PATH}` }
 }
 

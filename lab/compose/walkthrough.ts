@@ -114,7 +114,7 @@ class Scenario {
     await this.#untilHealthy()
     for (const name of SERVERS)
       await until(
-        `${name} has no remark`,
+        `${name} has no problem`,
         async () => {
           const { self, problems } = await this.#clone.status(name)
           assert.deepEqual({ name: self.name, problems }, { name, problems: [] })
@@ -332,7 +332,7 @@ class Scenario {
 
   async #survivesLossOf(name: string): Promise<void> {
     await until(
-      `the others have a leader, and miss ${name}`,
+      `the others have a leader, and see ${name} as down`,
       async () => {
         const { cluster, nodes } = await this.#clone.status()
         return (

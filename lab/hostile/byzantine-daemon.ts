@@ -1,6 +1,6 @@
 /**
- * A machine of the lab that holds the token and lies. It has the real protocol and a real key of its own, and
- * says nothing true. The nodes that it lies to show what it does.
+ * A malicious lab machine. It has the token, its own key and the real protocol, but forges every message.
+ * The logs of the attacked nodes show what it sends.
  *
  *     node lab/hostile/byzantine-daemon.ts --token FILE --directory DIR --peers IP,IP…
  */

@@ -41,7 +41,7 @@ export function learn(known: Knowledge, message: Message): void {
 const recordOf = (keys: Keys, { networkId, expect }: Knowledge, id: NodeId, seq: number): NodeRecord =>
   boast(keys, { id, seq, network: networkId, expect, name: 'liar' })
 
-/** Forged promises and acceptances, an invented genesis and plan. */
+/** Forges promises, acceptances, a genesis and a plan. */
 export function answerTo(keys: Keys, random: Random, known: Knowledge, message: Message): Message[] {
   const forged = keys.crypto.sign(randomBytes(random, 8))
   switch (message.kind) {

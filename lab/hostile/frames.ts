@@ -18,7 +18,7 @@ export async function breakFrames(peer: string, psk: Uint8Array): Promise<void> 
   const small = encode.single(encodeMessage({ kind: 'genesis.pull' })).subarray()
   const attacks = [
     encode.single(new Uint8Array(2 * MESSAGE_BYTES_MAX), { maxDataLength: 4 * MESSAGE_BYTES_MAX }).subarray(),
-    // A length that never ends.
+    // An unterminated length prefix.
     new Uint8Array(64).fill(0xff),
     Buffer.concat(Array<Uint8Array>(FLOOD).fill(small)),
   ]

@@ -1,5 +1,5 @@
 /**
- * What containerd does with archives of images, as far as a power cut matters. It unpacks an image for its first
+ * Imitates containerd's image import, as far as a power cut matters. It unpacks an image for its first
  * container, and never again. It syncs its record of that, but the files only with `sync_fs`. Here a copy of the
  * archive stands for those files.
  */

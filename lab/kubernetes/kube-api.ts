@@ -1,4 +1,4 @@
-/** What muster and the tests need of the Kubernetes API: nodes, pods, secrets, config maps, readiness. */
+/** The part of the Kubernetes API that muster and the tests use: nodes, pods, secrets, config maps, readiness. */
 import type { IncomingMessage } from 'node:http'
 import * as z from 'zod'
 import { errorText } from '../../src/core/base/error-text.ts'

@@ -8,7 +8,7 @@ import { childrenOf, signal } from './lab-machine.ts'
 import type { MusterProgram } from './program.ts'
 import { until } from './until.ts'
 
-/** What differs between kinds of labs. */
+/** The operations that differ between namespace and loopback labs. */
 export interface HostAccess {
   readonly name: string
   /** The host's number, starting at 1. */

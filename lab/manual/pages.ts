@@ -1,4 +1,4 @@
-/** Reads commands and files out of the README and the pages, so that tests type what people are told to. */
+/** Extracts commands and files from the README and the manual, so that tests run the documented text. */
 import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 

@@ -15,7 +15,7 @@ export const ORIGIN = `10.77.0.${MACHINES + 1}:8000`
 export const SHARED_ADDRESS = '10.77.0.100'
 
 export const FOLDER = `${SHARED_PATH}/origin`
-/** Where commands are typed, and write. */
+/** The working directory of all commands. */
 export const HOME = `${DISK_PATH}/home`
 export const OWN_FILE = '/etc/muster/muster.yaml'
 export const OPERATOR_KEY = `${HOME}/operator.key`
@@ -67,7 +67,7 @@ export const CONFIGURATIONS = {
   },
 } as const
 
-/** Nobody has their private halves. */
+/** Public keys whose private keys do not exist. */
 const PUBLIC_KEYS = [
   '12D3KooWMXdAP28BjXFyVsHJFjgwWjpHcp61dwpLeMDEUw5VFMDb',
   '12D3KooWRvsTFVMfwH24Ah7Vb4RxuDQPq36Rr1URQ5duxKeh13jg',
@@ -166,10 +166,10 @@ export const FOR_SUBCOMMANDS: readonly Row<string>[] = [
   [/file/, [path('secret.txt')]],
 ]
 
-/** For what no row knows. */
+/** Fallback values for arguments that no row matches. */
 export const ANY_WORDS: readonly string[] = ['Drawn', '1', '10s', `${HOME}/folder`, url('hook')]
 
-/** Mistakes. None is the name of a host, an image or a program, so none leads anywhere. */
+/** Invalid values. None names a host, an image or a program, so none can reach outside the lab. */
 export const WRONG_WORDS: readonly string[] = [
   '',
   '-1',

@@ -91,7 +91,7 @@ describe('untrusted text from peers', () => {
     await lab().start()
     lab().daemon.current = statusOf('\x1b[5mblink\x1b[0m')
     const { stdout } = await run(['status', '--socket', lab().socket], { stdout: new Screen(true) })
-    // biome-ignore lint/suspicious/noControlCharactersInRegex: that is what is looked for
+    // biome-ignore lint/suspicious/noControlCharactersInRegex: the test searches for them
     const sequences = new Set(stdout.match(/\x1b[^m]*m?/g))
     expect([...sequences].sort()).toEqual(
       ['\x1b[1m', '\x1b[22m', '\x1b[2m', '\x1b[31m', '\x1b[32m', '\x1b[33m', '\x1b[39m'].sort(),

@@ -67,7 +67,7 @@ it('the webhook is notified within two minutes when a server and an agent go dow
   })
   const at = Date.now()
   for (const host of off) await host.stop()
-  const lost = await untilSeen(hosts, 'somebody tells of both', () =>
+  const lost = await untilSeen(hosts, 'alerts for both machines', () =>
     receivedEvents().length < 2 ? null : receivedEvents(),
   )
   expect(lost.map(({ event, severity }) => `${event} ${severity}`).sort()).toEqual([
@@ -76,9 +76,7 @@ it('the webhook is notified within two minutes when a server and an agent go dow
   ])
   expect(Date.now() - at).toBeLessThan(IN_TIME_MS)
   for (const host of off) await host.startDaemon()
-  await untilSeen(hosts, 'somebody tells that they are back', () =>
-    receivedEvents().length < 4 ? null : true,
-  )
+  await untilSeen(hosts, 'alerts that both are back', () => (receivedEvents().length < 4 ? null : true))
   expect(
     receivedEvents()
       .slice(2)
@@ -91,10 +89,10 @@ it('the webhook is notified when quorum is lost and regained', { timeout: 900_00
   const [one, two, three, four] = [cluster.host(1), cluster.host(2), cluster.host(3), cluster.host(4)]
   const before = receivedEvents().length
   await cluster.lab.cut([one, cluster.host(5)], [two], [three], [four])
-  const lost = await untilSeen([one], 'somebody tells of the loss', () => receivedEvents()[before])
+  const lost = await untilSeen([one], 'an alert for the lost quorum', () => receivedEvents()[before])
   expect(lost).toMatchObject({ event: 'quorum.lost', message: expect.stringContaining('no leader') })
   await cluster.lab.heal()
-  await untilSeen(hosts, 'somebody tells that it is back', () =>
+  await untilSeen(hosts, 'an alert for the regained quorum', () =>
     receivedEvents().find(({ event }) => event === 'quorum.regained'),
   )
   // An event is sent again if its delivery is not acknowledged in time.

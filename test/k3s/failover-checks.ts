@@ -98,7 +98,7 @@ export function failoverChecks(failing: () => FailingCluster): void {
       await make(LEASES, { metadata: { name }, spec: { holderIdentity: `${host.name}_5c2f` } })
 
     await cluster.lab.powerOff(victim)
-    await until('Kubernetes is told', () => eventsOf('failover.told').length > 0, { timeoutMs: TIMEOUT_MS })
+    await until('failover is applied', () => eventsOf('failover.told').length > 0, { timeoutMs: TIMEOUT_MS })
 
     expect(await podStates()).toEqual({
       elsewhere: 'ready: True',

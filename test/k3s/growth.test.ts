@@ -28,7 +28,7 @@ describe('a single-machine cluster', () => {
       const here = hosts.slice(0, count)
       await startAll(here.slice(count - 2))
       const servers = await expectOneCluster(cluster, here, count)
-      const view = await untilView(here, 'all there', (seen) => seen.size === count, TIMEOUT_MS)
+      const view = await untilView(here, 'all have joined', (seen) => seen.size === count, TIMEOUT_MS)
       expect(genesisOf(view)).toBe(genesis)
       expect(await servers.at(-1)?.raw(`${NOTE}/first-day`)).toContain('by one machine')
     }

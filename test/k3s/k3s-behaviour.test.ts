@@ -169,7 +169,7 @@ describe('k3s', () => {
   })
 
   itNeeds(['node'], 'sets the Ready and EtcdIsVoter conditions on every server’s Node', async () => {
-    await a.until('three voters in their conditions', async () => {
+    await a.until('three Nodes have EtcdIsVoter', async () => {
       const nodes = await a.nodes()
       return (
         nodes.length === 3 &&

@@ -131,7 +131,7 @@ export function manifestChecks(of: () => ManifestCluster): void {
     await powerOn(leader, 3)
     expect(await uidOf(leader, 3)).toBe(uid)
     await muster(other, 'rollout', 'rollback', '--settings', '--yes')
-    await other.untilStatus('it goes back', ({ rollout }) => rollout?.number === 2, TIMEOUT_MS)
+    await other.untilStatus('the rollback is accepted', ({ rollout }) => rollout?.number === 2, TIMEOUT_MS)
     const { stdout } = await other.muster(['config', 'print', '--plan'])
     expect(stdout).not.toContain('MOTTO')
     expect(stdout).toContain(createHash('sha256').update(shop(3)).digest('hex'))

@@ -66,7 +66,7 @@ describe('a Rollout created through the Kubernetes API', () => {
           },
           { describe: () => seen },
         )
-      await server.until('Rollouts are known', async () => (await server.call('GET', PATH)).status === 200)
+      await server.until('the CRD is served', async () => (await server.call('GET', PATH)).status === 200)
       const wrong = { ...resource, spec: { ...spec, images: ['v2'] } }
       expect(await server.call('POST', PATH, wrong)).toMatchObject({ status: 422 })
       expect(await server.call('POST', PATH, resource)).toMatchObject({ status: 201 })

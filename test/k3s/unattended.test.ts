@@ -79,7 +79,7 @@ async function clientOn(host: LabHost): Promise<(name: string) => Promise<unknow
   expect(stdout, stderr).toContain(`https://${ADDRESS}:6443`)
   const kubeconfig = cluster.lab.share('kubeconfig', stdout)
   return (name) =>
-    untilSeen(hosts, `the shared address takes ${name}`, async () => {
+    untilSeen(hosts, `the shared address accepts ${name}`, async () => {
       const { status } = await callApi(host, 'POST', MAPS, { kubeconfig, body: { metadata: { name } } })
       return status === 201 || status === 409
     })

@@ -28,7 +28,7 @@ it.each([DISK_PATH, '/etc', '/var/lib'])(
   'a lab power cut keeps synced data in %s and loses unsynced data',
   async (path) => {
     // Any program on this computer may sync all file systems between the write and the cut.
-    const left = await until('a cut loses something', async () => {
+    const left = await until('a power cut loses data', async () => {
       await sh(host, `cd ${path}; rm -f a b; echo unsynced > a; echo synced > b; sync b`)
       await lab.powerOff(host)
       await lab.powerOn(host)

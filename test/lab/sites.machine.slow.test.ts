@@ -95,7 +95,7 @@ describe('the multi-site lab', () => {
     ])
     lab = await createLab({ name: 'sites', hosts: 10, config: 'x\n', program: IDLE, topology: sites })
     for (const index of [1, 2, 4]) host(index).spawn([process.execPath, '-e', MIRROR])
-    await until('the mirrors answer', async () => {
+    await until('the echo servers answer', async () => {
       const listen = await Promise.all([1, 2, 4].map((index) => host(index).exec(['ss', '-ltn'])))
       return listen.every(({ stdout }) => stdout.includes(':7946') && stdout.includes(':443'))
     })

@@ -108,7 +108,7 @@ async function writeConfigMap(name: string): Promise<void> {
 
 /** Checks the cluster's health in each machine's status, with kubectl, and with requests to the app. */
 async function expectHealthy(): Promise<void> {
-  await shop.eventually('every machine says that all is well', async () => {
+  await shop.eventually('every machine reports no problem', async () => {
     for (const machine of members()) {
       const { self, cluster, nodes, distribution, problems, act } = await shop.status(machine)
       expect({

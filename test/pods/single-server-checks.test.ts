@@ -80,7 +80,7 @@ describeNeeds(['containerd', 'images'], 'in a rollout, a single server', () => {
   it('does not show an app as up while the Ingress is unreachable', async () => {
     const host = site.cluster.host(1)
     await applyDefect(host, 'forward-drop')
-    await eventually('status says so', async () =>
+    await eventually('the status reports it', async () =>
       /through\s+any\s+server/.test((await host.muster(['status'])).stdout),
     )
     await applyDefect(host, 'none')

@@ -1,4 +1,4 @@
-/** The example of Longhorn, with a customer who writes numbered rows to one of its volumes. */
+/** The Longhorn example, with a client that writes numbered rows to one of its volumes. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import * as z from 'zod'

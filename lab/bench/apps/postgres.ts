@@ -1,4 +1,4 @@
-/** The example of CloudNativePG, with a customer who writes numbered rows. */
+/** The CloudNativePG example, with a client that writes numbered rows. */
 import * as z from 'zod'
 import { example, withChartFrom } from '../../k3s/charts.ts'
 import type { LabHost } from '../../machines/host.ts'
@@ -34,7 +34,7 @@ export async function openBooks(shop: Shop, chart: string): Promise<void> {
 
 /** Once all three instances are ready. */
 export const primaryOf = (shop: Shop): Promise<LabHost> =>
-  eventually('PostgreSQL is whole', async () => {
+  eventually('PostgreSQL is healthy', async () => {
     await shop.read('/apis/postgresql.cnpg.io/v1/namespaces/default/clusters/books', Whole)
     return shop.serverCalled((await shop.machinesOf(`${PRIMARY}=primary`)).join())
   })

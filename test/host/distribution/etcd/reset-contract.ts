@@ -19,7 +19,7 @@ export function resetContract(
     await a.untilHealthy()
     await a.etcdctl('put', 'last words', 'before the fire')
     await c.stop()
-    await a.until('it knows how far its log goes', ({ healthy, logIndex }) => !healthy && logIndex !== null)
+    await a.until('it reports its log position', ({ healthy, logIndex }) => !healthy && logIndex !== null)
     await a.leave()
     const reset = a.order('reset', { epoch: 2 })
     await a.runUntilKilled(reset, 'datastore.kept')
