@@ -178,7 +178,7 @@ class Nemesis {
       since = isRecovered(view, this.#fleet.hosts.length) ? (since ?? now) : null
       return since !== null && now - since >= LASTING_MS
     }
-    const now = await this.#watch.until('a whole cluster', hasLasted, TIMEOUT_MS)
+    const now = await this.#watch.until('a healthy cluster', hasLasted, TIMEOUT_MS)
     return since ?? now
   }
 
@@ -286,7 +286,7 @@ class Nemesis {
       const theirs = new Map([...view].filter(([index]) => servers.some((host) => host.index === index)))
       return isReady(theirs, servers.length) && isDistributed(theirs, servers.length)
     }
-    await this.#watch.until('calm', isHealthy, RECOVERY_MS).catch(notInTime)
+    await this.#watch.until('healthy servers', isHealthy, RECOVERY_MS).catch(notInTime)
   }
 
   async #heal(): Promise<void> {

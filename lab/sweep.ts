@@ -1,4 +1,4 @@
-/** `npm run lab -- sweep`: cuts the power at seeded moments in the lives of k3s clusters, which must come back by themselves. */
+/** `npm run lab -- sweep`: cuts the power at seeded moments in the lifecycle of k3s clusters, which must recover by themselves. */
 import { randomInt } from 'node:crypto'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,8 +1,5 @@
-/** Waits for what real processes and timers bring about. */
+/** Polls an assertion that depends on real processes or timers. */
 import { vi } from 'vitest'
 
-/**
- * Vitest's own limit is a second, which a busy machine may need for one file. This one ends only endless
- * waits.
- */
+/** Vitest's default of one second is too short on a busy machine. This timeout only ends hung tests. */
 export const eventually = <T>(claim: () => T | Promise<T>): Promise<T> => vi.waitFor(claim, 120_000)

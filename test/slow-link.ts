@@ -1,4 +1,4 @@
-/** Slow lines on loopback: to a busy machine, or to one far away. */
+/** TCP proxies on loopback that imitate a busy or a distant machine. */
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 
@@ -7,14 +7,14 @@ export interface SlowLink {
   close(): void
 }
 
-/** To a port of this machine. Holds up the first answer over each connection. */
+/** Forwards to a local port, and delays the first response on each connection. */
 export const slowLink = (to: number, heldMs: number): Promise<SlowLink> =>
   openLink(to, (near, far) => {
     near.pipe(far)
     setTimeout(() => far.pipe(near), heldMs)
   })
 
-/** To a port of this machine. Delays everything, each way. */
+/** Forwards to a local port, and delays all data in both directions. */
 export const delayedLink = (to: number, ms: number): Promise<SlowLink> =>
   openLink(to, (near, far) => {
     near.on('data', (bytes) => setTimeout(() => far.write(bytes), ms))

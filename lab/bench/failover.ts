@@ -50,7 +50,7 @@ export async function failover(bench: Bench): Promise<Figure[]> {
       name: 'leader without power to a new leader',
       unit: 's',
       samples: afterPowerCut,
-      // The others notice only silence, and elections wait 2.5 to 4 s for that.
+      // The others detect this only by missing heartbeats, after an election timeout of 2.5 to 4 s.
       target: null,
     },
   ]

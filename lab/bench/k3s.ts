@@ -32,7 +32,7 @@ export async function k3sFormation(bench: Bench): Promise<Figure[]> {
       name: `${what}: start to ready, over by hand`,
       unit: '×',
       samples: muster.map((seconds, i) => seconds / (hand[i] ?? Number.NaN)),
-      // The real programs' own work is the same in both, so muster's share weighs less.
+      // Both runs include the real program's start-up time, which reduces muster's relative overhead.
       target: { bound: 'below', value: isReal ? 1.1 : 1.2 },
     },
     { name: `${what} by muster`, unit: 's', samples: muster, target: null },

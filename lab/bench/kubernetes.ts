@@ -15,7 +15,7 @@ import { SHARED_PATH } from '../machines/lab-machine.ts'
 import { fileIn } from '../machines/real-program.ts'
 
 export const VERSION = 'v1.33.10+k3s1'
-/** As slow as k3s. */
+/** Runs the fake at the speed of the real k3s. */
 const TIME_SCALE = 1
 
 export interface BenchKubernetes {
@@ -25,9 +25,9 @@ export interface BenchKubernetes {
   readonly program: string
   readonly args: readonly string[]
   readonly admin: Admin
-  /** Below `distribution:`. */
+  /** The configuration keys below `distribution:`. */
   readonly settings: Readonly<Record<string, unknown>>
-  /** Before the machines are switched on. */
+  /** Call it before the machines are powered on. */
   prepare(lab: Lab): Promise<void>
 }
 

@@ -38,7 +38,7 @@ export async function throughput(bench: Bench): Promise<Figure[]> {
     // Traffic makes a dead path noticeable.
     one.spawn(['ping', '-i', '0.5', meshAddress])
     await block([one, two], (other) => `ip saddr ${other.address} drop`)
-    await until('the third machine passes on UDP', (path) => path?.relay?.udp === true)
+    await until('the third machine relays UDP', (path) => path?.relay?.udp === true)
     const relayed = await repeated(runs, mesh)
     await block([one, two], () => `udp dport ${MESH_PORT} drop`)
     await until('the path is over TCP', (path) => path?.relay?.via === null)

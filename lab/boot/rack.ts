@@ -10,7 +10,7 @@ export interface RackOptions extends Omit<Hardware, 'devices'> {
   readonly registryPort: number | null
 }
 
-/** What must survive every boot. */
+/** The identities that must survive every boot. */
 interface Members {
   readonly cluster: string | null
   readonly nodes: readonly Pick<StatusDocument['nodes'][number], 'id' | 'name' | 'address' | 'role'>[]

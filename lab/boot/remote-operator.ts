@@ -69,7 +69,7 @@ export class RemoteOperator {
       `${rollout?.number} ${rollout?.target} ${rollout?.isBack}`
     const before = nameOf(await this.until('an answer', () => true))
     // A busy machine may time out. Repeating a command that it did not accept is safe.
-    await until('the order', () => this.order(...command).then(() => true), {
+    await until('the command is accepted', () => this.order(...command).then(() => true), {
       timeoutMs: TIMEOUT_MS,
       everyMs: PAUSE_MS,
     })

@@ -84,7 +84,7 @@ export async function chaos(
   await run('every other host sees it as silent', async () => {
     const at = performance.now()
     await watch.until(
-      'its silence',
+      'it is reported as unreachable',
       (view) =>
         [...only(view, rest).values()].every(
           (status) => status.nodes.find((node) => node.id === id)?.alive === false,

@@ -119,7 +119,7 @@ export class EmbeddedEtcd {
     await rebootstrap()
     await this.#process?.end()
     const done =
-      // biome-ignore lint/suspicious/noTemplateCurlyInString: k3s' own words
+      // biome-ignore lint/suspicious/noTemplateCurlyInString: k3s' own message
       'Managed etcd cluster membership has been reset, restart without --cluster-reset flag now. Backup and delete ${datadir}/server/db on each peer etcd server and rejoin the nodes'
     if (endsInOrder) throw new OrderlyExit(done)
     log('info', done)

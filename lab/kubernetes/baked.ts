@@ -1,4 +1,4 @@
-/** What differs between copies of a fake: its version, and how fast it runs. */
+/** The build-time settings of a fake: its version and its speed. */
 import * as z from 'zod'
 
 const Baked = z.object({

@@ -13,7 +13,7 @@ import { installProgram, type MusterProgram } from './program.ts'
 import { makeLabDirectory, markOf, type ProcessMark, removeLabDirectory, writeNote } from './registry.ts'
 
 export interface LabOptions {
-  /** A plain word for directory names. */
+  /** A short label for directory names. */
   readonly name: string
   readonly hosts: number
   /** The configuration that all hosts share. */

@@ -1,5 +1,5 @@
 /**
- * A lab machine as people have one: Debian under a real systemd (boot.sh), a person with sudo at a terminal,
+ * A lab machine like a user's: Debian under a real systemd (boot.sh), a person with sudo at a terminal,
  * and a `reboot` that works.
  */
 import { chownSync, constants, copyFileSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
@@ -82,12 +82,12 @@ export class DebianMachine {
     return join(this.#lab.directory, `host-${this.#host.index}/disk/root`, path)
   }
 
-  /** Copies a file of the computer into the person's home, as scp does. */
+  /** Copies a file of the computer into the user's home, as scp does. */
   receive(source: string, name: string): void {
     this.#save(name, (path) => copyFileSync(source, path, constants.COPYFILE_FICLONE))
   }
 
-  /** Saves a file in the person's home, as an editor does. */
+  /** Saves a file in the user's home, as an editor does. */
   write(name: string, text: string): void {
     this.#save(name, (path) => writeFileSync(path, text))
   }

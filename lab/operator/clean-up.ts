@@ -1,4 +1,4 @@
-/** What a person does at the end, by the manual, about whatever still waits for one. */
+/** The documented commands that resolve whatever still needs an operator at the end of a run. */
 import type { StatusRollout } from '../../src/core/status/status.ts'
 import { type LabView, leaderHost } from '../machines/view.ts'
 
@@ -13,7 +13,7 @@ const isOpen = (rollout: StatusRollout | null): rollout is StatusRollout =>
 export const isIdle = (view: LabView): boolean =>
   [...view.values()].every(({ act, rollout, beside }) => act === null && !isOpen(rollout) && !isOpen(beside))
 
-/** @param isStalled the plan has not changed for long, so what is under way may never end by itself */
+/** @param isStalled the plan has not changed for a long time, so the current operation may never finish */
 export function hintsFor(view: LabView, isStalled: boolean): Fix[] {
   const machine = leaderHost(view)
   const status = view.get(machine ?? 0)

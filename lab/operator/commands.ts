@@ -1,4 +1,4 @@
-/** Command lines, drawn from the verbs, arguments and flags that the command itself declares. */
+/** Generates random command lines from the subcommands, arguments and flags that the CLI declares. */
 import type { Argument, Command, Option } from 'commander'
 import type { Random } from '../../sim/engine/random.ts'
 import { wholeCommand } from '../../src/cli/command.ts'
@@ -7,7 +7,7 @@ import { musterKeys } from '../../src/config/merging/schema.ts'
 import { clusterKeys, isList, rightValue } from './keys.ts'
 import { ANY_WORDS, CONTEXT, FOR_SUBCOMMANDS, samplesFor, WRONG_WORDS } from './samples.ts'
 
-/** With the reason. Verbs that never end are drawn: the operator interrupts them. */
+/** The excluded subcommands, with the reason. Endless subcommands are included, and get interrupted. */
 export const NOT_DRAWN: Readonly<Record<string, string>> = {
   up: 'it is the daemon, which the lab starts and stops',
   reset: 'it makes a member a new machine, on purpose',
@@ -34,7 +34,7 @@ export async function allSubcommands(): Promise<CliCommand[]> {
   const below = (group: Command, words: readonly string[]): CliCommand[] =>
     group.commands.flatMap((command) => {
       const path = [...words, command.name()]
-      // `events` is a verb, and has one below it.
+      // `events` is a command, and also has a subcommand.
       const isSubcommand = command.commands.length === 0 || command.options.length > 0
       return [...(isSubcommand ? [{ name: path.join(' '), command }] : []), ...below(command, path)]
     })
@@ -42,13 +42,10 @@ export async function allSubcommands(): Promise<CliCommand[]> {
   return below(await whole, [])
 }
 
-/**
- * A careful person types right values, and means it. A careless one types more flags, wrong values, and too
- * few or too many arguments.
- */
+/** `careful` generates valid commands. `careless` adds flags, invalid values and wrong argument counts. */
 export type Mode = 'careful' | 'careless'
 
-/** The words after `muster`. @param key for the verbs that take one; by default any */
+/** Returns the arguments after `muster`. @param key the configuration key to use; random by default */
 export function drawLine(verb: CliCommand, mode: Mode, random: Random, key?: string): string[] {
   const isCareless = mode === 'careless'
   const orWrong = (word: string): string =>
@@ -81,7 +78,7 @@ export function drawLine(verb: CliCommand, mode: Mode, random: Random, key?: str
   return key === undefined ? [...remotely, ...line] : line.filter((word) => !word.startsWith('--key='))
 }
 
-/** Per mille. */
+/** Returns the probability of passing this option, per mille. */
 function chanceOf({ long, mandatory }: Option, mode: Mode): number {
   const isNeeded = mandatory || long === '--yes'
   if (mode === 'careless') return isNeeded ? 850 : 300
@@ -89,7 +86,7 @@ function chanceOf({ long, mandatory }: Option, mode: Mode): number {
   return long === '--dry-run' ? 0 : 200
 }
 
-/** Null unless the verb takes keys of the configuration. */
+/** Returns null unless the subcommand takes configuration keys. */
 function keyArguments({ name }: CliCommand, mode: Mode, random: Random, given?: string): string[] | null {
   const keyOf = (fits: (key: string) => boolean): string =>
     given ??

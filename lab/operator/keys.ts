@@ -8,7 +8,7 @@ import { musterKeys, musterSchema } from '../../src/config/merging/schema.ts'
 import { keysWhere } from '../../src/core/base/setting-keys.ts'
 import { ANY_WORDS, FOR_KEYS, samplesFor } from './samples.ts'
 
-/** Those that `muster config set` changes. */
+/** The keys that `muster config set` can change. */
 export const clusterKeys = (): string[] => keysWhere(() => true)
 
 const OTHER_NETWORK = 'the machine would belong to another network, or to none'
@@ -66,7 +66,7 @@ function drawValue(path: string, schema: z.core.$ZodType, random: Random): unkno
   return oneOf(examples.length > 0 ? examples : ANY_WORDS)
 }
 
-/** What a person writes, without what the schema does before and after it. */
+/** Returns the schema of the written value, without its preprocessing and transforms. */
 function typeOf(schema: z.core.$ZodType): z.core.$ZodType {
   if (schema instanceof z.ZodOptional) return typeOf(schema.unwrap())
   if (schema instanceof z.ZodPipe) return typeOf(schema.in instanceof z.ZodTransform ? schema.out : schema.in)
@@ -81,13 +81,13 @@ const schemaAt = (key: string): z.core.$ZodType =>
     return inner
   }, musterSchema())
 
-/** Words such as 900s, 03:00, 10MB/s or v1.2.3. Paths, hosts and commands of examples lead out of the lab. */
+/** Matches values such as 900s, 03:00 or v1.2.3. Example paths, hosts and commands could lead out of the lab. */
 const SAFE = /^([\w-]+|\d\d:\d\d|\w+\/s|v\d[\w.+]+)$/
 
 const examplesOf = (key: string): unknown[] =>
   EXAMPLES.flatMap(([path, value]) => (path === key && SAFE.test(String(value)) ? [value] : []))
 
-/** By key, also those that are commented out. */
+/** The example values by key, including those that are commented out. */
 const EXAMPLES = readExamples(readFileSync(join(import.meta.dirname, '../../config/reference.yaml'), 'utf8'))
 
 function readExamples(reference: string): (readonly [string, unknown])[] {

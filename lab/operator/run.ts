@@ -1,7 +1,4 @@
-/**
- * The random operator at work: forms a cluster whose machines have different files, plays the steps, and
- * tidies up as the manual says. Whether a command is obeyed or refused is not judged.
- */
+/** Forms a cluster, runs the random steps, and cleans up as documented. A refused command is not a failure. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseDocument, stringify } from 'yaml'
 import { DEFAULTS } from '../../src/config/merging/schema.ts'
@@ -17,21 +14,21 @@ import type { OperatorSite } from './site.ts'
 import { FOUNDERS, type Step, stepText } from './steps.ts'
 
 /**
- * The operator's patience is counted in the time that `muster status` takes, so that a busy machine plays the
+ * Timeouts are multiples of the time that `muster status` takes, so that a busy machine plays the
  * same scenario more slowly. A command that takes longer than the first goes on in another terminal. After the
  * second it is interrupted, as it must be with `--watch`.
  */
 const WATCHED = 4
 const INTERRUPTED = 30
-/** At the end, without a change of the plan. */
+/** How long the final clean-up waits for the plan to change. */
 const STALLED = 60
 const PACE_LEAST_MS = 400
-/** One slow answer must not make the operator watch a page for minutes. */
+/** One slow response must not stretch the timeouts to minutes. */
 const PACE_MOST_MS = 2_000
 const TERMINALS = 4
-/** Of each cure. */
+/** The limit applies to each fix. */
 const TRIES = 3
-/** In steps. */
+/** Measured in steps. */
 const LOOK_EVERY = 10
 /** Far above what any condition takes, also on a busy machine. */
 const TIMEOUT_MS = 600_000
@@ -39,7 +36,7 @@ const TIMEOUT_MS = 600_000
 /** This machine's own daemon, whichever cluster a drawn `context use` has chosen. */
 const LOCAL = `--socket=${DEFAULTS.socket}`
 
-/** The second is a daemon's answer to an exception of its own, the third a line of a stack trace. */
+/** Matches signs of a bug, including a daemon's internal error response and a line of a stack trace. */
 const BUG = /bug in muster|the daemon failed to answer|^\s+at .*muster[\w-]*\.mjs:\d+/m
 const FAILED = /bug in muster|"event":"(core\.failed|daemon\.rejection)"|"how":"failed"/
 
@@ -50,7 +47,7 @@ export class RandomOperator {
   readonly hintsRun: (readonly string[])[] = []
   readonly #site: OperatorSite
   readonly #tell: (line: string) => void
-  /** Those whose daemons must be running. */
+  /** The machines whose daemons must be running. */
   readonly #started = new Set<LabHost>()
   readonly #terminals = new Set<Promise<unknown>>()
   readonly #faults: string[] = []
@@ -63,7 +60,7 @@ export class RandomOperator {
     this.#tell = tell
   }
 
-  /** @throws at the first fault */
+  /** @throws at the first violation */
   async play(steps: readonly Step[]): Promise<void> {
     this.#note('founding')
     await this.#found()
@@ -83,8 +80,8 @@ export class RandomOperator {
     for (const host of founders)
       await site.giveFile(host, host.index === 2 ? 'token-only.yaml' : 'first-day.yaml')
     await Promise.all(founders.map((host) => this.#start(host)))
-    await this.#until('the cluster is founded', (view) => isHealthy(view, FOUNDERS))
-    // Every machine is the operator's own computer, too, for commands with --cluster. A backup is at hand.
+    await this.#until('the cluster has formed', (view) => isHealthy(view, FOUNDERS))
+    // Sets up an operator key and a context on every machine, for commands with --cluster, and saves a backup.
     const first = site.host(1)
     await this.#insist(['operator', 'new', OPERATOR_KEY])
     const key = await this.#insist(['operator', 'public', OPERATOR_KEY])
@@ -145,7 +142,7 @@ export class RandomOperator {
     return this.#type(host, words, '')
   }
 
-  /** On the first machine, again until it is obeyed: an election may be under way. @returns its output */
+  /** Retries a command on the first machine until it succeeds, in case of an election. @returns its output */
   #insist(words: readonly string[]): Promise<string> {
     return this.#until(`muster ${words.join(' ')}`, async () => {
       const { exitCode, stdout } = await this.#announce(this.#site.host(1), words)
@@ -176,7 +173,7 @@ export class RandomOperator {
   async #tidy(): Promise<void> {
     const { hosts } = this.#site
     this.#note('tidying up')
-    // A rotation shuts out a machine that still waited for its admission. The status says to give it the new token.
+    // A rotation locks out a machine that still waited for its admission. The status says to give it the new token.
     const members = (await this.#until('the first machine answers', (view) => view.get(1) ?? false)).nodes
     for (const host of hosts.slice(FOUNDERS))
       if (!members.some(({ name, role }) => name === host.name && role !== 'pending')) await this.#join(host)
@@ -194,7 +191,7 @@ export class RandomOperator {
       for (const { machine, words } of fixes) {
         tried.push(words.join())
         await this.#announce(this.#site.host(machine), [...words, LOCAL])
-        // A cure needs a moment to show in the status.
+        // A fix needs a moment to show in the status.
         await sleep(WATCHED * this.#paceMs)
       }
       return false
@@ -202,7 +199,7 @@ export class RandomOperator {
     this.#note('ready')
   }
 
-  /** At the first machine, whose page's port is never drawn. A bug in the page becomes a problem there. */
+  /** Uses the first machine, whose dashboard port is never randomised. A rendering bug becomes a problem there. */
   async #lookAround(): Promise<void> {
     const host = this.#site.host(1)
     const began = performance.now()
@@ -225,7 +222,7 @@ export class RandomOperator {
     return new Map((await Promise.all(all)).flat())
   }
 
-  /** Ends at a fault as well, so that nobody waits for a daemon that has failed. */
+  /** Also ends on a violation, so that the run does not wait for a failed daemon. */
   async #until<T>(what: string, look: (view: LabView) => T | false | Promise<T | false>): Promise<T> {
     let view: LabView = new Map()
     const outcome = await until(
@@ -275,7 +272,7 @@ export class RandomOperator {
 const isHealthy = (view: LabView, machines: number): boolean =>
   isReady(view, machines) && isDistributed(view, machines)
 
-/** A fault may name a neighbour that the key needs, or only their section. Without any name, all keys go. */
+/** An error may name a related key, or only the section. If it names nothing, all keys are removed. */
 function withoutRefused(keys: readonly string[], output: string): string[] {
   const faults = output.split('\n').filter((line) => line.startsWith('muster: ') && !line.includes('warning'))
   for (const depth of [Number.POSITIVE_INFINITY, 3, 2, 1]) {

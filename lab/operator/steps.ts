@@ -1,7 +1,4 @@
-/**
- * What a seed means. Steps are dealt like cards, so that one round has every verb, sets every key of the
- * cluster, and writes every key into some machine's file. They depend on the seed alone, never on an answer.
- */
+/** Derives the steps from the seed alone. Each round covers every subcommand and every configuration key. */
 import { type Random, randomFrom } from '../../sim/engine/random.ts'
 import { allSubcommands, type CliCommand, drawLine, type Mode, NOT_DRAWN } from './commands.ts'
 import { clusterKeys, keysForFiles, rightValue } from './keys.ts'
@@ -20,10 +17,10 @@ export type Step =
   | { readonly kind: 'join'; readonly machine: number }
 
 export const FOUNDERS = MACHINES - 1
-/** Machine 1 keeps the first day's file, and machine 2 the one with only the token. */
+/** Machine 1 keeps the initial configuration, and machine 2 the one with only the token. */
 const EDITED = [3, MACHINES]
 
-/** In one round. */
+/** The number per round. */
 const EDITS = 4
 const RESTARTS = 3
 const CARELESS_CHANGES = 16
@@ -45,7 +42,7 @@ function round(verbs: readonly CliCommand[], random: Random): StepFactory[] {
     (verb: CliCommand, mode: Mode, key?: string): StepFactory =>
     (machines) => ({
       kind: 'type',
-      // An agent refuses most commands, and a careful person knows that.
+      // An agent refuses most commands, so valid commands run on servers.
       machine: random.between(1, mode === 'careful' ? FOUNDERS : machines),
       words: drawLine(verb, mode, random, key),
     })
@@ -73,7 +70,7 @@ function round(verbs: readonly CliCommand[], random: Random): StepFactory[] {
   ]
 }
 
-/** For people, who may paste a command into a shell. */
+/** Formats a step so that its command can be pasted into a shell. */
 export function stepText(step: Step): string {
   const at = `node-${step.machine}`
   switch (step.kind) {

@@ -1,6 +1,6 @@
 /**
  * Derives the power cuts of one cluster from a seed. A fixed time would rarely hit the few milliseconds that matter,
- * and would hit another phase on a slower host. Each cut therefore follows a landmark event after a random delay.
+ * and would hit another phase on a slower host. Each cut therefore follows a trigger event after a random delay.
  */
 import type { Random } from '../../sim/engine/random.ts'
 
@@ -29,7 +29,7 @@ export interface Cut {
   readonly step: StepName
   readonly phase: Phase
   readonly after: Trigger
-  /** Selects the machine by the order in which the machines reach the landmark, starting at 0. */
+  /** Selects the machine by the order in which the machines reach the trigger, starting at 0. */
   readonly rank: number
   readonly delayMs: number
   /** Whether all machines lose power together. */

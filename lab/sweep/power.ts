@@ -24,7 +24,7 @@ interface Machine {
 interface Armed {
   readonly cut: Cut
   readonly oldFiles: ReadonlySet<string>
-  /** The machines that have reached the landmark, in order. */
+  /** The machines that have reached the trigger, in order. */
   readonly reached: Map<Machine, number>
 }
 
@@ -69,7 +69,7 @@ export class Power {
   }
 
   /**
-   * Triggers the remaining cuts at the end of a step, because a landmark file may have existed only between two
+   * Triggers the remaining cuts at the end of a step, because a trigger file may have existed only between two
    * polls.
    */
   cutNow(): void {
@@ -136,7 +136,7 @@ export class Power {
       const machine = [...armed.reached.keys()][armed.cut.rank]
       if (machine === undefined || machine.offUntil === null) continue
       machine.events.clear()
-      // Treat the other machines as having reached the landmark first.
+      // Treat the other machines as having reached the trigger first.
       const others = this.#machines.filter((other) => other !== machine)
       const cut: Cut = { ...armed.cut, after: 'log:datastore.started', rank: others.length }
       this.#armed.delete(armed)

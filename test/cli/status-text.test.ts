@@ -288,7 +288,7 @@ rack  …ooWBravo            alive
     expect(shown(degradedStatus(), wide, { TERM: 'dumb' })).toBe(plainText)
     const coloured = shown(degradedStatus(), wide)
     expect(coloured).toContain('\x1b[31mdegraded\x1b[39m')
-    // biome-ignore lint/suspicious/noControlCharactersInRegex: that is what colours are made of
+    // biome-ignore lint/suspicious/noControlCharactersInRegex: ANSI colour codes contain them
     expect(coloured.replace(/\x1b\[\d+m/g, '')).toBe(plainText)
   })
 

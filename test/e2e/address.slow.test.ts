@@ -43,7 +43,7 @@ async function holderNow(asked: readonly LabHost[]): Promise<LabHost> {
 /** Pings ten times a second, and returns the longest gap between replies in milliseconds. */
 async function longestGap(happens: () => Promise<void>, seconds: number, address = ADDRESS): Promise<number> {
   const asking = client.exec(['ping', '-D', '-i', '0.1', '-W', '1', '-w', String(seconds), address])
-  await untilSeen(servers, 'the client asks', async () => (await client.processes('ping')).length > 0)
+  await untilSeen(servers, 'the client is polling', async () => (await client.processes('ping')).length > 0)
   await happens()
   const { stdout } = await asking
   const times = [...stdout.matchAll(/^\[([\d.]+)\] \d+ bytes/gm)].map(([, at]) => 1_000 * Number(at))

@@ -51,7 +51,7 @@ describe('a cluster with an S3 backup bucket', () => {
     return address === null ? [] : [address]
   }
   const write = (key: string, value: string): Promise<unknown> =>
-    untilSeen(hosts, `etcd takes ${key}`, async () => {
+    untilSeen(hosts, `etcd accepts ${key}`, async () => {
       const [host] = hosts
       if (host !== undefined) await keys.put(host, addressesOf(host), key, value)
       return true
@@ -71,7 +71,7 @@ describe('a cluster with an S3 backup bucket', () => {
   it('takes a scheduled backup on exactly one server', {
     timeout: 2 * TIMEOUT_MS,
   }, async () => {
-    const { backups } = await untilSeen(hosts, 'all places have a backup', async () => {
+    const { backups } = await untilSeen(hosts, 'all locations have a backup', async () => {
       const list = await listed()
       return list.backups[0]?.places.length === hosts.length + 1 ? list : null
     })

@@ -22,7 +22,7 @@ function copyDisk(from: LabHost, to: LabHost): void {
 
 const isCloned = (host: LabHost) =>
   host.untilStatus(
-    'it knows of the other one',
+    'the clone is detected',
     ({ problems }) => problems.some(({ code }) => code === 'node.cloned'),
     TIMEOUT_MS,
   )

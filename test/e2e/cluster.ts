@@ -201,7 +201,7 @@ export async function counted(
     .reduce((sum, line) => sum + Number(line.split(' ').at(-1)), 0)
 }
 
-/** With the credentials that the driver made on that host. */
+/** An etcd client with the credentials that the daemon created on that host. */
 export const keys = keyValue(() => '/run/muster.run/etcd')
 
 /** Writes through one member, reads through another. */
@@ -214,7 +214,7 @@ export async function expectServes(hosts: readonly LabHost[], view: LabView, val
   const last = servers.at(-1)
   if (first === undefined || last === undefined) throw new Error('no server answers')
   // An election may be under way.
-  await untilSeen(hosts, `etcd takes ${value}`, async () => {
+  await untilSeen(hosts, `etcd accepts ${value}`, async () => {
     await keys.put(first.host, [first.address], 'scenario', value)
     return true
   })

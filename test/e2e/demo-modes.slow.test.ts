@@ -38,7 +38,7 @@ it('the demo downloads and verifies k3s, and explains why it uses the fake k3s i
 
 it('the demo with --keep leaves the machines running until they are cleaned up', async () => {
   const demo = start('--json', '--nodes', '1', '--keep')
-  const directory = await until('its lab', () => directoryOf(demo.process.pid))
+  const directory = await until('the demo’s lab exists', () => directoryOf(demo.process.pid))
   try {
     expect(await demo.ended, demo.output()).toBe(0)
     const { processes } = JSON.parse(readFileSync(join(directory, 'lab.json'), 'utf8'))

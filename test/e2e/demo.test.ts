@@ -37,7 +37,7 @@ function processesWith(...words: string[]): string[] {
 describe('the demo on loopback addresses', () => {
   it('forms a cluster, prints one JSON report, and cleans up', async () => {
     const demo = start('--loopback', '--json')
-    const directory = await until('its lab', () => directoryOf(demo.process.pid))
+    const directory = await until('the demo’s lab exists', () => directoryOf(demo.process.pid))
     const code = await demo.ended
     expect(code, demo.output()).toBe(0)
     const report = Report.parse(JSON.parse(await demo.stdout))
@@ -52,7 +52,7 @@ describe('the demo on loopback addresses', () => {
 
   it('cleans up when it is interrupted', async () => {
     const demo = start('--loopback', '--json')
-    const directory = await until('its lab', () => directoryOf(demo.process.pid))
+    const directory = await until('the demo’s lab exists', () => directoryOf(demo.process.pid))
     await until('a datastore', () => processesWith(directory, '--data-dir=').length > 0)
     // Like a command that a daemon runs: it names the lab's directory, but no host's.
     spawn('tail', ['-f', `${directory}/muster.yaml`], { stdio: 'ignore' })

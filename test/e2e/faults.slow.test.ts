@@ -38,7 +38,7 @@ async function sh(host: LabHost, script: string): Promise<string> {
   return stdout
 }
 
-/** Waits until the status shows it. */
+/** Waits until the status shows the problem. */
 async function untilProblem(host: LabHost, code: string): Promise<StatusDocument['problems'][number]> {
   const find = ({ problems }: StatusDocument) => problems.find((problem) => problem.code === code)
   const status = await host.untilStatus(code, (seen) => find(seen) !== undefined, TIMEOUT_MS)
@@ -350,6 +350,6 @@ it('a mesh CIDR that overlaps the LAN is reported and prevents bootstrap', async
   expect(problem.hint).toContain('vpn.cidr')
   const isHeld = ({ cluster: { id }, waitingFor }: StatusDocument) =>
     id === null && waitingFor.some((text) => text.includes('an operator to fix'))
-  await host.untilStatus('it waits for a person', isHeld, TIMEOUT_MS)
+  await host.untilStatus('the node is blocked', isHeld, TIMEOUT_MS)
   expect(logged(host, 'founding.candidate')).toEqual([])
 })

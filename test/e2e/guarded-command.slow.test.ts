@@ -31,7 +31,7 @@ describe('a guarded command on three servers', () => {
 
   const causes = async (host: LabHost): Promise<string[]> => (await historyOf(host)).map(({ cause }) => cause)
   const untilFree = () =>
-    untilView(hosts, 'no act is held', (view) =>
+    untilView(hosts, 'the lock is free', (view) =>
       [...view.values()].every(({ act, self }) => act === null && self.stage === 'ready'),
     )
   const act = (host: LabHost, words: readonly string[], ...options: string[]) =>
@@ -53,7 +53,7 @@ describe('a guarded command on three servers', () => {
     const ran = await act(a, ['/bin/true'], '--reboots')
     expect(ran.exitCode, ran.stderr).toBe(0)
     await cluster.lab.halt(a)
-    const held = await untilView([b], 'the others see who holds it', (view) =>
+    const held = await untilView([b], 'the others see the lock holder', (view) =>
       [...view.values()].every(({ act }) => act?.node === a.name),
     )
     expect(held.get(b.index)?.act).toMatchObject({ kind: 'run', node: a.name })

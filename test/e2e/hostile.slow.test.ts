@@ -58,7 +58,7 @@ describe('with a malicious peer that has the token, and an outsider that has ano
       `--peers ${peers.join()} > ${DISK_PATH}/liar.log 2>&1`,
     ]
     liar.spawn(['sh', '-c', command.join(' ')])
-    await until('the liar is there', async () => (await liarsWords()).includes('lying as'), {
+    await until('the attacker connects', async () => (await liarsWords()).includes('lying as'), {
       describe: liarsWords,
     })
     const upArguments = cluster.upWith('stranger', {
@@ -124,7 +124,7 @@ describe('with a malicious peer that has the token, and an outsider that has ano
     timeout: 2 * TIMEOUT_MS,
   }, async () => {
     const status = await stranger.untilStatus(
-      'it is told that those are no peers of its own',
+      'the outsider reports a token mismatch',
       ({ problems }) => problems.some((problem) => problem.code === 'network.peer-refused'),
       TIMEOUT_MS,
     )
@@ -152,7 +152,7 @@ describe('with a malicious peer that has the token, and an outsider that has ano
       expect(logged(host, 'node.started')).toHaveLength(1)
       expect(logged(host, 'daemon.rejection')).toEqual([])
       const history = await historyOf(host)
-      // A founder that was late was admitted before.
+      // A machine that missed the bootstrap was admitted earlier.
       const admitted = history.filter(({ cause }) => cause === 'admitted').map(({ node }) => node)
       expect(admitted.at(-1)).toBe(view.get(late.index)?.self.id)
       const ids = honest.map(({ index }) => view.get(index)?.self.id)
@@ -161,7 +161,11 @@ describe('with a malicious peer that has the token, and an outsider that has ano
     }
     for (const host of honest) {
       const before = await counted(host, 'message.refused')
-      await untilSeen(honest, 'more lies', async () => (await counted(host, 'message.refused')) > before)
+      await untilSeen(
+        honest,
+        'more forged messages',
+        async () => (await counted(host, 'message.refused')) > before,
+      )
     }
   })
 })

@@ -77,7 +77,7 @@ describe('a cluster of immutable systems', () => {
     })
     expect(status.self.stage).toBe('blocked')
     expect(status.problems.map(({ code }) => code)).toContain('state.ephemeral')
-    const view = await untilView(others, 'the others miss it', (seen) =>
+    const view = await untilView(others, 'the machine is unreachable', (seen) =>
       [...seen.values()].every(({ nodes }) => nodes.some(({ id, alive }) => id === status.self.id && !alive)),
     )
     expect(genesisOf(view)).toBe(genesis)
@@ -97,7 +97,7 @@ describe('a cluster of immutable systems', () => {
     }
     await boot(RECOVERY)
     const others = hosts.filter((each) => each !== host)
-    const view = await untilView(others, 'the others know where it is', (seen) =>
+    const view = await untilView(others, 'the others show it as in recovery', (seen) =>
       [...seen.values()].every(({ nodes }) => nodes.some(({ inRecovery, alive }) => inRecovery && !alive)),
     )
     for (const { problems } of view.values())

@@ -160,7 +160,7 @@ describe('packaging:', () => {
   })
 })
 
-/** These pages also lead into the sources, which no package has. */
+/** These pages link to the sources, which the packages do not contain. */
 const FOR_DEVELOPERS = ['docs/architecture.md', 'docs/developing.md', 'docs/protocol.md']
 
 const deadLinks = (root: string): string[] =>
@@ -291,7 +291,7 @@ describe('on three machines with different installation methods,', () => {
     expect([second.exitCode, third.exitCode], second.stdout + third.stdout).toEqual([0, 0])
     // A machine that has just returned is ready slightly before the others notice it.
     await until(
-      'all three in sight',
+      'all three are discovered',
       async () => (await host(3).exec(['muster', 'status'])).stdout.includes('formed, 3 of 3 machines'),
       { timeoutMs: TIMEOUT_MS },
     )

@@ -38,7 +38,7 @@ interface Kill {
 /** Kills and restarts the first daemon that logs the event. */
 async function killFor(event: string, hosts: readonly LabHost[]): Promise<Kill> {
   const host = await until(
-    `somebody logs ${event}`,
+    `a daemon logs ${event}`,
     () => hosts.find((each) => readFileSync(each.place.logFile, 'utf8').includes(`"event":"${event}"`)),
     {
       timeoutMs: TIMEOUT_MS,
@@ -78,7 +78,7 @@ describe('a cluster whose daemons are killed at each step of formation', () => {
     for (const event of KILL_EVENTS) kills.push(await killFor(event, hosts))
     expect(kills).toHaveLength(KILL_EVENTS.length)
     const view = await untilReady(hosts, 2 * TIMEOUT_MS)
-    await watch.until('the watch to see it, too', (seen) => seen.size === hosts.length, TIMEOUT_MS)
+    await watch.until('the status watch catches up', (seen) => seen.size === hosts.length, TIMEOUT_MS)
     watch.stop()
 
     expect(geneses).toEqual(new Set([genesisOf(view)]))

@@ -96,7 +96,7 @@ it('a remote factory reset of a server requires a safe quorum, and the machine r
 
   await away.stop()
   // The leader answers the command, so its view counts.
-  await untilSeen(members, 'the leader knows that one is silent', async () =>
+  await untilSeen(members, 'the leader sees a machine as unreachable', async () =>
     (await Promise.all([witness, target].map(statusOf))).some(
       ({ self, cluster, nodes }) => cluster.leader === self.id && nodes.some(({ alive }) => !alive),
     ),

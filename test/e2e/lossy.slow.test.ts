@@ -34,7 +34,7 @@ it('three sites with high latency and 10% packet loss form a cluster with a work
   await expectServes(cluster.lab.hosts, view, 'heard')
   const met = await untilView(
     cluster.lab.hosts,
-    'the homes are direct neighbours, and know how far apart they are',
+    'the sites have a direct path with a measured latency',
     (now) => (pathBetween(now, 2, 3)?.rttMs ?? 0) > 0 && pathBetween(now, 2, 3)?.path === 'direct',
   )
   expect(pathBetween(met, 2, 3)?.rttMs).toBeGreaterThan(120)

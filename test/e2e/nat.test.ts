@@ -6,7 +6,7 @@ import { createCluster, genesisOf, startAll, TIMEOUT_MS, untilReady, untilView }
 it('one public site and two sites behind NAT form a cluster from one configured address', async (test) => {
   const sites = await createSites([
     { nat: null, machines: [1] },
-    // Only the first machine can tell at which port WireGuard is seen.
+    // Only the first machine can observe the public WireGuard ports of the others.
     { nat: 'port-changing', machines: [2] },
     { nat: 'port-changing', machines: [3] },
   ])
@@ -22,7 +22,7 @@ it('one public site and two sites behind NAT form a cluster from one configured 
   const formed = await untilView(lab.hosts, 'one cluster', (view) => isFormed(view, 3))
   genesisOf(formed)
   await untilReady(lab.hosts)
-  await untilView(lab.hosts, 'direct paths in the mesh, also between the two homes', (view) =>
+  await untilView(lab.hosts, 'direct paths in the mesh, also between the two NAT sites', (view) =>
     [...view.values()].every(({ nodes }) => nodes.every(({ path }) => path === 'direct' || path === 'self')),
   )
 }, 600_000)

@@ -63,7 +63,7 @@ it('offline machines form their datastore with an etcd that one of them imports 
     lab.hosts.filter((each) => !hosts.includes(each)),
   )
   await startAll(hosts)
-  await untilView(hosts, 'one says what it lacks', (view) =>
+  await untilView(hosts, 'the missing etcd is reported', (view) =>
     [...view.values()].some(({ problems }) => problems.some(({ code }) => code === 'datastore.not-fetched')),
   )
   const loaded = await cluster.host(2).muster(['bundle', 'load', `${SHARED_PATH}/site.tar`])

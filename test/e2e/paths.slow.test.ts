@@ -75,14 +75,14 @@ describe('machines behind NAT routers', { timeout: 4 * TIMEOUT_MS }, () => {
     const { host, lab } = cluster
     const relayed = await startEchoSession(host(SYMMETRIC), host(DOUBLE))
     const isByUdp = (view: LabView): boolean | undefined => pathBetween(view, DOUBLE, SYMMETRIC)?.relay?.udp
-    await untilView(lab.hosts, 'the two have a lane', (view) => isByUdp(view) === true)
+    await untilView(lab.hosts, 'UDP is relayed', (view) => isByUdp(view) === true)
     const input = 'table inet wall { chain in { type filter hook input priority 0; udp dport 7946 drop; }; }'
     for (const each of [host(1), host(2)])
       expect(await each.exec(['nft', '-f', '-'], { input })).toMatchObject({ exitCode: 0 })
-    await untilView(lab.hosts, 'the lane is lost', (view) => isByUdp(view) === false)
+    await untilView(lab.hosts, 'the UDP relay is lost', (view) => isByUdp(view) === false)
     await expectProgress(relayed, 'the conversation goes on over TCP')
     for (const each of [host(1), host(2)]) await each.exec(['nft', 'delete', 'table', 'inet', 'wall'])
-    await untilView(lab.hosts, 'the two have a lane again', (view) => isByUdp(view) === true)
+    await untilView(lab.hosts, 'UDP is relayed again', (view) => isByUdp(view) === true)
     await expectProgress(relayed, 'the conversation goes on by UDP')
   })
 
@@ -93,7 +93,7 @@ describe('machines behind NAT routers', { timeout: 4 * TIMEOUT_MS }, () => {
     await expectProgress(session, 'the conversation goes on')
     await untilView(
       cluster.lab.hosts,
-      'the two are direct neighbours',
+      'the path is direct',
       (view) => pathBetween(view, FULL_CONE, DOUBLE)?.path === 'direct',
     )
   })
@@ -124,7 +124,7 @@ describe('machines behind NAT routers', { timeout: 4 * TIMEOUT_MS }, () => {
       s.on('close', () => process.exit(1))`
     from.spawn([process.execPath, '-e', client])
     const count = async (): Promise<number> => Number((await from.exec(['cat', file])).stdout)
-    await untilSeen([from, to], 'they talk', async () => (await count()) > 0)
+    await untilSeen([from, to], 'data flows', async () => (await count()) > 0)
     return { count }
   }
   const expectProgress = async (session: EchoSession, what: string): Promise<void> => {

@@ -15,7 +15,7 @@ it('two nearby sites report their direct latency, not the latency through a dist
   test.onTestFinished(() => lab.destroy(), TIMEOUT_MS)
   await startAll(lab.hosts)
   await untilReady(lab.hosts)
-  const view = await untilView(lab.hosts, 'the homes are near each other', (view) => {
+  const view = await untilView(lab.hosts, 'the sites measure a low latency', (view) => {
     const { path, rttMs } = pathBetween(view, 2, 3) ?? {}
     return path === 'direct' && rttMs !== undefined && rttMs < delayMs
   })
@@ -37,7 +37,7 @@ it('the high-latency machine among four is reported and stays an agent', async (
   test.onTestFinished(() => lab.destroy(), TIMEOUT_MS)
   await startAll(lab.hosts)
   await untilReady(lab.hosts)
-  const view = await untilView(lab.hosts, 'it is named as far', (seen) =>
+  const view = await untilView(lab.hosts, 'its high latency is reported', (seen) =>
     [...seen.values()].some(({ problems }) =>
       problems.some(({ code, message }) => code === 'spares.far' && message.includes(host(4).name)),
     ),

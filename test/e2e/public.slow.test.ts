@@ -30,7 +30,7 @@ it('machines exchange their public addresses, and keep a leader when the only co
   await cluster.lab.powerOff(written)
   await untilView(
     [2, 3].map(cluster.host),
-    'a leader that misses it',
+    'a leader sees it as unreachable',
     (view) =>
       view.size === 2 &&
       commonLeader(view) !== null &&

@@ -1,5 +1,5 @@
 /**
- * TEST_SEED=N plays another seed, and TEST_LONG=1 makes it longer. TEST_TRACE=1 prints each step
+ * TEST_SEED=N selects another seed, and TEST_LONG=1 makes it longer. TEST_TRACE=1 prints each step
  * as it is taken. lab/operator/steps.ts says what a seed means.
  */
 import { expect, it } from 'vitest'

@@ -19,7 +19,7 @@ it('a cluster forms its datastore over a relayed path, and switches to a direct 
   await untilReady(lab.hosts)
   const blocked = await untilView(
     lab.hosts,
-    'the obstacle is known',
+    'the reason for relaying is known',
     (view) => pathBetween(view, 1, 2)?.relay?.obstacle === 'blocked',
   )
   expect(pathBetween(blocked, 1, 2)).toMatchObject({ path: 'relayed', relay: { via: null } })
@@ -59,5 +59,5 @@ it('two machines that lose their direct path relay UDP through the third', {
   const isRelayed = (seen: LabView, from: number, to: number): boolean =>
     pathBetween(seen, from, to)?.relay?.via === host(3).name &&
     pathBetween(seen, from, to)?.relay?.udp === true
-  await untilView(lab.hosts, 'both go through it', (seen) => isRelayed(seen, 1, 2) && isRelayed(seen, 2, 1))
+  await untilView(lab.hosts, 'both use the relay', (seen) => isRelayed(seen, 1, 2) && isRelayed(seen, 2, 1))
 })

@@ -91,12 +91,14 @@ describe('a rollout of the operating system', () => {
     await upgrade(make('v2'))
     // Cut the leader's power before the first server reboots, so that the state in which the lock was granted no
     // longer holds.
-    const holder = await until('a server has its turn', () => holderIn(watch.view), { timeoutMs: ROLLOUT_MS })
+    const holder = await until('a server starts its step', () => holderIn(watch.view), {
+      timeoutMs: ROLLOUT_MS,
+    })
     const leader = hosts.find(({ index }) => index === leaderHost(watch.view))
     if (leader === undefined) throw new Error('there is no leader')
     expect(leader.name).not.toBe(holder)
     await machines.cutPower(leader)
-    await watch.until('another leads', (view) => anotherLeads(view, leader), TIMEOUT_MS)
+    await watch.until('a new leader', (view) => anotherLeads(view, leader), TIMEOUT_MS)
     await machines.restorePower(leader)
     expect(await ended(1)).toBe('done')
     const written = await writer.stop()
@@ -142,7 +144,7 @@ describe('a rollout of the operating system', () => {
     expect(await ended(3)).toBe('halted')
     await untilReady(hosts)
 
-    // Those before it have the image, those after it do not.
+    // Only the machines before the failed machine have the new image.
     const before = versions().filter((version) => version === 'v3').length
     expect(before).toBeLessThan(servers.length)
     expect(machines.running(victim)).toBe('v1')

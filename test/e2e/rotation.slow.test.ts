@@ -35,7 +35,7 @@ describe('a former network token', () => {
     becomeAnother(server)
     await cluster.lab.powerOn(server)
     await server.startDaemon()
-    await server.untilStatus('it waits for a person', ({ self }) => self.stage === 'blocked', WAIT_MS)
+    await server.untilStatus('the node is blocked', ({ self }) => self.stage === 'blocked', WAIT_MS)
     await stranger.startDaemon({ upArguments: cluster.upWith('pinned', { token: pinned.trim() }) })
     // The machines discover each other, and the server rejects the outsider.
     await untilSeen([server, stranger], 'they met', () => logged(stranger, 'network.stranger').length > 0)

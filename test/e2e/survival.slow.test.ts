@@ -43,7 +43,7 @@ describe('a formed cluster', () => {
     await first.startDaemon()
     await untilSeen([first], 'etcd runs', async () => (await first.processes('etcd')).length === 1)
     const alone = await first.untilStatus(
-      'alone, it says what is missing',
+      'the lone server reports what is missing',
       ({ problems }) => problems.some((problem) => problem.code === 'leader.none'),
       TIMEOUT_MS,
     )

@@ -28,7 +28,7 @@ describe('a formed cluster', () => {
     const survivors = hosts.filter((host) => host !== dead)
     await lab.powerOff(dead)
 
-    const view = await untilView(survivors, 'another leader, and the dead one known as such', (seen) => {
+    const view = await untilView(survivors, 'a new leader sees the old one as unreachable', (seen) => {
       const leader = seen.size === 2 ? commonLeader(seen) : null
       return (
         leader !== null &&

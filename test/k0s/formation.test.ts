@@ -180,7 +180,7 @@ describe('k0s controllers managed by muster', () => {
     const prepare = { revision: 2, settings: a.order('run').settings }
     await runAll(servers, { ...rotated, revision: 2, prepare })
     const wanted = [bootstrapToken('server', secret, 1), bootstrapToken('agent', agentSecret, 1)]
-    await waitFor('the new tokens alone', async () => {
+    await waitFor('only the new tokens remain', async () => {
       const names = await a.machine.names(SECRETS)
       const has = ({ id }: { readonly id: string }): boolean => names.includes(`bootstrap-token-${id}`)
       return wanted.every(has) && !Object.values(TOKENS).some(has)

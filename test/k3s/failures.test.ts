@@ -37,7 +37,7 @@ describe.concurrent('the bootstrap server', () => {
       })
       node.start().apply('initialise')
       const facts = await node.until(
-        'well again',
+        'healthy again',
         ({ healthy, problems }) => healthy && problems.length === 0,
       )
       expect(facts).toMatchObject({ dataEpoch: 1, voter: true })

@@ -1,5 +1,5 @@
 /**
- * A customer: asks each site five times a second, each time over a new connection, and waits two seconds. At the
+ * Requests each site five times a second, each time over a new connection, and waits two seconds. At the
  * site `books` it writes a row to PostgreSQL instead, twice a second. It prints a line for each request, and ends
  * with its input.
  *
@@ -12,7 +12,7 @@ import { promisify } from 'node:util'
 
 export interface Request {
   readonly site: string
-  /** When it began; milliseconds since 1970. That is also the number of its row. */
+  /** The start in Unix milliseconds, which is also the number of the written row. */
   readonly at: number
   readonly tookMs: number
   /** Null if it succeeded. */

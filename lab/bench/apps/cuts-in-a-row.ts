@@ -1,4 +1,4 @@
-/** Power cuts that last until the apps answer again. Nobody but muster moves a pod in between. */
+/** Power cuts that last until the apps answer again. Only muster moves a pod in between. */
 import { type Figure, inSeconds } from '../figure.ts'
 import { outageOf, rolesOf, type Say } from './outage.ts'
 import { operatorsMachine, primaryOf } from './postgres.ts'

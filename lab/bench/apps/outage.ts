@@ -1,4 +1,4 @@
-/** What the customer saw of a fault, and what the machine had that was hit. */
+/** Measures a fault's outage from the client's side, and lists the roles of the affected machine. */
 import * as z from 'zod'
 import type { LabHost } from '../../machines/host.ts'
 import type { Figure } from '../figure.ts'
@@ -31,7 +31,7 @@ function reportOutages(shop: Shop, site: Site, from: number, say: Say): { first:
     else outages.push({ first: at, last: at, count: 1, failure })
   }
   const second = (at: number): number => Math.round((at - from) / 100) / 10
-  // One late failure is another matter than a long outage.
+  // Separate periods distinguish one late failure from a long outage.
   const words = outages.map(
     ({ first, last, count, failure }) => `${second(first)}–${second(last)} s, ${count} × ${failure}`,
   )

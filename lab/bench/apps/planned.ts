@@ -1,4 +1,4 @@
-/** What a person does on purpose: all machines reboot in turn, or are shut down. */
+/** Planned disruptions: a rolling reboot, and a cluster shutdown. */
 import { existsSync } from 'node:fs'
 import { type LabHost, pathOn } from '../../machines/host.ts'
 import { secondsAddedByChecks } from '../../slots/check-time.ts'
@@ -43,7 +43,7 @@ export async function rebootAll(shop: Shop, say: Say): Promise<Figure[]> {
 
 export async function shutDownAndStart(shop: Shop, say: Say): Promise<Figure[]> {
   const from = Date.now()
-  // The command ends with its machine.
+  // The command is killed when its machine powers off.
   const output = shop.muster('shutdown', '--yes').catch(String)
   await haltEachWhenAsked(shop, async () => undefined)
   const off = Date.now()

@@ -1,4 +1,4 @@
-/** Three servers with the real k3s, the example app, one with a single replica, one with a volume, and a customer at the shared address. */
+/** Three servers with the real k3s, the example app, one with a single replica, one with a volume, and a client at the shared address. */
 import { spawn } from 'node:child_process'
 import { chmodSync, constants } from 'node:fs'
 import { join } from 'node:path'
@@ -29,7 +29,7 @@ export const SITES = {
 } as const
 export type Site = keyof typeof SITES
 
-/** The example's Ingress takes every name that no other has. */
+/** The example's Ingress matches every host name that no other Ingress claims. */
 const onePod = (site: Site): string =>
   EXAMPLE_APP.replaceAll(/(name|app): shop/g, `$1: ${site}`)
     .replace('the shop.', `the ${site}.`)
@@ -79,7 +79,7 @@ const Pods = z.object({
 
 export class Shop {
   readonly servers: readonly LabHost[]
-  /** All that have ended, in that order. */
+  /** The completed requests, in order of completion. */
   readonly requests: Request[] = []
   readonly sites: Site[] = []
   readonly lab: Lab
@@ -124,7 +124,7 @@ export class Shop {
     await this.muster('app', 'apply', this.lab.share(`${name}.yaml`, text), '--yes')
   }
 
-  /** For what is asked again and again: kubectl takes a core for half a second. */
+  /** Use this for polling, because each kubectl call costs 0.5 s of CPU time. */
   async read<T>(path: string, schema: z.ZodType<T>): Promise<T> {
     return schema.parse(JSON.parse((await callAs(await this.#anyServer(), ADMINS.k3s, 'GET', path)).text))
   }
@@ -151,7 +151,7 @@ export class Shop {
     return status
   }
 
-  /** @param selector of labels. @returns a name for each pod that stays */
+  /** Returns the machine of each pod that matches the label selector and is not terminating. */
   async machinesOf(selector: string): Promise<string[]> {
     const pods = await this.read(`/api/v1/pods?labelSelector=${encodeURIComponent(selector)}`, Pods)
     return pods.items.flatMap(({ metadata, spec }) =>
@@ -171,10 +171,10 @@ export class Shop {
     await host.startDaemon({ env: this.#env })
   }
 
-  /** All machines are ready and take pods, all apps are whole, and the customer is content. */
+  /** Waits until all machines are ready and schedulable, all apps are healthy, and requests succeed. */
   async untilWell(): Promise<void> {
     await this.#untilReady()
-    await eventually('all apps are whole', async () => {
+    await eventually('all apps are healthy', async () => {
       const { items } = await this.read('/apis/apps/v1/deployments', Workloads)
       const isHealthy = items.every(
         ({ metadata, spec, status }) =>
@@ -193,7 +193,7 @@ export class Shop {
     return this.requests.filter((one) => one.site === site && one.at >= from && one.failure !== null)
   }
 
-  /** Until requests have succeeded for `quietMs` on end, which began after `from`. */
+  /** Waits until the requests that began after `from` have succeeded continuously for `quietMs`. */
   async untilQuiet(from: number, quietMs: number, sites: readonly string[] = this.sites): Promise<void> {
     const isQuiet = (): boolean => {
       const failedAt =

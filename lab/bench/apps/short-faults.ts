@@ -1,4 +1,4 @@
-/** Whether failover makes a fault worse that ends by itself: each is played with it and without. */
+/** Runs each temporary fault with and without failover, to show whether failover makes it worse. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { LabHost } from '../../machines/host.ts'
 import { type Figure, inSeconds } from '../figure.ts'
@@ -24,7 +24,7 @@ async function bothWays(
 ): Promise<Figure[]> {
   const figures: Figure[] = []
   for (const after of ['never', '6s']) {
-    await eventually('the setting is taken', () =>
+    await eventually('the setting is applied', () =>
       shop.muster('config', 'set', 'failover_after', after, '--yes'),
     )
     // That is the worst case: its k3s ends when it cannot renew their lease.

@@ -10,7 +10,7 @@ const [OLD, NEW] = ['v1.30.0+k3s1', 'v1.30.4+k3s1']
 const FAILURE = 'the workloads check fails: default/till is not ready again'
 const rolloutIn = (world: TestWorld) => planIn(leaderOf(world)).plan.rollout
 
-/** The hosts answer their orders. The checks fail on the `broken` machines while these run the new version. */
+/** The fake hosts apply their desired state. Checks fail on the `broken` machines while they run the new version. */
 function checkUntil(world: TestWorld, state: string, broken: readonly Actor[]): void {
   workUntil(world, () => {
     for (const actor of world.actors) {

@@ -98,7 +98,7 @@ const bodyOf = (name: string, spec: object): object => ({
 async function create(api: ApiServerFake, name: string, spec: object = {}): Promise<void> {
   const isThere = async (): Promise<boolean> =>
     (await api.ask('POST', ROLLOUTS_PATH, bodyOf(name, spec))).status === 201
-  await until('the resource is taken', isThere, WAIT)
+  await until('the resource is accepted', isThere, WAIT)
 }
 
 async function untilPhase(api: ApiServerFake, name: string, phase: string): Promise<RolloutResource> {
@@ -134,7 +134,7 @@ describe('the Rollout controller', () => {
     expect(cluster.orders).toHaveLength(1)
 
     await api.ask('PATCH', `${ROLLOUTS_PATH}/os`, { spec: { resume: 1 } })
-    await until('it is told to go on', () => cluster.orders.length === 2, WAIT)
+    await until('the rollout is resumed', () => cluster.orders.length === 2, WAIT)
     expect(cluster.orders[1]).toMatchObject({
       command: { verb: 'rollout', to: 'resume' },
       by: { who: 'Kubernetes, Rollout os (2)' },

@@ -13,7 +13,7 @@ export const OLD = 'a'.repeat(64)
 /** muster starts in every image, and the disk has space. */
 export const NO_CHECKS = { stagedImageError: async () => null, reserveBytes: 1 } as const
 
-/** Does exactly what it is told; the test reboots it. */
+/** A fake machine that never reboots by itself. The test triggers each reboot. */
 export class TwoSlotMachine implements SlotEngine {
   readonly calls: string[] = []
   declares: EngineTraits = NO_TRAITS

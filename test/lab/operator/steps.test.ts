@@ -1,4 +1,4 @@
-/** What the random operator draws. test/e2e/random-operator.slow.test.ts types it at real daemons. */
+/** Tests the generated steps. test/e2e/random-operator.slow.test.ts runs them against real daemons. */
 import { describe, expect, it } from 'vitest'
 import { allSubcommands, NOT_DRAWN } from '../../../lab/operator/commands.ts'
 import { clusterKeys, NOT_IN_FILES, rightValue } from '../../../lab/operator/keys.ts'
@@ -14,7 +14,7 @@ const linesOf = (steps: readonly Step[]): string[] =>
 describe('the CLI fuzzer', () => {
   it('has a valid value for every configuration key', () => {
     const random = randomFrom(1, 'values')
-    // Several, because a value of a list or a section has only some of its fields.
+    // Use several seeds, because each generated list or section has only some of its fields.
     for (const key of [...musterKeys(), ...clusterKeys()])
       for (let i = 0; i < 20; i++) expect(rightValue(key, random), key).toBeDefined()
   })

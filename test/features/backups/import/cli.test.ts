@@ -1,4 +1,4 @@
-/** With a k3s to take along: test/k3s/import.test.ts. */
+/** test/k3s/import.test.ts covers the import of an existing k3s. */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'

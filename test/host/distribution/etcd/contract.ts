@@ -153,7 +153,7 @@ export function formationContract(): void {
 
   it('remove the learner of an abandoned join, but never a voter', async () => {
     const api = await lab.api()
-    await until('the cluster takes a learner', () => api.addLearner(a.clientUrl, d.peerUrl))
+    await until('etcd accepts a learner', () => api.addLearner(a.clientUrl, d.peerUrl))
     run(a, { evict: ['node-3', 'node-4'] })
     await a.until('the learner is seen', (facts) => facts.members.length === 4)
     await a.until('the learner is gone', (facts) => facts.members.length === 3)
@@ -500,7 +500,7 @@ export function machineContract(
     const before = [...events]
     node.apply('initialise')
     node.apply('run', { clusterId: node.facts.clusterId })
-    await node.until('the run order is taken', (facts) => facts.healthy)
+    await node.until('the desired state is applied', (facts) => facts.healthy)
     expect(node.etcdPid).toBe(etcdPid)
     expect(node.events).toEqual(before)
   })

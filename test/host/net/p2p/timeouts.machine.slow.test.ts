@@ -133,7 +133,7 @@ describe.concurrent('in the p2p network,', { timeout: 120_000 }, () => {
     await vi.waitFor(() => expect(a.network.connected()).toEqual([b.id]), SOON)
   })
 
-  it.each(['in the middle of a talk', 'before a word was said'])(
+  it.each(['in the middle of an exchange', 'before any message'])(
     'a connection that hangs (%s) is replaced',
     async (when) => {
       const agents = makeAgents()

@@ -1,7 +1,4 @@
-/**
- * The real one, as root: SNAPD_ROOT=/path/of/the/unpacked/package. Debian's is in
- * test/e2e/slots/snapd.slow.test.ts.
- */
+/** Set SNAPD_ROOT to an unpacked snapd package to test it too, as root. test/e2e/slots/snapd.slow.test.ts uses Debian's. */
 
 import { constants } from 'node:fs'
 import { fileIn } from '../../../../lab/machines/real-program.ts'

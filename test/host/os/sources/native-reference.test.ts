@@ -89,7 +89,7 @@ describe('the OS upgrade backend', () => {
   ])('%s passes a container image to its tool by digest', async (kind, make, command) => {
     const machine = make()
     const image = { digest: SUM, arch: 'amd64', size: null, signature: null }
-    // Of docker://r.test/os:v2, as in image-offer.extended.test.ts.
+    // The digest of docker://r.test/os:v2, as in image-offer.extended.test.ts.
     const source = `docker://r.test/os:v2@sha256:${SUM}`
     const target = { version: 'v2', images: [{ ...image, source }] }
     await (await machine.engine()).stage(await fetchForSystem(target, kind, fetching))
