@@ -1,48 +1,101 @@
-/** A Helm chart on three real k3s servers, one of which loses power. */
+/** A Helm chart with a volume on three real k3s servers, one of which loses power and stays off. */
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { expect, it } from 'vitest'
+import type { LabHost } from '../../lab/machines/host.ts'
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
+import type { Listing } from '../../src/features/volumes/core/listing.ts'
+import { statusOf } from '../e2e/cluster.ts'
 import { eventually, kubectl, site, useSite } from '../k3s/serving-site.ts'
 import { describeNeeds } from '../k3s/tested-program.ts'
-import { hook, writeChart } from '../k3s/till-chart.ts'
+import { TILL_FILES, writeChart } from '../k3s/till-chart.ts'
 
-/** Applies a version of a chart whose upgrade hook runs this command. */
-async function applyChart(version: string, migration: string, ...flags: string[]) {
+const CLAIM = 'ledger/books'
+/** The server that runs the app and the test's commands. */
+const home = (): LabHost => site.cluster.host(1)
+
+/** Applies a version of a chart whose hook runs the command `migration`. */
+async function applyChart(version: string, migration = 'exit 0'): Promise<void> {
   const shared = join(site.cluster.lab.directory, 'shared')
-  writeChart(join(shared, 'ledger'), 'ledger', version, {
-    'values.yaml': `migration: ${migration}`,
-    'templates/migrate.yaml': hook('migrate', 'pre-upgrade').replace(
-      'spec:',
-      `spec:\n  nodeName: ${site.cluster.host(1).name}`,
-    ),
-    'templates/version.yaml': `apiVersion: v1\nkind: ConfigMap\nmetadata: {name: ledger}\ndata: {version: v${version}}`,
-  })
+  const values = TILL_FILES['values.yaml'].replace('exit 0', migration)
+  writeChart(join(shared, 'ledger'), 'ledger', version, { ...TILL_FILES, 'values.yaml': values })
   await execa('tar', ['-czf', 'ledger.tgz', 'ledger'], { cwd: shared })
-  await site.muster('app', 'apply', `${SHARED_PATH}/ledger.tgz`, '--yes', ...flags)
+  await site.muster('app', 'apply', `${SHARED_PATH}/ledger.tgz`, '--namespace', 'ledger', '--yes')
 }
 
-describeNeeds(['containerd', 'images'], 'three servers', () => {
+/** Waits until this version answers, and returns its generated password and the content of its volume. */
+const dataOf = (version: string): Promise<string> =>
+  eventually(`version ${version} answers`, async () => {
+    const { stdout } = await home().exec(['curl', '-sm', '3', `http://${home().address}:30080`])
+    return stdout.startsWith(version) && stdout.slice(version.length)
+  })
+
+async function scheduleOn(...hosts: LabHost[]): Promise<void> {
+  for (const host of site.hosts) await kubectl(`${hosts.includes(host) ? 'uncordon' : 'cordon'} ${host.name}`)
+}
+
+async function otherServer(): Promise<string | null | undefined> {
+  const { volumes }: Listing = JSON.parse((await home().muster(['volume', 'list', '--json'])).stdout)
+  return volumes.find(({ claim }) => claim === CLAIM)?.otherServer
+}
+
+const hasSameMachineProblem = async (): Promise<boolean> =>
+  (await statusOf(home())).problems.some(({ code }) => code === `volume.same-machine.${CLAIM}`)
+
+async function expectWithin(limitMs: number, what: string, poll: () => Promise<boolean>): Promise<void> {
+  const began = performance.now()
+  await eventually(what, poll)
+  const tookMs = Math.round(performance.now() - began)
+  console.log(`${what} after ${tookMs} ms`)
+  expect.soft(tookMs, what).toBeLessThan(limitMs)
+}
+
+/** Upgrades the chart, and cuts the power of the server while Helm and the hook run there. */
+async function interruptUpgrade(server: LabHost): Promise<void> {
+  const hookUid = () =>
+    kubectl('get pods -n ledger -l !app --field-selector status.phase=Running -o jsonpath={..metadata.uid}')
+  await scheduleOn(server)
+  const upgrading = Promise.allSettled([applyChart('2.0.0', 'busybox sleep 15')])
+  const firstHook = await eventually('the hook runs', async () => (await hookUid()) || null)
+  await scheduleOn(...site.hosts)
+  await site.machines.cutPower(server)
+  await expectWithin(120_000, 'the hook runs again', async () => !['', firstHook].includes(await hookUid()))
+  expect.soft(await upgrading).toEqual([{ status: 'fulfilled' }])
+}
+
+/** Backs up the volume while the daemon of the only other server hangs. Its k3s keeps etcd's quorum. */
+async function saveWithout(server: LabHost): Promise<void> {
+  server.pause()
+  await home().untilStatus('it is alone', ({ nodes }) => nodes.filter(({ alive }) => alive).length === 1)
+  const { stderr } = await home().muster(['volume', 'save', CLAIM])
+  server.resume()
+  expect.soft(stderr).toContain('no other server has the newest backup')
+}
+
+describeNeeds(['containerd', 'images'], 'after the power cut of one of three servers,', () => {
   useSite(3, 0)
 
-  it('continue a chart upgrade within two minutes after a power cut of the server that ran Helm', async () => {
-    await applyChart('1.0.0', 'exit 0', '--wait')
-    // The test runs kubectl on the first server, so Helm must run on another.
-    await kubectl(`cordon ${site.cluster.host(1).name}`)
-    // The command waits for Helm, and may give up during the outage.
-    const upgrading = Promise.allSettled([applyChart('2.0.0', 'busybox sleep 20')])
-    const hookUid = () => kubectl('get pod migrate -o jsonpath={.metadata.uid}')
-    const firstHook = await eventually('the hook runs', hookUid)
-    const name = await kubectl(
-      'get pods -n kube-system -l job-name=helm-install-ledger --field-selector status.phase=Running -o jsonpath={..nodeName}',
-    )
-    await site.machines.cutPower(site.hosts.find((host) => host.name === name) ?? expect.unreachable())
-    const cutAt = performance.now()
-    await eventually('Helm runs the hook again', async () => (await hookUid()) !== firstHook)
-    console.log(`the upgrade continued after ${Math.round(performance.now() - cutAt)} ms`)
-    expect.soft(performance.now() - cutAt).toBeLessThan(120_000)
-    await upgrading
-    await applyChart('3.0.0', 'exit 0', '--wait')
-    expect(await kubectl('get configmap ledger -o jsonpath={.data.version}')).toBe('v3.0.0')
+  it('a chart upgrade continues with its data, and a backup leaves the volume’s own machine', async () => {
+    await scheduleOn(home())
+    await applyChart('1.0.0')
+    const data = await dataOf('1.0.0')
+    const backupServer = await eventually('another server has a backup', otherServer)
+    const lost = site.hosts.find(({ name }) => name === backupServer) ?? expect.unreachable()
+    const third = site.hosts.find((host) => host !== home() && host !== lost) ?? expect.unreachable()
+
+    await interruptUpgrade(lost)
+    expect(await dataOf('2.0.0')).toBe(data)
+    expect.soft(await otherServer()).toBeNull()
+
+    await saveWithout(third)
+    expect.soft(await hasSameMachineProblem()).toBe(true)
+    await Promise.all([
+      expectWithin(300_000, 'the backup is repeated', async () => !(await hasSameMachineProblem())),
+      home()
+        .untilStatus('there is a leader', ({ cluster }) => cluster.leader !== null)
+        .then(() => applyChart('3.0.0')),
+    ])
+    expect(await otherServer()).toBe(third.name)
+    expect(await dataOf('3.0.0')).toBe(data)
   })
 })

@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { freePort } from '../../../lab/machines/free-port.ts'
 import { LOST } from '../../../src/core/kubernetes/tolerations.ts'
+import { endHelmPods } from '../../../src/host/distribution/failover/helm-pods.ts'
 import { isKubeletUnreachable } from '../../../src/host/distribution/failover/kubelet-probe.ts'
 import { untaintReturned } from '../../../src/host/distribution/failover/lost-taint.ts'
 import { markAsFailed } from '../../../src/host/distribution/failover/mark-failed.ts'
@@ -141,6 +142,28 @@ describe('marking a machine as failed', () => {
     },
   })
   const [ALONE, BOTH] = [['rack-1'], ['rack-1', 'rack-2']]
+
+  const HELM = { labels: { 'helmcharts.helm.cattle.io/chart': 'till' } }
+  const HOOK = { ownerReferences: [], annotations: { 'helm.sh/hook': 'pre-upgrade' } }
+  it.each([
+    ['ends Helm’s pod', HELM, UNREACHABLE, 0],
+    [
+      'ends a hook that Helm has deleted',
+      { ...HOOK, deletionTimestamp: '2026-01-01T00:00:00Z' },
+      UNREACHABLE,
+      0,
+    ],
+    ['keeps Helm’s pod until Kubernetes has lost the Node too', HELM, LOST, undefined],
+    ['keeps a hook that Helm still waits for', HOOK, UNREACHABLE, undefined],
+    ['keeps the pod of another Job', {}, UNREACHABLE, undefined],
+  ])('%s', async (_, more, key, gracePeriodSeconds) => {
+    const api = kubernetes({
+      pods: { items: [podOf('Job', more)] },
+      'rack-1': { ...TAINTED, spec: { taints: [{ key }] } },
+    })
+    await endHelmPods(api, 'rack-1')
+    expect(Object.values(api.bodies)).toMatchObject(gracePeriodSeconds === 0 ? [{ gracePeriodSeconds }] : [])
+  })
 
   it('deletes a pod annotated with end-when-lost, unless it is the last pod of its Service', async () => {
     const pod = podOf('Cluster', { annotations: { 'muster.dev/end-when-lost': 'true' } })

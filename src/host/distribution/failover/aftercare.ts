@@ -8,6 +8,7 @@ import { isKubernetes } from '../../../core/base/settings.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { type LocalControlPlane, withOwnApi } from '../control-plane.ts'
+import { endHelmPods } from './helm-pods.ts'
 import { untaintReturned } from './lost-taint.ts'
 import { resolveReleasedPods } from './released-pods.ts'
 
@@ -36,6 +37,8 @@ export function startFailoverCleanup(
       return await withOwnApi(options, async (api) => {
         const tainted = await untaintReturned(api, isAlive)
         const waiting = await resolveReleasedPods(api, (node) => isAlive(node) && !tainted.includes(node))
+        const { cluster, self } = options.status()
+        if (cluster.leader === self.id) for (const name of tainted) await endHelmPods(api, name)
         polls = waiting === 0 ? 0 : polls + 1
         if (waiting > 0 && polls < FAST_POLLS_MAX) return FAST_POLL_MS
         return waiting + tainted.length > 0 ? PENDING_POLL_MS : IDLE_MS

@@ -73,7 +73,6 @@ async function failOverPods(
   await all([
     marking,
     moveReplicatedPods(api, name, hasKubernetesNoticed ? pods : [], readVolumes),
-    Promise.allSettled([marking]).then(() => endHelmPods(api, hasKubernetesNoticed ? pods : [])),
     // Mark pods as not ready first, or the EndpointSlice controller would restore their endpoints.
     Promise.allSettled([marking]).then(() =>
       all(slices.map((slice) => disableEndpoints(api, slice, name, last))),
@@ -83,16 +82,6 @@ async function failOverPods(
       all(pods.filter(mayMove).map((pod) => replacePod(api, pod, isLast(pod)))),
     ),
   ])
-}
-
-/**
- * Deletes the pods of k3s' Helm jobs without a grace period, because k3s runs Helm again only after the old pod is gone.
- * The caller waits until Kubernetes has lost the Node too, so that a brief network outage does not interrupt Helm.
- */
-async function endHelmPods(api: Requests, pods: readonly Pod[]): Promise<void> {
-  for (const { metadata, controller, isFinished } of pods)
-    if (controller?.kind === 'Job' && !isFinished && 'helmcharts.helm.cattle.io/chart' in metadata.labels)
-      await deletePod(api, metadata, { gracePeriodSeconds: 0 })
 }
 
 const ENDS_WHEN_LOST = 'muster.dev/end-when-lost'

@@ -1,0 +1,23 @@
+/**
+ * Lets a chart upgrade continue after its machine has failed. k3s runs Helm again only after the old Helm pod is gone,
+ * and Helm repeats a hook only after the hook's old pod is gone. A dead kubelet never confirms either deletion.
+ */
+import { nodePath } from '../kubernetes/api.ts'
+import { type Requests, readObject } from '../kubernetes/objects.ts'
+import { deletePod, listPods } from '../kubernetes/pods.ts'
+import { nodeSchema, type Pod } from '../kubernetes/schemas.ts'
+import { UNREACHABLE } from './movable-pods.ts'
+
+const blocksHelm = ({ metadata, controller, isTerminating }: Pod): boolean =>
+  controller
+    ? controller.kind === 'Job' && 'helmcharts.helm.cattle.io/chart' in metadata.labels
+    : isTerminating && 'helm.sh/hook' in metadata.annotations
+
+/** Force-deletes those pods from a machine that was marked as failed, and whose kubelet has not returned. */
+export async function endHelmPods(api: Requests, machine: string): Promise<void> {
+  const node = await readObject(api, nodePath(machine), nodeSchema)
+  // Wait until Kubernetes has lost the Node too, so that a brief network outage does not interrupt Helm.
+  if (!node?.spec.taints.some(({ key }) => key === UNREACHABLE)) return
+  for (const pod of await listPods(api, { fieldSelector: `spec.nodeName=${machine}` }))
+    if (!pod.isFinished && blocksHelm(pod)) await deletePod(api, pod.metadata, { gracePeriodSeconds: 0 })
+}
