@@ -67,7 +67,7 @@ import type { HistoryEntry, StatusDocument } from '../../core/status/status.ts'
 import type { Bugs } from '../base/bugs.ts'
 import type { WriteLog } from '../base/log/log.ts'
 import { runDuePolls } from '../base/shared-timer.ts'
-import { dropSuperseded, refusalWhileDiskFull, saveUntilDone } from './disk-full.ts'
+import { dropSuperseded, refusalWhileDiskFull, saveUntilDone, unsavedCommand } from './disk-full.ts'
 
 type NetworkSecret = Extract<Effect, { kind: 'network-secret' }>
 
@@ -273,6 +273,13 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       handle(eventOf(request))
     })
 
+  const answerAll = (answer: CommandAnswer, survey: RecoverySurvey): void => {
+    for (const resolve of asked.values()) resolve(answer)
+    asked.clear()
+    for (const resolve of surveys.values()) resolve(survey)
+    surveys.clear()
+  }
+
   const loop = async (): Promise<void> => {
     await carryOut(first.effects)
     while (running) {
@@ -327,6 +334,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       if (storeProblem === null) machine.log('error', 'store.failed', { message: problem.message })
       machine.count('store.failed')
       storeProblem = problem
+      answerAll(unsavedCommand(problem), { ...UNSURVEYED, refused: refusalWhileDiskFull(problem) })
       trackHostProblems(clock())
       const step = { now: clock(), crypto, state, effects: [], dirty: false }
       const order = rollbackWhileDiskFull(step, since, queue)
@@ -521,10 +529,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       running = false
       wake?.()
       await finished
-      for (const resolve of asked.values()) resolve(STOPPED)
-      asked.clear()
-      for (const resolve of surveys.values()) resolve(UNSURVEYED)
-      surveys.clear()
+      answerAll(STOPPED, UNSURVEYED)
     },
   }
 }

@@ -7,6 +7,7 @@ import { errorText } from '../../core/base/error-text.ts'
 import { HintedError } from '../../core/base/hinted-error.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { Event } from '../../core/events.ts'
+import { type CommandAnswer, no } from '../../core/plan/commands.ts'
 
 /** The retry interval for saving the state, so that the daemon resumes soon after an operator frees space. */
 const SAVE_RETRY_MS = 1_000
@@ -39,6 +40,13 @@ export const refusalWhileDiskFull = ({
   message: `this node cannot process commands because it cannot write to its disk: ${message}`,
   hint: `${hint}; or run the command on another server`,
 })
+
+/** Answers a command that was accepted before the save failed. It cannot be withdrawn from the state in memory. */
+export const unsavedCommand = ({ message, hint }: HostProblem): CommandAnswer =>
+  no(
+    `the command has not finished, because this node cannot write to its disk: ${message}`,
+    `${hint}. The command may still be carried out: see \`muster history\` afterwards`,
+  )
 
 /**
  * Removes the queued event that `newer` makes obsolete. The state machine processes no events while the disk is full,

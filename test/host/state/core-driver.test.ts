@@ -215,6 +215,15 @@ describe('the daemon’s driver of the consensus state machine', () => {
     expect(await node.survey(null, by)).toMatchObject({ refused: { hint: expect.stringContaining('free') } })
   })
 
+  it('answers a command that was accepted just before a save failed', async () => {
+    machine.disk = () => Promise.reject(new Error('no space left'))
+    const answer = await run().command(
+      { verb: 'remove', node: 'node-2' },
+      { who: 'root', why: null, operator: null },
+    )
+    expect(answer).toMatchObject({ ok: false, message: expect.stringMatching(/not finished.*no space left/) })
+  })
+
   it('keeps only the latest host report while saves fail', async () => {
     machine.disk = async () => {
       throw new Error('no space left')
