@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import { parse, stringify } from 'yaml'
+import { errorText } from '../../core/base/error-text.ts'
 import { isRecord } from '../../host/base/files/json.ts'
 import { machineOutboundVariables } from '../../host/base/outbound/settings.ts'
 import { fetchBytes } from '../../host/downloads/fetch-text.ts'
@@ -19,10 +20,12 @@ const REQUEST_TIMEOUT_MS = 10_000
 const BYTES_MAX = 1_048_576
 const RETRY_TIMEOUT_MS = 10 * 60_000
 
-interface Fetched {
+export interface Fetched {
   readonly config: CloudConfig
   /** The part of the cloud-config that was downloaded from `config_url`, or null if that is unknown. */
   readonly fromUrl: CloudConfig | null
+  /** Why the download failed. */
+  readonly error?: string
 }
 
 /**
@@ -44,14 +47,15 @@ export async function withConfigUrl(
   if (known === null && hasToken(merged)) return { config: merged, fromUrl: null }
   const end = performance.now() + (known === null ? patienceMs : 0)
   for (;;) {
-    const there = typeof url === 'string' ? await fetchCloudConfig(url, root) : {}
-    if (there !== null)
+    const there = typeof url === 'string' ? await fetchCloudConfig(url, root).catch(errorText) : {}
+    if (typeof there !== 'string')
       return {
         config: deepMerge(merged, there) as CloudConfig,
         fromUrl: { ...difference(there, files), config_url: url },
       }
-    if (known !== null) return { config: deepMerge(known, merged) as CloudConfig, fromUrl: known }
-    if (performance.now() >= end) return { config: merged, fromUrl: null }
+    if (known !== null)
+      return { config: deepMerge(known, merged) as CloudConfig, fromUrl: known, error: there }
+    if (performance.now() >= end) return { config: merged, fromUrl: null, error: there }
     await sleep(REQUEST_TIMEOUT_MS)
   }
 }
@@ -119,13 +123,14 @@ function deepMerge(lower: unknown, upper: unknown): unknown {
   return Object.fromEntries([...keys].map((key) => [key, deepMerge(lower[key], upper[key])]))
 }
 
-/** Downloads a cloud-config. Returns null on failure or for other content, such as a captive portal's page. */
-async function fetchCloudConfig(url: string, root: string): Promise<CloudConfig | null> {
+async function fetchCloudConfig(url: string, root: string): Promise<CloudConfig> {
+  const origin = { caFile: null, env: machineOutboundVariables(process.env, root) }
+  const text = String(await fetchBytes(url, origin, AbortSignal.timeout(REQUEST_TIMEOUT_MS), BYTES_MAX))
+  if (!HEADER.test(text)) throw new Error('the response has no #cloud-config line')
   try {
-    const origin = { caFile: null, env: machineOutboundVariables(process.env, root) }
-    const text = String(await fetchBytes(url, origin, AbortSignal.timeout(REQUEST_TIMEOUT_MS), BYTES_MAX))
-    return HEADER.test(text) ? parseCloudConfig(text) : null
+    return parseCloudConfig(text)
   } catch {
-    return null
+    // The parser's message quotes the document, which contains secrets.
+    throw new Error('the response is not valid YAML')
   }
 }

@@ -27,7 +27,7 @@ import {
   otherProvider,
   otherProviderProblem,
 } from '../../host/os/kairos/other-provider.ts'
-import { clusterConfigText, hasToken, parseCloudConfig, withConfigUrl } from './config-url.ts'
+import { clusterConfigText, type Fetched, hasToken, parseCloudConfig, withConfigUrl } from './config-url.ts'
 
 export interface ProviderMachine {
   readonly root: string
@@ -113,7 +113,15 @@ export async function answerEvent(
 async function bootstrap(data: unknown, machine: ProviderMachine): Promise<PluginResponse> {
   const mode = DISABLED_MODES.find((each) => existsSync(join(machine.root, 'run/cos', each)))
   if (mode !== undefined) return { ...EMPTY_RESPONSE, log: `muster stays off: ${mode}` }
-  const blocks = await resolveConfigUrl(blocksOf(data), machine)
+  const { config, fromUrl, error } = await resolveConfigUrl(blocksOf(data), machine)
+  const response = await startIfConfigured(config, machine)
+  if (error === undefined) return response
+  const cause = `cannot get \`config_url\`${fromUrl === null ? '' : ', so its cached copy is used'}: ${error}`
+  const key = response.error === '' ? 'log' : 'error'
+  return { ...response, [key]: `${response[key]}; ${cause}` }
+}
+
+async function startIfConfigured(blocks: CloudConfig, machine: ProviderMachine): Promise<PluginResponse> {
   const other = otherProvider(machine.root, blocks)
   if (!hasToken(blocks)) {
     const alone = distributionIn(blocks)
@@ -130,16 +138,17 @@ async function bootstrap(data: unknown, machine: ProviderMachine): Promise<Plugi
 }
 
 /** Resolves `config_url`, and saves the result for the daemon, because Kairos does not keep what it downloads. */
-async function resolveConfigUrl(received: CloudConfig, machine: ProviderMachine): Promise<CloudConfig> {
-  if (!('config_url' in received)) return received
+async function resolveConfigUrl(received: CloudConfig, machine: ProviderMachine): Promise<Fetched> {
+  if (!('config_url' in received)) return { config: received, fromUrl: null }
   const { root, patienceMs } = machine
   const last = await textIn(join(root, LAST_CLOUD_CONFIG))
   const before = last === null ? null : parseCloudConfig(last)
-  const { config, fromUrl } = await withConfigUrl(received, before, root, patienceMs)
+  const fetched = await withConfigUrl(received, before, root, patienceMs)
+  const { fromUrl } = fetched
   const text = clusterConfigText(fromUrl ?? {})
   await installFile(machine, KAIROS_CLOUD_CONFIG, text, 0o600)
   if (fromUrl !== null && text !== last) await installFile(machine, LAST_CLOUD_CONFIG, text, 0o600)
-  return config
+  return fetched
 }
 
 async function startSystemd(machine: ProviderMachine): Promise<PluginResponse> {

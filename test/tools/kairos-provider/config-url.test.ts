@@ -64,11 +64,12 @@ it('the Kairos provider fetches `config_url` itself if Kairos failed to fetch it
   expect(read().expect).toBe(3)
 })
 
-it.each([null, '<html>Please log in</html>'])(
-  'the Kairos provider does not start muster if `config_url` never returned a configuration: %j',
+it.each([null, '<html>Please log in</html>', '#cloud-config\ntoken: [hunter2'])(
+  'the Kairos provider says why it does not start muster if `config_url` never returned a configuration: %j',
   async (page) => {
     there = page
-    expect(await boot()).toMatchObject({ state: '', error: '' })
+    const log = expect.stringMatching(/^(?!.*hunter2).*cannot get `config_url`: (http|the response)/s)
+    expect(await boot()).toMatchObject({ state: '', error: '', log })
   },
 )
 
