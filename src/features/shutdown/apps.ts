@@ -39,17 +39,17 @@ async function systemNamespaces(api: KubernetesApi): Promise<Set<string>> {
 }
 
 /**
- * Cordons the Nodes and deletes the app pods. Call it repeatedly until it returns 0. Pods are deleted instead of
+ * Cordons the Nodes and deletes the app pods. Call it repeatedly until nothing is left. Pods are deleted instead of
  * evicted, because a PodDisruptionBudget would block an eviction.
  * @param going the names of the machines that are shutting down; only their pods are deleted
  * @param asked the UIDs of the pods to stop; pass an empty set, which the first call fills
- * @returns the number of pods that still run or, once that is zero, of volumes that are still attached
+ * @returns the pods that still run or, once there are none, the volumes that are still attached
  */
 export async function stopApps(
   api: KubernetesApi,
   going: readonly string[],
   asked: Set<string>,
-): Promise<number> {
+): Promise<string[]> {
   const nodes = await api.nodes()
   // Skip Nodes that an operator or a drain has cordoned, so that they stay cordoned after the restart.
   await Promise.all(
@@ -74,12 +74,13 @@ export async function stopApps(
   await Promise.all(
     left.filter((pod) => !pod.isTerminating).map((pod) => deletePod(api, pod.metadata, { anyUid: true })),
   )
-  return (
-    left.length ||
-    (await volumesToDetach(
-      api,
-      ready.map(({ name }) => name),
-    ))
+  if (left.length > 0)
+    return left.map(
+      ({ metadata, spec }) => `the pod ${metadata.namespace}/${metadata.name} on ${spec.nodeName}`,
+    )
+  return await volumesToDetach(
+    api,
+    ready.map(({ name }) => name),
   )
 }
 
@@ -105,18 +106,18 @@ const attachmentSchema = z.object({
  * Lets a shutdown wait until volumes are detached. Storage such as Longhorn detaches a volume a few seconds after its
  * pod has stopped, and would mark the replicas as failed if their machines powered off before that.
  *
- * Counts the volumes that are still attached to these machines, except those that a running pod uses.
+ * Names the volumes that are still attached to these machines, except those that a running pod uses.
  */
-export async function volumesToDetach(api: Requests, machines: readonly string[]): Promise<number> {
+export async function volumesToDetach(api: Requests, machines: readonly string[]): Promise<string[]> {
   const all = await listObjects(api, '/apis/storage.k8s.io/v1/volumeattachments', attachmentSchema)
   const attached = all.filter(({ spec }) => machines.includes(spec.nodeName))
-  if (attached.length === 0) return 0
+  if (attached.length === 0) return []
   const claims = new Map((await readVolumes(api)).map(({ name, claim }) => [name, claim]))
   const mounted = await mapPods(api, {}, (pod) =>
     pod.status.phase === 'Running' ? claimsOf(pod).map((claim) => `${pod.spec.nodeName} ${claim}`) : [],
   )
   const used = new Set(mounted.flat())
-  return attached.filter(
-    ({ spec }) => !used.has(`${spec.nodeName} ${claims.get(spec.source.persistentVolumeName ?? '')}`),
-  ).length
+  return attached
+    .filter(({ spec }) => !used.has(`${spec.nodeName} ${claims.get(spec.source.persistentVolumeName ?? '')}`))
+    .map(({ spec }) => `a volume on ${spec.nodeName}`)
 }

@@ -1,6 +1,7 @@
 /** Runs each stage of a shutdown (core/stages.ts), up to powering off this machine. */
 
 import { errorText } from '../../core/base/error-text.ts'
+import { joinNames } from '../../core/base/join-names.ts'
 import { type ShutdownRecord, stayingOn, WARNING_MAX } from '../../core/shutdown/order.ts'
 import type { ClusterMember } from '../../core/status/report.ts'
 import { hasKubernetes, type StatusDocument } from '../../core/status/status.ts'
@@ -48,6 +49,7 @@ export class GoingDown {
   readonly #ending = new AbortController()
   readonly #begun = new Set<string>()
   #isPoweringOff = false
+  #appsLeft: readonly string[] = []
 
   constructor(machine: ShutdownMachine, record: StoredShutdown) {
     this.#machine = machine
@@ -107,6 +109,7 @@ export class GoingDown {
       self: { id, role, isServing: isServing(status) },
       peers: others.map((member) => ({ ...member, ...this.#calls.of(member.id) })),
       hasApps: hasKubernetes(status),
+      appsLeft: this.#appsLeft,
       hasDatastore: status.distribution.kind !== 'none',
     }
   }
@@ -129,7 +132,8 @@ export class GoingDown {
     while (!this.#ending.signal.aborted && this.#record.current().stage === 'apps') {
       const going = this.progress().machines.flatMap(({ name, state }) => (state === 'going' ? name : []))
       try {
-        if ((await withApi((api) => stopApps(api, going, asked))) === 0)
+        this.#appsLeft = await withApi((api) => stopApps(api, going, asked))
+        if (this.#appsLeft.length === 0)
           return this.#recordOutcome(
             'apps',
             `the apps have stopped: ${asked.size} pod${asked.size === 1 ? '' : 's'}`,
@@ -139,6 +143,10 @@ export class GoingDown {
       }
       await clock.sleep(APPS_POLL_MS)
     }
+    if (this.#appsLeft.length > 0)
+      log('warn', 'shutdown.apps-not-stopped', {
+        message: `stopped waiting for ${joinNames(this.#appsLeft)}`,
+      })
   }
 
   async #backUp(): Promise<void> {

@@ -105,11 +105,11 @@ it('a shutdown waits for a volume to detach after its pod has stopped, unless it
     volumeattachments: [{ spec: { nodeName: 'rack-1', source: { persistentVolumeName: 'pvc-1' } } }],
     persistentvolumes: [{ metadata: metadata('pvc-1'), spec: { claimRef: metadata('till') } }],
   }
-  expect(await volumesToDetach(kubernetes(objects), ['rack-1'])).toBe(1)
-  expect(await volumesToDetach(kubernetes(objects), ['rack-2'])).toBe(0)
+  expect(await volumesToDetach(kubernetes(objects), ['rack-1'])).toEqual(['a volume on rack-1'])
+  expect(await volumesToDetach(kubernetes(objects), ['rack-2'])).toEqual([])
   expect(
     await volumesToDetach(kubernetes({ ...objects, pods: [podWith('DaemonSet', ['till'])] }), ['rack-1']),
-  ).toBe(0)
+  ).toEqual([])
 })
 
 it('existing and new Longhorn replica files get synchronous writes once the file system supports that', {

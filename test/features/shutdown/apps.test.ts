@@ -9,6 +9,7 @@ import { node, readyStatus } from '../../host/api/fixtures.ts'
 const pod = (namespace: string, name: string): Pod =>
   podSchema.parse({
     metadata: { namespace, name, uid: name, ownerReferences: [{ kind: 'ReplicaSet', controller: true }] },
+    spec: { nodeName: 'on' },
   })
 
 function kubernetes(nodes: readonly Partial<KubernetesNode>[], pods: Record<string, Pod[]>) {
@@ -35,7 +36,7 @@ describe('in a cluster shutdown, apps', () => {
         dead: [pod('default', 'database')],
       },
     )
-    expect(await stopApps(api, ['on', 'kept'], new Set())).toBe(1)
+    expect(await stopApps(api, ['on', 'kept'], new Set())).toEqual(['the pod default/web on on'])
     const cordon = (mark: string) => ({
       metadata: { annotations: { [SHUT_DOWN]: mark } },
       spec: { unschedulable: true },
@@ -53,7 +54,7 @@ describe('in a cluster shutdown, apps', () => {
     const asked = new Set<string>()
     await stopApps(api, ['on'], asked)
     pods.on = [pod('default', 'web-again')]
-    expect(await stopApps(api, ['on'], asked)).toBe(0)
+    expect(await stopApps(api, ['on'], asked)).toEqual([])
   })
 
   it('restart when all previously running machines are ready, or after two minutes', () => {

@@ -49,6 +49,8 @@ export interface ShutdownView {
   readonly self: Pick<StatusNode, 'id' | 'role'> & { readonly isServing: boolean }
   readonly peers: readonly ShutdownPeer[]
   readonly hasApps: boolean
+  /** The pods or volumes that are still awaited. Only the server that stops the apps knows them. */
+  readonly appsLeft?: readonly string[]
   readonly hasDatastore: boolean
 }
 
@@ -136,7 +138,9 @@ export function advance(record: ShutdownRecord, view: ShutdownView, now: number)
 
 function whyNoApps(view: ShutdownView, leftMs: number): string | null {
   if (!hasQuorum(view)) return 'the apps are not stopped in advance: too few servers are on'
-  return leftMs <= 0 ? 'not all apps stopped in time: the rest stop with their machines' : null
+  if (leftMs > 0) return null
+  const example = view.appsLeft?.[0] === undefined ? '' : `, such as ${view.appsLeft[0]}`
+  return `not all apps stopped in time: the rest stop with their machines${example}`.slice(0, WARNING_MAX)
 }
 
 function whyNoBackup(view: ShutdownView, leftMs: number): string | null {
