@@ -82,7 +82,11 @@ export class BackupSaver {
       // exist at the same time.
       await needSpace(work, 2 * Math.max(0, ...before), name)
       // List the volumes first, so that the snapshot contains every backup record that the list promises.
-      const volumes = await this.#options.volumeIndex?.()
+      const volumes = await this.#options.volumeIndex?.().catch((error: unknown) => {
+        // Only the preview of a recovery needs the list, so the backup is saved without it.
+        log('warn', 'backup.volumes-not-listed', { name, message: errorText(error) })
+        return undefined
+      })
       const taken = await distribution.save(work)
       // Read the manifests after taking the etcd snapshot, so that a restore never applies manifests
       // older than the data.

@@ -1,7 +1,7 @@
 import * as z from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
 import { joinNames } from '../../core/base/join-names.ts'
-import { writtenKeys } from '../../core/base/settings.ts'
+import { isKubernetes, writtenKeys } from '../../core/base/settings.ts'
 import { parseToken } from '../../core/base/token.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { peerCall } from '../../host/net/rpc/call.ts'
@@ -90,6 +90,11 @@ export async function prepareRecovery(
     volumes: typeof volumes === 'string' ? undefined : volumes,
     warnings: [
       ...(typeof volumes === 'string' ? [`the backups of the volumes could not be listed: ${volumes}`] : []),
+      ...(opened.volumes === undefined && about.cluster !== cluster.id && isKubernetes(wanted.distribution)
+        ? [
+            'the backup does not list its volumes: it is from muster 0.4.0 or older, was imported, or was saved while Kubernetes did not answer',
+          ]
+        : []),
       ...(newer ? [`a newer backup of the same cluster exists: ${newer.about.name}`] : []),
       ...(request.from === null ? listing.unreadable.map(unreadableText) : []),
       ...extraKeys.map((key) => `the key ${key} stays authorized, although the backup does not list it`),

@@ -1,4 +1,5 @@
 /** Determines, before the datastore is restored, which backup disaster recovery will restore for each volume. */
+import { isKubernetes } from '../../core/base/settings.ts'
 import { limitConcurrency } from '../../host/base/limit-concurrency.ts'
 import {
   type LocalControlPlane,
@@ -20,14 +21,15 @@ export interface VolumePreviewer {
   previewVolumes(index: VolumeIndex, signal: AbortSignal): Promise<VolumePreview[]>
 }
 
-/** Lists the volumes for a datastore backup. Returns undefined on failure, because the backup must still be saved. */
+/** Lists the volumes for a datastore backup. Returns undefined in a cluster without Kubernetes. */
 export async function readVolumeIndex(server: LocalControlPlane): Promise<VolumeIndex | undefined> {
-  if (!runsControlPlane(server)) return undefined
+  if (!isKubernetes(server.distribution()?.kind ?? 'none')) return undefined
+  if (!runsControlPlane(server)) throw new Error('Kubernetes is not ready on this server')
   return await withOwnApi(server, async (api) => {
     const { volumes } = await readInventory(api)
     const claims = volumes.map(({ claim, record }) => ({ claim, cluster: record?.cluster ?? null }))
     return { key: await existingKey(api), claims }
-  }).catch(() => undefined)
+  })
 }
 
 /** Makes the same choice as the automatic restore, from the backup locations that this server can read. */

@@ -115,6 +115,7 @@ async function recover(from: string | undefined, options: Options, context: Cont
   const message = 'The cluster is recovered: all machines and apps have passed their checks.'
   if (options.json) context.printJson({ ok: true, message, missing })
   else context.print([message, ...list].join('\n'))
+  context.printNote('This cluster may not have backups of its own yet. `muster status` shows when it does.')
 }
 
 async function showAndAsk(
