@@ -34,12 +34,17 @@ describe('a read-only key', () => {
       expect([words, (await type(['--cluster', 'guest', ...words])).code]).toEqual([words, 0])
   })
 
+  it('gets the keys and the settings in their redacted form', async () => {
+    const { type } = await withOperators()
+    expect((await type(['--cluster', 'guest', 'operator', 'list'])).stdout).toMatch(/boss +read-write/)
+    expect((await type(['--cluster', 'guest', 'config', 'print', '--plan'])).stdout).toBe('muster: {}\n')
+  })
+
   it('cannot read secrets or change the cluster', async () => {
     const { type, member } = await withOperators()
     member.daemon.kubeconfigAnswer = { ok: true, kubeconfig: 'hidden words' }
     const refused = [
       ['kubeconfig'],
-      ['operator', 'list'],
       ['snapshot', 'save'],
       ['snapshot', 'list'],
       ['node', 'revoke', 'rack-3', '--yes'],

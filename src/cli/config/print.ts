@@ -3,7 +3,7 @@
 import { dirname, join } from 'node:path'
 import type { Command } from 'commander'
 import { USER_DATA_COPY } from '../../config/reading/config-files.ts'
-import { ConfigError, type ConfigInputs, printableConfig, printablePlan, readConfig } from '../../config.ts'
+import { ConfigError, type ConfigInputs, printableConfig, readConfig } from '../../config.ts'
 import {
   type ConfigOption,
   type Context,
@@ -11,6 +11,7 @@ import {
   withConfig,
   withSocket,
 } from '../framework/context.ts'
+import { readableSettings } from './readable-settings.ts'
 
 interface Options extends ConfigOption, SocketOption {
   readonly plan?: true
@@ -54,8 +55,7 @@ async function print(options: Options, isNamedCluster: boolean, context: Context
   const inputs = { files: options.config ?? [], env, flags: {} }
   if (options.plan !== true && !(isNamedCluster && inputs.files.length === 0))
     return context.printData(printableConfig(readConfig(inputs)).trimEnd())
-  const { settings } = await context.connect(options).settings()
-  context.printData(printablePlan(settings).trimEnd())
+  context.printData((await readableSettings(context.connect(options))).text.trimEnd())
   if (context.cluster() !== null) return
   const last = lastSource(inputs)
   if (last === undefined) return

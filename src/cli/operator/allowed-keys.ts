@@ -5,6 +5,7 @@ import { distance } from 'fastest-levenshtein'
 import { type NodeId, nodeId } from '../../core/base/ids.ts'
 import { type AuthorizedKeys, KEYS_MAX, writtenKeys } from '../../core/base/settings.ts'
 import type { Basis } from '../../core/plan/basis.ts'
+import { readableSettings } from '../config/readable-settings.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
@@ -220,13 +221,13 @@ async function printUnchanged(
 }
 
 async function list(options: JsonOption & SocketOption, context: Context): Promise<void> {
-  const { operators, readers } = await authorizedKeys(options, context)
+  const { operators, readers } = await readableSettings(context.connect(options))
   if (options.json) return context.printJson({ apiVersion: 'muster/v1', operators, readers })
   if (operators.length + readers.length === 0)
     return context.print('no keys are authorized, so only root on the servers can manage the cluster')
   const own = context.keyFor({})?.operator
   const reasons = (await context.connect(options).history()).flatMap(({ by }) => by?.why ?? [])
-  const mark = (key: NodeId): string => {
+  const mark = (key: string): string => {
     const reason = reasons.flatMap((why) => why.split(`…${key.slice(-8)} added: `)[1] ?? []).slice(-1)
     return [...reason.map(plain), ...(key === own ? ['this is yours'] : [])].join('; ')
   }

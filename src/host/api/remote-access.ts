@@ -33,14 +33,10 @@ const may = (
  */
 export const PERMISSIONS = {
   see: may('view the status, history and metrics', ['yes', 'yes', 'yes', 'yes', 'yes', 'no']),
-  read: may('read logs, events, support archives, traffic, app health and volume lists, without secrets', [
-    'yes',
-    'yes',
-    'yes',
-    'yes',
-    'no',
-    'no',
-  ]),
+  read: may(
+    'read logs, events, settings, support archives, traffic, app health and volume lists, without secrets',
+    ['yes', 'yes', 'yes', 'yes', 'no', 'no'],
+  ),
   command: may('run commands that change the cluster', ['yes', 'signed', 'signed', 'no', 'no', 'no']),
   others: may('read what `muster run --all` printed on other machines, and prepare their factory reset', [
     'yes',

@@ -103,6 +103,14 @@ export const ROUTES = {
     request: z.object({ level: z.coerce.number<number>().int().default(FIRST_LEVEL) }),
     answer: settingsSchema,
   }),
+  /** Returns the authorized keys, and the cluster settings as a support archive shows them. */
+  redactedSettings: get('/v1/settings/redacted', 'read', {
+    answer: z.object({
+      operators: z.array(z.string()).readonly(),
+      readers: z.array(z.string()).readonly(),
+      text: z.string(),
+    }),
+  }),
   /** Returns the OS upgrade that is under way, and the images that have failed in this cluster. */
   pastUpgrades: get('/v1/upgrades', 'prepare', { answer: pastUpgradesSchema }),
   /** Prepares an OS image for a rollout. */

@@ -1,5 +1,6 @@
 /** Starts the local and remote API servers, and connects their routes to the daemon's components. */
 
+import { printablePlan } from '../../config.ts'
 import { yes } from '../../core/plan/commands.ts'
 import {
   adoptDisk,
@@ -20,11 +21,13 @@ import { spreadManifest } from '../api/spread-manifests.ts'
 import { stackOf } from '../base/as-error.ts'
 import type { AskPeer } from '../net/rpc/peers.ts'
 import { startHealthPoller } from '../observe/health/health-poller.ts'
+import { Redactor } from '../observe/journal/redactor.ts'
 import { pastUpgrades } from '../os/failed-images.ts'
 import { architectureMismatch } from '../os/sources/architecture-mismatch.ts'
 import { signingKeyOf } from '../state/identity/crypto.ts'
 import type { DaemonContext } from './context.ts'
 import type { Parts } from './parts.ts'
+import { knownSecrets } from './peer-calls.ts'
 import { refusalToLeave, sendThroughFeatures } from './vetoes.ts'
 
 /**
@@ -71,6 +74,11 @@ export function viewOf(base: DaemonContext, parts: Parts, ask: AskPeer): DaemonV
     traffic: () => mesh.traffic(),
     health: startHealthPoller({ status: driver.status, ask }).poll,
     settings: remembered.known,
+    async redactedSettings() {
+      const settings = base.core.settings()
+      const text = new Redactor(await knownSecrets(base)).redact(printablePlan(settings))
+      return { operators: settings.operators, readers: settings.readers ?? [], text }
+    },
     networkToken: () => token.shown(),
     kubeconfig: ({ address }) => kubeconfigOf(distribution, address),
     async order(command, by) {

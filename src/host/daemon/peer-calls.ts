@@ -76,14 +76,16 @@ export function startPeerCalls(base: DaemonContext, parts: Parts): Peers {
   return peers
 }
 
+export const knownSecrets = async ({ identity, token, config }: DaemonContext): Promise<string[]> => [
+  ...ownSecrets(identity, token.all(), config),
+  ...passwordsInFiles(config),
+  ...(await secretsIn(secretPathsOf(config))),
+]
+
 /** Returns the peer RPC handlers for logs, health and support archives. Secrets are removed from the responses. */
 function diagnosticCalls(base: DaemonContext, { driver, distribution, mesh }: Parts): PeerCallHandler[] {
   const { config, core, features } = base
-  const secrets = async (): Promise<string[]> => [
-    ...ownSecrets(base.identity, base.token.all(), config),
-    ...passwordsInFiles(config),
-    ...(await secretsIn(secretPathsOf(config))),
-  ]
+  const secrets = (): Promise<string[]> => knownSecrets(base)
   const journal = startJournal({
     log: base.log,
     unit: ownSystemdUnit(process.env),

@@ -348,6 +348,12 @@ export class FakeDaemon implements DaemonView {
   upload: DaemonView['upload'] = (...asked) => this.uploads.upload(...asked)
   uploadPiece: DaemonView['uploadPiece'] = (...asked) => this.uploads.uploadPiece(...asked)
 
+  redactedSettings: DaemonView['redactedSettings'] = () => ({
+    operators: ['boss'],
+    readers: [],
+    text: 'muster: {}',
+  })
+
   pastUpgrades: DaemonView['pastUpgrades'] = () => ({ underWay: null, failed: [] })
 
   image(wanted: ImageRequest): Promise<ImageAnswer> {

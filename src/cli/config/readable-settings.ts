@@ -1,0 +1,19 @@
+/** Reads the part of the cluster settings that every key may see. */
+import { printablePlan } from '../../config.ts'
+import type { DaemonClient } from '../../host/api/client.ts'
+import { DaemonApiError } from '../../host/api/errors.ts'
+import type { AnswerOf } from '../../host/api/routes.ts'
+import { isUnknownRoute } from '../status/daemon-away.ts'
+
+/** Prefers the full settings, because redaction can alter the text, and daemons up to 0.4.0 offer nothing else. */
+export async function readableSettings(client: DaemonClient): Promise<AnswerOf<'redactedSettings'>> {
+  try {
+    const { settings } = await client.settings()
+    return { operators: settings.operators, readers: settings.readers ?? [], text: printablePlan(settings) }
+  } catch (denial) {
+    if (!(denial instanceof DaemonApiError && denial.code === 'MUSTER_E_API_RIGHT')) throw denial
+    return await client.redactedSettings().catch((error: unknown) => {
+      throw isUnknownRoute(error) ? denial : error
+    })
+  }
+}
