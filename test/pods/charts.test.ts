@@ -329,7 +329,10 @@ else
     })
 
     it('a removed chart comes back with its values, its uploaded image and its data', async () => {
-      await outputOf(muster('app rollback till --yes --wait'))
+      expect(await muster('app rollback till --yes --wait')).toMatchObject({
+        exitCode: 0,
+        stderr: expect.stringContaining('muster volume restore shop/books --at'),
+      })
       await outputOf(muster('volume restore shop/books --yes'))
       await expect.poll(page, SOON).toMatch(new RegExp(`^1.4.0 \\w+ ${data.split(' ')[1]}$`))
     })

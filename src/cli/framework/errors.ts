@@ -35,8 +35,9 @@ export class CliError extends HintedError<CliErrorCode> {
     message: string,
     hint: string,
     data: Readonly<Record<string, unknown>> = {},
+    cause?: unknown,
   ) {
-    super(code, message, hint)
+    super(code, message, hint, { cause })
     this.data = data
   }
 }

@@ -19,7 +19,7 @@ export interface Failure {
 /** Converts an expected error to a failure. Returns null for an unexpected error, which indicates a bug. */
 export function failureOf(error: unknown): Failure | null {
   if (error instanceof CliError) {
-    return failure(error.code === 'MUSTER_E_NOT_RUN' ? EXIT.notRun : EXIT.failed, error, error.data)
+    return failure(error.code === 'MUSTER_E_NOT_RUN' ? EXIT.notRun : exitCodeOf(error), error, error.data)
   }
   if (error instanceof UsageError || error instanceof TokenError) return failure(EXIT.usage, error)
   if (error instanceof ConfigError) {
@@ -35,8 +35,11 @@ export function failureOf(error: unknown): Failure | null {
     return { ...last, explanations: [...explanations, ...last.explanations] }
   }
   if (!(error instanceof HintedError)) return null
-  return failure([error, error.cause].some(isDaemonAway) ? EXIT.noDaemon : EXIT.failed, error)
+  return failure(exitCodeOf(error), error)
 }
+
+const exitCodeOf = (error: Error): number =>
+  [error, error.cause].some(isDaemonAway) ? EXIT.noDaemon : EXIT.failed
 
 const failure = (
   exitCode: number,

@@ -19,13 +19,15 @@ export function siteProblems(
       severity === 'info' ? [] : { severity: DATA_AT_RISK.test(code) ? 'error' : severity, message, hint },
   )
   const hint = `see \`muster --cluster ${name} status\``
-  const down = (health?.apps ?? []).filter(isDown).map(
-    ({ namespace, name: app, why, isStarting }): SiteProblem => ({
-      severity: isStarting ? 'warning' : 'error',
-      message: `the app ${namespace}/${app} is down${why === null ? '' : `: ${why}`}`,
-      hint,
-    }),
-  )
+  const down = (health?.apps ?? [])
+    .filter((app) => isDown(app) || app.isCrashing)
+    .map(
+      ({ namespace, name: app, why, isStarting, isCrashing }): SiteProblem => ({
+        severity: isStarting ? 'warning' : 'error',
+        message: `the app ${namespace}/${app} is ${isCrashing ? 'crashing' : 'down'}${why === null ? '' : `: ${why}`}`,
+        hint,
+      }),
+    )
   const unknown: SiteProblem[] =
     hasKubernetes(status) && health?.apps == null
       ? [{ severity: 'warning', message: 'the state of the apps is unknown', hint }]

@@ -69,7 +69,7 @@ export const PROBLEMS = {
   'app.history-trimmed': 'muster deleted old app versions and their uploaded images to free space.',
   'app.no-image.NAME':
     'This machine cannot get or import an image of `muster app apply --image` for the app NAME.',
-  'app.refused.NAME': 'Kubernetes refuses the manifest NAME.',
+  'app.refused.NAME': 'Kubernetes refuses the manifest NAME, or has not applied it within ten minutes.',
 
   'backup.drill':
     'This machine is part of a recovery drill, so it sends no alerts and writes no off-site backups.',
@@ -317,7 +317,8 @@ export const PROBLEMS = {
   'volume.late.NAME': 'A backup of the volume NAME is overdue.',
   'volume.longhorn-unsynced': 'Longhorn’s replicas on this machine may lose confirmed writes in a power cut.',
   'volume.not-copied.NAME': 'The newest backup of the volume NAME is missing from the folder or bucket.',
-  'volume.not-deleted.NAME': 'The deleted claim NAME still exists, because its final backup has failed.',
+  'volume.not-deleted.NAME':
+    'The deleted claim NAME still exists, because its final backup has failed or waits for a pod.',
   'volume.not-off-site.NAME':
     'The folder or bucket has no recent backup of the volume NAME together with its app.',
   'volume.not-restored.NAME': 'After disaster recovery, the volume NAME has not been restored yet.',

@@ -39,8 +39,13 @@ export const appStateSchema = z.object({
   state: z.enum(['applied', 'pending', 'refused']),
   /** Why Kubernetes refused the manifest, or what the manifest is waiting for. */
   reason: z.string().max(REASON_MAX).nullable(),
+  /** The app counts as refused only because it has been pending for too long. */
+  isStalled: z.boolean().optional(),
 })
 export type AppState = z.infer<typeof appStateSchema>
+
+export const STALLED_HINT =
+  'check the machines with `muster status`, and repair or remove one that is down or not ready; Kubernetes keeps trying'
 
 export const appReportSchema = appStateSchema.extend({
   /** The app's Kubernetes objects. Null if they were not requested, or if no server could parse the manifest. */

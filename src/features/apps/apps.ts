@@ -28,6 +28,7 @@ import {
   appStateSchema,
   leftoversSchema,
   REASON_MAX,
+  STALLED_HINT,
   type Stray,
   straySchema,
 } from './app-report.ts'
@@ -223,6 +224,8 @@ export function startApps(options: FeatureContext & ReadBackOptions): Apps {
   return {
     async list(withObjects, checked) {
       await refreshBriefly()
+      // The plan may have changed during the refresh.
+      readBack.follow(manifests())
       const apps: AppReport[] = []
       for (const app of states()) apps.push(await reportHere(app, withObjects, checked))
       const lacksObjects = withObjects && apps.some(({ objects }) => objects === null)
@@ -291,9 +294,11 @@ function reportsOf(items: readonly AppsItem[]): AppReport[] {
   return apps
 }
 
-const refusedApp = ({ name, reason }: AppState): HostProblem => ({
+const refusedApp = ({ name, reason, isStalled }: AppState): HostProblem => ({
   code: `app.refused.${name}`,
   severity: 'error',
-  message: `the manifest ${name} is refused by Kubernetes: ${reason}`,
-  hint: `correct the manifest and run \`muster app apply FILE --name ${name}\`, or remove it with \`muster app remove ${name}\`; Kubernetes keeps retrying the manifest`,
+  message: `the manifest ${name} is ${isStalled ? 'still not applied' : 'refused by Kubernetes'}: ${reason}`,
+  hint: isStalled
+    ? STALLED_HINT
+    : `correct the manifest and run \`muster app apply FILE --name ${name}\`, or remove it with \`muster app remove ${name}\`; Kubernetes keeps retrying the manifest`,
 })

@@ -58,7 +58,7 @@ const PENDING_MAX_MS = 10 * 60_000
 const TOUCH_MS = 60_000
 
 interface Tracked extends PlannedManifest {
-  verdict: Pick<AppState, 'state' | 'reason'>
+  verdict: Pick<AppState, 'state' | 'reason' | 'isStalled'>
   dueAt: number
   /** When the manifest file was first seen in the manifest directory without having been applied. */
   missingSince: number | null
@@ -224,7 +224,9 @@ export class ReadBack {
     }
     app.missingSince ??= clock.monotonic()
     const isOverdue = clock.monotonic() - app.missingSince >= PENDING_MAX_MS
-    if (ofChart !== null) app.verdict = isOverdue ? { ...ofChart, state: 'refused' } : ofChart
+    if (ofChart !== null)
+      app.verdict =
+        isOverdue && ofChart.state === 'pending' ? { ...ofChart, state: 'refused', isStalled: true } : ofChart
     else if (found.kind === 'missing' && found.reason !== null) {
       const text = await content()
       const state = mayPass(found.reason, text) && !isOverdue ? 'pending' : 'refused'
@@ -233,6 +235,7 @@ export class ReadBack {
       app.verdict = {
         state: 'refused',
         reason: `${kind} has not applied the manifest, and has reported no error`,
+        isStalled: true,
       }
     else if (app.verdict.state === 'applied') app.verdict = { state: 'pending', reason: null }
   }

@@ -27,6 +27,7 @@ import { readWorkloads } from '../../host/observe/health/read-workloads.ts'
 import { toAppPod } from '../../host/observe/health/workload-schemas.ts'
 import type { Readiness } from './api.ts'
 import { type AppObject, isCustomResource, objectText } from './app-report.ts'
+import { placeOf } from './charts/helm-job.ts'
 import { CONFIG_HASH, revisionsOf } from './charts/release.ts'
 
 type Blocker = Readiness['blockers'][number]
@@ -143,7 +144,8 @@ export function readinessOf(
       const candidates = (cluster.pods.get(object.key) ?? []).filter(
         (pod) => !pod.isFinished || !cluster.health.has(object.key),
       )
-      const [cause = { reason }] = candidates.flatMap(podBlockers)
+      const place = ['Job', 'Pod'].includes(object.kind) ? placeOf(candidates) : ''
+      const [cause = { reason: reason + place }] = candidates.flatMap(podBlockers)
       const isFinal = conditionOf(object.status.conditions, 'Failed', 'True') !== undefined
       return {
         ...cause,

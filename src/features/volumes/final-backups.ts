@@ -26,7 +26,7 @@ import type { LocalVolume, Order } from './core/record.ts'
 import { errorOf } from './errors.ts'
 import { parentsOf, readAncestors, readClaims, setHeld } from './kubernetes/claims.ts'
 import { readInventory } from './kubernetes/inventory.ts'
-import { podsUsing } from './kubernetes/pods.ts'
+import { placedPodNames, podsUsing } from './kubernetes/pods.ts'
 import { changeRecord } from './kubernetes/records.ts'
 import type { Volumes } from './volumes.ts'
 
@@ -41,6 +41,8 @@ export const CLAIMS_CALL = peerCall({
 
 /** How long a server polls quickly after it has put a finalizer on a claim. */
 const EXPECT_DELETION_MS = 5 * 60_000
+/** How long a deleted claim may wait for its pods before that is a problem. */
+const PODS_END_MS = 2 * 60_000
 
 const objectSchema = z.object({
   metadata: metadataSchema,
@@ -56,15 +58,19 @@ export class FinalBackups {
   readonly #volumes: Volumes
   readonly #loop: ControllerLoop
   #heldAt = Number.NEGATIVE_INFINITY
+  /** When each terminating claim was first seen, by UID. */
+  #deletedAt = new Map<string, number>()
   problems: readonly HostProblem[] = []
 
   constructor(context: FeatureContext, volumes: Volumes) {
     this.#volumes = volumes
     this.#loop = new ControllerLoop({
-      reconcile: async () =>
-        runsControlPlane(context) && context.status().restore === undefined
-          ? await volumes.withServer((server) => this.#pass(server))
-          : IDLE_MS,
+      reconcile: async () => {
+        if (runsControlPlane(context) && context.status().restore === undefined)
+          return await volumes.withServer((server) => this.#pass(server))
+        this.problems = []
+        return IDLE_MS
+      },
       onError: (error) => {
         context.log('debug', 'volume.not-looked', { message: errorOf(error).message })
         return IDLE_MS
@@ -100,6 +106,7 @@ export class FinalBackups {
           parents: parentsOf(stored, ancestors),
           isDeleted,
           isInUse: pods.some(({ machine, isLeaving }) => machine !== null && !isLeaving),
+          pod: placedPodNames(pods)[0],
           error: failureOf(volume, metadata.uid),
         })
       }
@@ -127,6 +134,8 @@ export class FinalBackups {
     const held = (await readClaims(api)).filter(({ isHeld, isDeleted }) => isHeld && isDeleted)
     const volumes = held.length === 0 ? [] : (await readInventory(api)).volumes
     const problems: HostProblem[] = []
+    const now = clock.monotonic()
+    this.#deletedAt = new Map(held.map(({ metadata: { uid } }) => [uid, this.#deletedAt.get(uid) ?? now]))
     for (const stored of held) {
       const {
         claim,
@@ -137,16 +146,20 @@ export class FinalBackups {
         await setHeld(api, stored, false)
         continue
       }
-      const failure = failureOf(volume, uid)
+      const [pod] = placedPodNames(await podsUsing(api, claim))
+      const isOverdue = pod !== undefined && now - (this.#deletedAt.get(uid) ?? now) >= PODS_END_MS
+      const failure = isOverdue ? `the pod ${pod} still uses it` : failureOf(volume, uid)
       if (failure !== null)
         problems.push({
           code: `volume.not-deleted.${claim}`,
           severity: 'warning',
           message: `the deleted claim ${claim} has no final backup: ${failure}`,
-          hint: heldClaimHint(claim),
+          hint: isOverdue
+            ? 'delete that pod. If it is already terminating, check its machine with `muster status`'
+            : heldClaimHint(claim),
         })
       // Kubernetes starts no new pod with a terminating claim, so the volume cannot change after this check.
-      if (!volume.record?.order && (await podsUsing(api, claim)).every(({ machine }) => machine === null))
+      if (!volume.record?.order && pod === undefined)
         await orderFinalBackup(server, volume, uid, this.#loop.stopped)
     }
     this.problems = problems

@@ -272,7 +272,7 @@ describe('the status check of a Helm chart installation', () => {
 
   async function check(
     revisions: readonly Revision[],
-    { digest = 'd2', log = '', annotations = {}, suspend = false, stalledMs = 0 } = {},
+    { digest = 'd2', log = '', annotations = {}, suspend = false, stalledMs = 0, pod = {} } = {},
   ) {
     const patches: unknown[] = []
     const template = {
@@ -289,7 +289,9 @@ describe('the status check of a Helm chart installation', () => {
       if (path.includes('/log')) return log
       if (path.includes('/jobs/'))
         return JSON.stringify({ metadata: { name: 'job', annotations }, spec: { suspend, template } })
-      return JSON.stringify({ items: path.includes('/secrets') ? secrets : [{ metadata: { name: 'pod' } }] })
+      return JSON.stringify({
+        items: path.includes('/secrets') ? secrets : [{ metadata: { name: 'pod' }, ...pod }],
+      })
     }
     const chart = {
       name: 'till',
@@ -314,6 +316,21 @@ describe('the status check of a Helm chart installation', () => {
     ['deployed', [HOOK_FAILED, ['NEW', 'deployed']]],
   ])('reports "%s" if the Helm release history is %j', async ([kind, revisions]) => {
     expect(await check(revisions)).toMatchObject({ kind, patches: [] })
+  })
+
+  it('names Helm’s pod and machine, and does not count Helm as running on a dead machine', async () => {
+    for (const ready of ['True', 'False']) {
+      const status = {
+        conditions: [{ type: 'Ready', status: ready }],
+        containerStatuses: [{ name: 'helm', state: { running: {} } }],
+      }
+      expect(
+        await check([['NEW', 'pending-upgrade']], { pod: { spec: { nodeName: 'rack-2' }, status } }),
+      ).toMatchObject({
+        reason: expect.stringContaining('pod on rack-2'),
+        isRunning: ready === 'True',
+      })
+    }
   })
 
   it('ignores the Job of the previous version', async () => {

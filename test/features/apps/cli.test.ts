@@ -12,6 +12,7 @@ import { noApiHere } from '../../../src/features/apps/apps.ts'
 import { appNameOf } from '../../../src/features/apps/cli/app-name.ts'
 import { manifestWarnings } from '../../../src/features/apps/cli/manifest-warnings.ts'
 import { bindRoutes } from '../../../src/host/api/routing.ts'
+import { PeerCallError } from '../../../src/host/net/rpc/protocol.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { type CliRunOptions, type CommandResult, run, Screen } from '../../cli/run.ts'
 
@@ -46,12 +47,12 @@ async function served(body: string | Buffer): Promise<string> {
 }
 
 /** Sets the state that the fake daemon reports for the next manifest. */
-function becomes(state: AppReport['state'], reason: string | null = null): void {
+function becomes(state: AppReport['state'], reason: string | null = null, isStalled?: true): void {
   const { daemon } = lab()
   daemon.onOrder = () => {
     if (daemon.manifestsTaken.length === 0) return
     const { name = '', text = '' } = daemon.manifestsTaken.at(-1) ?? {}
-    daemon.appsNow = [{ name, sha256: sumOf(text), state, reason, objects: null }]
+    daemon.appsNow = [{ name, sha256: sumOf(text), state, reason, isStalled, objects: null }]
   }
 }
 
@@ -68,6 +69,38 @@ describe('muster app apply', () => {
     expect([code, stderr]).toEqual([2, expect.stringContaining('objects of an earlier app named shop')])
     expect(lab().daemon.manifestsTaken).toEqual([])
     expect((await app(['apply', fileWith('till.yaml', HOURS)])).code).toBe(0)
+  })
+
+  it('starts again if another command replaces the app during the checks', async () => {
+    const { daemon } = lab()
+    daemon.appsNow = [appWith('shop', null)]
+    daemon.appImages = () => {
+      daemon.appsNow = [{ ...appWith('shop', [hours]), sha256: sumOf('') }]
+      return { archives: [], machines: [] }
+    }
+    const { code, stderr } = await app(['apply', fileWith('shop.yaml', HOURS)])
+    expect([code, stderr]).toEqual([0, expect.stringMatching(/Starting again.*changed shop/)])
+  })
+
+  it('exits with 3 if the daemon times out, before the change or during the wait for Kubernetes', async () => {
+    const { daemon } = lab()
+    const over = new AbortController()
+    let polls = 0
+    daemon.onOrder = () => {
+      daemon.apps = () => {
+        if (++polls === 2) over.abort()
+        throw new PeerCallError('MUSTER_E_API_TIMEOUT', 'no answer', 'wait')
+      }
+    }
+    const apply = () => app(['apply', fileWith('shop.yaml', HOURS)], { timeout: over.signal })
+    expect(await apply()).toMatchObject({ code: 3, stderr: expect.stringContaining('cannot tell whether') })
+    expect(await apply()).toMatchObject({ code: 3 })
+  })
+
+  it('blames the awaited pod, and not the manifest, if the app has been pending for too long', async () => {
+    becomes('refused', 'pod helm on rack-2', true)
+    const { code, stderr } = await app(['apply', fileWith('shop.yaml', HOURS)])
+    expect([code, stderr]).toEqual([1, expect.stringMatching(/on rack-2.*check the machines/s)])
   })
 
   it('decodes a UTF-16 manifest from a URL in the same way as a file', async () => {

@@ -425,3 +425,19 @@ it.each([
     expect(await status()).toMatchObject(result)
   },
 )
+
+it('the remote CLI names the site’s uplink if the rendezvous loses the site during a request', async () => {
+  const { startServer, status, stopRendezvous, at } = await setUp()
+  const { registration, credentials } = await startServer()
+  expect(await status()).toMatchObject(SUCCESS)
+  await registration.stop()
+  stopRendezvous()
+  const closing = createServer(credentials, (socket) =>
+    socket.on('error', () => undefined).once('data', () => socket.end()),
+  )
+  onTestFinished(() => void closing.close())
+  await once(closing.listen(at), 'listening')
+  expect(await status()).toMatchObject(
+    failure(3, /shop has just lost its connection, or the rendezvous.*uplink/s),
+  )
+})

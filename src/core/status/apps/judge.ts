@@ -121,7 +121,8 @@ function reasonOf(pod: AppPod, { kind }: Workload, index: WorkloadIndex, wallMs:
     // problem low (`left-behind`), so that the status explains why the replacement is not ready.
     return { cause: pod.isLeaving && kind === 'Deployment' ? 'left-behind' : 'lost', text }
   }
-  if (pod.isLeaving) return null
+  const place = pod.machine === null ? '' : ` on ${pod.machine}`
+  if (pod.isLeaving) return { cause: 'over', text: `the pod ${pod.name}${place} is terminating` }
   const pressure = pod.machine === null ? pressureText(index.nodes.get(volumeMachine ?? '')) : null
   if (pressure !== null)
     return { cause: 'stuck', text: `its volume is on ${volumeMachine}, which ${pressure}` }
@@ -130,14 +131,14 @@ function reasonOf(pod: AppPod, { kind }: Workload, index: WorkloadIndex, wallMs:
   if (pod.isRunning)
     return {
       cause: isYoung && pod.restarts === 0 ? 'starting' : 'stuck',
-      text: withRestarts('it is running, but not ready', pod),
+      text: withRestarts(`it is running${place}, but not ready`, pod),
     }
   const mount = index.read.placement?.failedMounts.get(pod.uid)
   const [, local, hostPath] = NO_DIRECTORY.exec(mount ?? '') ?? []
   const gone = local ?? hostPath
   if (gone !== undefined)
     return { cause: 'lost', text: `the directory of its volume is gone from ${pod.machine}: ${gone}` }
-  return { cause: isYoung ? 'starting' : 'stuck', text: mount ?? 'it is starting' }
+  return { cause: isYoung ? 'starting' : 'stuck', text: mount ?? `it is starting${place}` }
 }
 
 /** Returns a phrase such as "is unreachable" for a machine that cannot run pods, or null if the machine works. */

@@ -74,7 +74,7 @@ export function watchApps(
   const wanted = new Set(apps.filter((app) => app.wanted > 0).map(keyOf))
   // Each replica of a StatefulSet has its own data, so its outage lasts until all replicas are ready.
   const incomplete = new Set(
-    apps.filter((app) => app.kind === 'StatefulSet' && app.ready < app.wanted).map(keyOf),
+    apps.filter((app) => app.isCrashing || (app.kind === 'StatefulSet' && app.ready < app.wanted)).map(keyOf),
   )
   const recovering = new Map<string, number>()
   const outages = before.outages

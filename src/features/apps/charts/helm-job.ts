@@ -61,8 +61,12 @@ const isComplete = ({ status }: Job): boolean =>
 const jobPath = (name: string): string => pathOf('/apis/batch/v1', 'jobs', { namespace: 'kube-system', name })
 
 export async function chartProgress(chart: HelmChart, check: Check): Promise<ChartProgress> {
-  if (chart.isDeleted) return { kind: 'pending', reason: 'Helm is uninstalling the release' }
-  const job = await readObject(check.api, jobPath(`helm-install-${chart.name}`), jobSchema)
+  const name = `helm-${chart.isDeleted ? 'delete' : 'install'}-${chart.name}`
+  const job = await readObject(check.api, jobPath(name), jobSchema)
+  if (chart.isDeleted) {
+    const place = job === null ? '' : placeOf(await podsOf(check.api, job))
+    return { kind: 'pending', reason: `Helm is uninstalling the release${place}` }
+  }
   if (job === null) return NOT_STARTED
   // Ignore a Job from an earlier version of the app. The current Job mounts values files that are named after the
   // current chart digest.
@@ -120,8 +124,8 @@ const podsOf = (api: Requests, { metadata }: Job): Promise<Pod[]> =>
     labelSelector: `batch.kubernetes.io/controller-uid=${metadata.uid}`,
   })
 
-/** Names a Job's unfinished pod and its machine as a suffix for a message. It is empty if there is no such pod. */
-function placeOf(pods: readonly Pod[]): string {
+/** Names the first unfinished pod and its machine as a suffix for a message. It is empty if there is no such pod. */
+export function placeOf(pods: readonly Pod[]): string {
   const pod = pods.find(({ isFinished, spec }) => !isFinished && spec.nodeName !== '')
   return pod === undefined ? '' : ` (pod ${pod.metadata.name} on ${pod.spec.nodeName})`
 }
@@ -134,7 +138,7 @@ async function podProgress(api: Requests, job: Job, isDeploying: boolean): Promi
       const why =
         conditionOf(status.conditions, 'PodScheduled', 'False')?.message ??
         status.containerStatuses[0]?.state.waiting?.message
-      if (why) return { kind: 'pending', reason: `the Helm job cannot start: ${why}` }
+      if (why) return { kind: 'pending', reason: `the Helm job cannot start${placeOf(pods)}: ${why}` }
       continue
     }
     const log = await api
@@ -150,7 +154,13 @@ async function podProgress(api: Requests, job: Job, isDeploying: boolean): Promi
     if (message !== undefined && !/cluster unreachable/i.test(message))
       return { kind: 'failed', message: message.trim() }
   }
+  // The container of a pod on a dead machine keeps the state "running".
   const isRunning =
-    isDeploying && pods.some(({ status }) => status.containerStatuses[0]?.state.running != null)
+    isDeploying &&
+    pods.some(
+      ({ status }) =>
+        status.containerStatuses[0]?.state.running != null &&
+        !conditionOf(status.conditions, 'Ready', 'False'),
+    )
   return { kind: 'pending', reason: `the Helm job has not finished${placeOf(pods)}`, isRunning }
 }

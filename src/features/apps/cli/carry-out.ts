@@ -99,6 +99,8 @@ async function finishRollback(
         'MUSTER_E_NOT_REACHED',
         `the manifest is applied, but the ${kind} ${name} may keep pods of the newer version: ${errorText(error)}`,
         'delete those pods',
+        {},
+        error,
       )
     }
   }

@@ -13,14 +13,14 @@ import {
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { withVolumeBackupOption } from '../../../cli/framework/feature.ts'
-import { isDaemonAway } from '../../../cli/status/daemon-away.ts'
+import { type DaemonAway, isDaemonAway } from '../../../cli/status/daemon-away.ts'
 import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { isKubernetes } from '../../../core/base/settings.ts'
 import { durationText } from '../../../host/api/status-text.ts'
 import { APP_ROUTES } from '../api.ts'
-import type { AppReport } from '../app-report.ts'
+import { type AppReport, STALLED_HINT } from '../app-report.ts'
 
 export interface AppOptions extends CommandOptions {
   readonly dryRun?: true
@@ -109,6 +109,15 @@ export const changedMeanwhile = (name: string): CliError =>
     'see `muster app list`, and run the command again',
   )
 
+export const lostContact = (question: string, away: DaemonAway): CliError =>
+  new CliError(
+    'MUSTER_E_NOT_REACHED',
+    `cannot tell whether ${question}: ${away.message}`,
+    away.hint,
+    {},
+    away,
+  )
+
 /** Waits until Kubernetes applies or rejects the manifest. `doing` describes the operation in the timeout error. */
 export async function settled(
   { name, sha256, seen }: Pick<AppReport, 'name' | 'sha256'> & { readonly seen: string | null },
@@ -121,23 +130,33 @@ export async function settled(
   const timeoutMs = parseDuration(options.timeout) + extraMs
   const over = context.io.timeout(timeoutMs)
   let last: AppReport | null = null
+  let away: DaemonAway | undefined
   while (!over.aborted) {
     const apps = await client
       .routes(APP_ROUTES)
       .apps({}, over)
       .catch((error: unknown) => {
-        if (isDaemonAway(error) || over.aborted) return null
-        throw error
+        if (over.aborted) return null
+        if (!isDaemonAway(error)) throw error
+        away = error
+        return null
       })
+    if (apps !== null) away = undefined
     const app = apps?.find((each) => each.name === name && each.sha256 === sha256) ?? null
     // A member that lags behind lists the version from before the command (`seen`), but never a third version.
     const isBehind = last === null && (apps?.find((each) => each.name === name)?.sha256 ?? null) === seen
     if (app === null && apps !== null && !isBehind) throw changedMeanwhile(name)
+    if (app?.isStalled)
+      throw new CliError('MUSTER_E_NOT_REACHED', `Kubernetes has not ${doing}: ${app.reason}`, STALLED_HINT, {
+        name,
+        reason: app.reason,
+      })
     if (app !== null && app.state !== 'pending') return app
     if (app?.reason != null && app.reason !== last?.reason) context.printNote(`not yet: ${app.reason}`)
     last = app ?? last
     await sleep(POLL_MS, undefined, { signal: over }).catch(() => undefined)
   }
+  if (away !== undefined) throw lostContact(`Kubernetes has ${doing}`, away)
   throw new CliError(
     'MUSTER_E_NOT_REACHED',
     `Kubernetes has not ${doing} within ${durationText(timeoutMs)}${last?.reason == null ? '' : `: ${last.reason}`}`,

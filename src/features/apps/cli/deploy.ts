@@ -1,7 +1,15 @@
 /** Runs the sequence that `app apply` and `app rollback` share: read, compute the change, preview or ask, and act. */
 import type { Context } from '../../../cli/framework/context.ts'
+import { refusedError } from '../../../cli/framework/outdated.ts'
+import { isDaemonAway } from '../../../cli/status/daemon-away.ts'
 import type { Archive } from '../../../core/kubernetes/app-archives.ts'
-import { backupLines, claimsToBackUp, restoreHints } from '../../volumes/cli/claim-deletion.ts'
+import { settingsBasisError } from '../../../core/plan/basis.ts'
+import {
+  backupLines,
+  claimsToBackUp,
+  possibleRestoreHints,
+  restoreHints,
+} from '../../volumes/cli/claim-deletion.ts'
 import { APP_ROUTES } from '../api.ts'
 import type { AppReport, ServedKind } from '../app-report.ts'
 import { archiveLine, archivesFor, requireUploadsAccepted } from './app-images.ts'
@@ -32,17 +40,18 @@ export async function deploy(
   options: DeployOptions,
   context: Context,
 ): Promise<void> {
-  const change = await readChange(deployment, options, context)
+  const change = await readChange(deployment, options, context).catch(async (error: unknown) => {
+    // A concurrent command makes the cluster's answers disagree, which the checks would report as another mistake.
+    if (isDaemonAway(error)) throw error
+    const { name, apps } = deployment
+    const app = { name, sha256: apps.find((each) => each.name === name)?.sha256 ?? null }
+    const outdated = settingsBasisError((await context.connect(options).settings()).settings, { app })
+    throw outdated === null ? error : refusedError(outdated)
+  })
   const { name, sha256, isSameManifest, hasNewImages, missing, added, deleted } = change
   const claims = await claimsToBackUp(change.atRisk, options, context)
   const warnings = [...change.warnings, ...backupLines(claims, options)]
-  const newClaims = (added ?? []).filter(({ kind }) => kind === 'PersistentVolumeClaim')
-  const hints = await restoreHints(
-    newClaims.map(
-      (claim) => `${claim.namespace ?? change.target.chart?.release.namespace ?? 'default'}/${claim.name}`,
-    ),
-    context.connect(options),
-  )
+  const hints = await volumeHints(change, options, context)
   const changed = !isSameManifest || hasNewImages || missing.length > 0
   const message = `${name} ${resultText(change, options.dryRun === true)}`
   const print = (more: readonly string[], urls?: readonly string[]): void =>
@@ -59,6 +68,22 @@ export async function deploy(
   const objects = await carryOut(change, claims, options, context)
   const urls = options.wait && (await untilReady(change, options, context))
   print(urls ? readyLines(name, urls, objects) : [], urls)
+}
+
+/** Says how to get the earlier data of the claims that this change creates again. */
+function volumeHints(
+  { added, target: { chart } }: AppChange,
+  options: DeployOptions,
+  context: Context,
+): Promise<string[]> {
+  const client = context.connect(options)
+  const namespace = chart?.release.namespace ?? 'default'
+  if (chart && added === null && options.isRollback) return possibleRestoreHints(namespace, client)
+  const claims = (added ?? []).filter(({ kind }) => kind === 'PersistentVolumeClaim')
+  return restoreHints(
+    claims.map((claim) => `${claim.namespace ?? namespace}/${claim.name}`),
+    client,
+  )
 }
 
 /** Asks the cluster for everything that the change depends on. It changes nothing. */

@@ -195,6 +195,7 @@ async function rollBack(name: string, options: RollbackOptions, context: Context
       error.message,
       `${error.hint}. To repeat this rollback, pass \`--to ${number}\``,
       error.data,
+      error.cause,
     )
   })
 }

@@ -3,14 +3,14 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import { isDaemonAway, isUnknownRoute } from '../../../cli/status/daemon-away.ts'
+import { type DaemonAway, isDaemonAway, isUnknownRoute } from '../../../cli/status/daemon-away.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { durationText } from '../../../host/api/status-text.ts'
 import { type Readiness, WORKLOAD_ROUTES } from '../api.ts'
 import type { AppObject, AppReport } from '../app-report.ts'
 import { isCustomResource } from '../app-report.ts'
-import { type AppOptions, changedMeanwhile, shown } from './change-app.ts'
+import { type AppOptions, changedMeanwhile, lostContact, shown } from './change-app.ts'
 import { objectsText } from './deletions.ts'
 
 const POLL_MS = 2_000
@@ -31,10 +31,12 @@ export async function untilReady(
   const over = context.io.timeout(timeoutMs)
   const printed = new Set<string>()
   let last: Readiness | undefined
+  let away: DaemonAway | undefined
   let stable = 0
   context.printNote(`Waiting for ${name} to become ready.`)
   for (; !over.aborted; await sleep(POLL_MS, undefined, { signal: over }).catch(() => undefined)) {
     const answer = await routes.readiness({ app: name }, over).catch((error: unknown) => {
+      if (isDaemonAway(error) && !over.aborted) away = error
       if (isDaemonAway(error) || over.aborted) return null
       if (!isUnknownRoute(error)) throw error
       throw new CliError(
@@ -43,6 +45,7 @@ export async function untilReady(
         'update muster on the machines',
       )
     })
+    if (answer !== null) away = undefined
     const app = answer?.apps[0]
     if (app !== undefined && app.sha256 !== sha256 && last !== undefined) throw changedMeanwhile(name)
     if (app?.sha256 !== sha256) continue
@@ -64,6 +67,7 @@ export async function untilReady(
         { name, reasons: [failed] },
       )
   }
+  if (away !== undefined) throw lostContact(`${name} is ready`, away)
   const reasons = last?.blockers.map(({ reason }) => reason) ?? ['no server reports its readiness']
   throw new CliError(
     'MUSTER_E_NOT_REACHED',

@@ -19,6 +19,7 @@ import { accepted, followOrder } from './follow.ts'
 import { timeText } from './text.ts'
 
 const POLL_MS = 1_500
+const HINT_MS = 20_000
 /** The number of polls that Kubernetes gets to pass a deletion on to claims and pods. */
 const CASCADE_POLLS = 10
 
@@ -31,6 +32,8 @@ const noBackup = (what: string, error: unknown): CliError =>
     'MUSTER_E_REFUSED',
     `cannot back up ${what}: ${errorText(error)}`,
     'nothing was deleted. Fix the cause, or pass --skip-volume-backup to delete the data without a new backup',
+    {},
+    error,
   )
 
 async function listClaims(
@@ -148,11 +151,15 @@ export async function untilClaimsDeleted(
   const routes = context.connect(options).routes(CLAIM_ROUTES)
   const over = context.io.timeout(timeoutMs)
   context.printNote(`Waiting for the final backup of ${joinNames(claims)}.`)
+  let pod: string | undefined
   for (let polls = 0; !over.aborted; polls++, await sleep(POLL_MS)) {
     const answer = await routes.claims().catch((error: unknown) => (isUnknownRoute(error) ? 'older' : null))
     if (answer === 'older') return
     if (!answer?.ok) continue
     const left = answer.claims.filter(({ claim }) => claims.includes(claim))
+    const awaited = left.find((each) => each.pod !== undefined)?.pod
+    if (awaited !== undefined && awaited !== pod) context.printNote(`Waiting for the pod ${awaited} to end.`)
+    pod = awaited
     const failed = left.find(({ error }) => error !== null)
     if (failed?.error) throw new CliError('MUSTER_E_NOT_REACHED', failed.error, heldClaimHint(failed.claim))
     if (left.some(({ isDeleted, isInUse }) => polls < CASCADE_POLLS || (isDeleted && !isInUse))) continue
@@ -162,7 +169,7 @@ export async function untilClaimsDeleted(
   }
   throw new CliError(
     'MUSTER_E_NOT_REACHED',
-    `the final backup of ${joinNames(claims)} has not finished`,
+    `the final backup of ${joinNames(claims)} has not finished${pod === undefined ? '' : `: it waits for the pod ${pod} to end`}`,
     'the servers delete each claim after its backup: see `muster volume list`',
   )
 }
@@ -174,7 +181,7 @@ export async function restoreHints(claims: readonly string[], client: DaemonClie
   if (!listing?.ok) return []
   const hints = claims.map(async (claim) => {
     if (listing.volumes.some((volume) => volume.claim === claim)) return []
-    const found = await routes.volumeBackups({ claim }, AbortSignal.timeout(20_000)).catch(() => null)
+    const found = await routes.volumeBackups({ claim }, AbortSignal.timeout(HINT_MS)).catch(() => null)
     const { id } = (await client.status()).cluster
     const own = newestFirst(found?.ok ? found.backups : []).filter(({ cluster }) => cluster === id)
     const [last] = preferring(own, (backup) => !hasShrunk(backup))
@@ -187,4 +194,19 @@ export async function restoreHints(claims: readonly string[], client: DaemonClie
       : `${claim} starts empty. To get its earlier data back, run \`muster volume restore ${claim} --at ${timeText(last.at)}\` once its pod has started.${more}`
   })
   return (await Promise.all(hints)).flat()
+}
+
+/** Names the backups of a namespace's deleted claims, for a chart whose objects are unknown. */
+export async function possibleRestoreHints(namespace: string, client: DaemonClient): Promise<string[]> {
+  const deleted = await client
+    .routes(VOLUME_ROUTES)
+    .deletedClaims(AbortSignal.timeout(HINT_MS))
+    .catch(() => null)
+  if (!deleted?.ok)
+    return ['A volume that the chart creates again starts empty: see `muster volume list --deleted`.']
+  const hints = await restoreHints(
+    deleted.claims.filter((claim) => claim.startsWith(`${namespace}/`)),
+    client,
+  )
+  return hints.map((hint) => `If the chart creates it, ${hint}`)
 }

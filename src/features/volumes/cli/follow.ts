@@ -3,6 +3,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
+import { errorText } from '../../../core/base/error-text.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { VOLUME_ROUTES } from '../api.ts'
 import type { ListedVolume } from '../core/listing.ts'
@@ -31,11 +32,16 @@ export async function followOrder(
 ): Promise<{ message: string; volume: ListedVolume }> {
   let heardAt = performance.now()
   let shown = { text: 'beginning', at: 0 }
+  let lastError: unknown
   for (; performance.now() - heardAt < PATIENCE_MS; await sleep(POLL_MS)) {
+    lastError = null
     const answer = await client
       .routes(VOLUME_ROUTES)
       .localVolumes({ brief: '1' })
-      .catch(() => null)
+      .catch((error: unknown) => {
+        lastError = error
+        return null
+      })
     const volume = answer?.ok ? answer.volumes.find((one) => one.claim === claim) : undefined
     if (volume === undefined) continue
     heardAt = performance.now()
@@ -52,7 +58,9 @@ export async function followOrder(
   }
   throw new CliError(
     'MUSTER_E_NOT_REACHED',
-    `the result of the backup, restore or move of the volume ${claim} is unknown`,
+    `the result of the backup, restore or move of the volume ${claim} is unknown${lastError ? `: ${errorText(lastError)}` : ''}`,
     'the servers finish or undo the job automatically: see `muster volume list`',
+    {},
+    lastError,
   )
 }

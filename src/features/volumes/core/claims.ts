@@ -13,6 +13,8 @@ export const claimStateSchema = z.object({
   isDeleted: z.boolean(),
   /** True if a terminating claim is mounted by a pod that is not terminating. */
   isInUse: z.boolean(),
+  /** A pod that delays the final backup of a terminating claim, as "POD on MACHINE". */
+  pod: z.string().optional(),
   /** Why the final backup of a terminating claim has failed. */
   error: z.string().nullable(),
 })

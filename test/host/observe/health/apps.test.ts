@@ -71,7 +71,7 @@ describe('the health of an app', () => {
 
   it('derives the reason for unavailability from the pods', async () => {
     expect(await whyOf()).toBe('it has no pods yet')
-    expect(await whyOf(on1(waiting('ContainerCreating')))).toBe('it is starting')
+    expect(await whyOf(on1(waiting('ContainerCreating')))).toBe('it is starting on rack-1')
     expect(await whyOf(on1(waiting('ContainerCreating'), 5), on1(waiting('ImagePullBackOff')))).toBe(
       'cannot get its image shop/till:3 (ImagePullBackOff)',
     )

@@ -72,3 +72,9 @@ it('the health poller ignores malformed reports, and distinguishes "no backup ye
   expect(machines.map(({ id }) => id)).toEqual([node(1).id])
   expect(backup).toEqual({ at: null })
 })
+
+it('the health poller reports a backup problem that only another server has', async () => {
+  const backupProblems = [{ code: 'backup.not-copied.s3', severity: 'warning', message: 'denied', hint: '' }]
+  const { health } = cluster({ [node(2).id]: { health: [{ ...MACHINE, backupProblems }] } })
+  expect(await health.poll()).toMatchObject({ backupProblems })
+})

@@ -22,7 +22,7 @@ export async function releaseOf(request: ReleaseRequest, client: DaemonClient): 
   try {
     return await client.routes(CHART_ROUTES).release(request)
   } catch (error) {
-    if (!(error instanceof DaemonApiError)) throw error
+    if (!(error instanceof DaemonApiError) || error.code === 'MUSTER_E_API_TIMEOUT') throw error
     throw new CliError(
       isUnknownRoute(error) ? 'MUSTER_E_OLDER' : 'MUSTER_E_REFUSED',
       `cannot read the Helm release ${request.name}: ${error.message}`,
