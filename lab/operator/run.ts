@@ -44,7 +44,7 @@ export class RandomOperator {
   /** What was typed and done, with the first line of each answer. */
   readonly transcript: string[] = []
   /** Commands that ended with exit code 0. */
-  readonly hintsRun: (readonly string[])[] = []
+  readonly succeeded: (readonly string[])[] = []
   readonly #site: OperatorSite
   readonly #tell: (line: string) => void
   /** The machines whose daemons must be running. */
@@ -132,7 +132,7 @@ export class RandomOperator {
     const { exitCode, stdout, stderr } = result
     const [output = ''] = (exitCode === 0 ? stdout : stderr).split('\n')
     this.#note(`    ${label} → ${exitCode} ${output.replace(/muster1\w+/g, 'TOKEN').slice(0, 200)}`)
-    if (exitCode === 0) this.hintsRun.push(words)
+    if (exitCode === 0) this.succeeded.push(words)
     if (BUG.test(`${stdout}\n${stderr}`)) this.#faults.push(`${label} printed a bug:\n${stdout}\n${stderr}`)
     return result
   }

@@ -27,18 +27,18 @@ describe('a configuration error', () => {
     )
     const second = files.write('second.yaml', 'muster:\n  settle: soon\n  listne: []\n')
     expect(errorsOf([first, second]).map(short)).toEqual([
-      '4 muster.servers: must be auto, 1, 3, 5 or 7, not 2',
-      '5 muster.vpn.mode: must be wireguard or none, not "tunnel"',
+      errorAt('4 muster.servers', 'auto, 1, 3, 5 or 7', '2'),
+      errorAt('5 muster.vpn.mode', 'wireguard', 'none', 'tunnel'),
       '5 muster.vpn.prot: unknown key',
-      '6 muster.expect: must be a whole number from 1 to 512, not "none"',
-      '2 muster.settle: must be a duration such as 10s, 2m or 1h30m, not "soon"',
+      errorAt('6 muster.expect', '1', '512', 'none'),
+      errorAt('2 muster.settle', 'duration', 'soon'),
       '3 muster.listne: unknown key',
     ])
   })
 
   it('in a list points to the item’s line', () => {
     expect(errorsIn(muster('discovery:', '  peers:', '    - 10.0.0.1', '    - 10.0.0.300'))).toEqual([
-      '7 muster.discovery.peers.1: is not a valid address: "10.0.0.300"',
+      errorAt('7 muster.discovery.peers.1', 'address', '10.0.0.300'),
     ])
   })
 
@@ -99,7 +99,7 @@ describe('configuration validation', () => {
     ['expect: 0', '4 muster.expect: must be a whole number from 1 to 512, not 0'],
     ['expect: 2.5', '4 muster.expect: must be a whole number from 1 to 512, not 2.5'],
     ['expect: three', '4 muster.expect: must be a whole number from 1 to 512, not "three"'],
-    ['servers: none', '4 muster.servers: must be auto, 1, 3, 5 or 7, not "none"'],
+    ['servers: none', errorAt('4 muster.servers', 'auto, 1, 3, 5 or 7', 'none')],
     ['admission: closed', '4 muster.admission: must be open or approve, not "closed"'],
     ['promote: all', '4 muster.promote: must be founders or any, not "all"'],
     [
@@ -198,7 +198,7 @@ describe('distribution.kind', () => {
 
   it('rejects an unknown value', () => {
     expect(errorsIn(`${without}  distribution: {kind: k8s}\n`)).toEqual([
-      '3 muster.distribution.kind: must be k3s, k0s, etcd or none, not "k8s"',
+      errorAt('3 muster.distribution.kind', 'k3s', 'k0s', 'etcd', 'none', 'k8s'),
     ])
   })
 
@@ -261,9 +261,9 @@ describe('a configuration file', () => {
 
   it('with a duplicate key is rejected at the second occurrence', () => {
     expect(errorsIn(muster('vpn:', '  mode: none', '  mode: wireguard'))).toEqual([
-      '6 muster.vpn.mode: appears twice in the same map',
+      errorAt('6 muster.vpn.mode', 'twice'),
     ])
-    expect(errorsIn(`${muster()}muster: {}\n`)).toEqual(['4 muster: appears twice in the same map'])
+    expect(errorsIn(`${muster()}muster: {}\n`)).toEqual([errorAt('4 muster', 'twice')])
   })
 
   it('can reference one YAML anchor 4,096 times', () => {

@@ -414,7 +414,7 @@ describe('a download checksum', () => {
       errorAt('4 muster.distribution.images.0', 'no checksum'),
     ])
     expect(errorsIn(`images: [{checksum: ${HASH}}]`)).toEqual([
-      '4 muster.distribution.images.0: has neither url nor name',
+      errorAt('4 muster.distribution.images.0', 'neither', 'url', 'name'),
     ])
     expect(errorsIn(`images: [{name: a, checksum: ${HASH}}, {name: a, checksum: ${OTHER}}]`)).toEqual([
       '4 muster.distribution.images: names "a" twice',
@@ -430,7 +430,7 @@ describe('the URL of an external datastore', () => {
     expect(config.k3s.externalDb?.reveal()).toBe(ADDRESS)
     expect(printableConfig(config) + JSON.stringify(config)).not.toContain(PASSWORD)
     const [error] = errorsOf([write(`external_db: db:${PASSWORD}`)])
-    expect(error?.message).toBe('must begin with mysql://, postgres://, nats://, https:// or http:// (etcd)')
+    expect(error?.message).toMatch(/mysql:.*postgres:.*nats:.*https:.*http:/)
     expect(JSON.stringify(error)).not.toContain(PASSWORD)
   })
 

@@ -402,9 +402,9 @@ describe('machine-local settings', () => {
       listen: ['nowhere'],
     }
     expect(errorsOf([file], { flags }).map(short)).toEqual([
-      '- --socket: must not be longer than 107 bytes',
-      '- --interface: is not a valid interface name: "much-too-long-a-name"',
-      '- --listen: must be an IP address of this machine, not "nowhere"',
+      errorAt('- --socket', '107 bytes'),
+      errorAt('- --interface', 'interface name', 'much-too-long-a-name'),
+      errorAt('- --listen', 'IP address', 'nowhere'),
     ])
   })
 

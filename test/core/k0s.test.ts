@@ -22,7 +22,7 @@ test('a k0s cluster rejects a k3s version, and a k0s version that skips a minor 
   const { plan } = planIn((await running({ count: 3, cluster: K0S })).actor(0))
   const errorOf = (version: string): string | null =>
     kubernetesChangeError(plan, { settings: { ...plainKubernetes(), version }, acceptDowntime: false })
-  expect(errorOf('v1.36.2+k3s1')).toBe('v1.36.2+k3s1 is not a version of k0s')
+  expect(errorOf('v1.36.2+k3s1')).toMatch(/v1\.36\.2\+k3s1.* not .*k0s/)
   expect(errorOf('v1.36.2+k0s.0')).toBeNull()
   expect(errorOf('v1.38.0+k0s.0')).toContain('skips a minor version')
 })

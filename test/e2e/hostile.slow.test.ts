@@ -58,7 +58,7 @@ describe('with a malicious peer that has the token, and an outsider that has ano
       `--peers ${peers.join()} > ${DISK_PATH}/liar.log 2>&1`,
     ]
     liar.spawn(['sh', '-c', command.join(' ')])
-    await until('the attacker connects', async () => (await liarsWords()).includes('lying as'), {
+    await until('attacker is seen', async () => (await liarsWords()).includes('lying as'), {
       describe: liarsWords,
     })
     const upArguments = cluster.upWith('stranger', {
@@ -161,11 +161,7 @@ describe('with a malicious peer that has the token, and an outsider that has ano
     }
     for (const host of honest) {
       const before = await counted(host, 'message.refused')
-      await untilSeen(
-        honest,
-        'more forged messages',
-        async () => (await counted(host, 'message.refused')) > before,
-      )
+      await untilSeen(honest, 'forgeries', async () => (await counted(host, 'message.refused')) > before)
     }
   })
 })

@@ -26,5 +26,5 @@ it('random operator commands crash no daemon and cause no internal error, and th
     throw new Error(`${operator.transcript.join('\n')}\n\n${errorText(error)}\n\nplay it again: ${again}`)
   })
   // A run in which everything is refused proves nothing.
-  expect(operator.hintsRun.length).toBeGreaterThan(steps.length / 5)
+  expect(operator.succeeded.length).toBeGreaterThan(steps.length / 5)
 })

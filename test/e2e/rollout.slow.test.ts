@@ -91,7 +91,7 @@ describe('a rollout of the operating system', () => {
     await upgrade(make('v2'))
     // Cut the leader's power before the first server reboots, so that the state in which the lock was granted no
     // longer holds.
-    const holder = await until('a server starts its step', () => holderIn(watch.view), {
+    const holder = await until('a server is mid-step', () => holderIn(watch.view), {
       timeoutMs: ROLLOUT_MS,
     })
     const leader = hosts.find(({ index }) => index === leaderHost(watch.view))

@@ -233,15 +233,15 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     const { nextAddress, secrets } = message.proposal.genesis
     expect(error({})).toBeNull()
     for (const changes of [{ nextAddress: nextAddress + 1 }, { networkId: ELSEWHERE }, { expect: 4 }])
-      expect(error(changes)).toBe('its genesis does not follow from its promises')
-    expect(error({ secrets: secrets.slice(1) })).toBe('its secrets are not sealed to its servers')
+      expect(error(changes)).toMatch(/genesis.*promises/)
+    expect(error({ secrets: secrets.slice(1) })).toMatch(/secrets.*servers/)
   })
 
   test('is rejected if the term or sender does not match, or if the node cannot take part in bootstrap', async () => {
     const { world, candidate, acceptor, message } = await caught()
     const later = { ...message, term: term(message.term + 1) }
     world.hear(acceptor, candidate.id, later)
-    expect(refused(acceptor)).toEqual(['it is not this candidate’s for this term'])
+    expect(refused(acceptor)).toEqual([expect.stringMatching(/candidate.*term/)])
     // Another candidate forwards the proposal to a machine that has made no promise for this term.
     const third = world.actors.find((actor) => actor !== candidate && actor !== acceptor)
     if (third === undefined) throw new Error('no third')

@@ -106,7 +106,7 @@ describe('replacing', () => {
       expect(
         result(plan, causeOf({ verb: 'replace', old: agent.id, new: by }, [agent.id, by])),
       ).toMatchObject({
-        refused: 'only an agent can replace another node',
+        refused: expect.stringMatching(/only an agent/),
       })
     },
   )

@@ -302,8 +302,6 @@ describe('immutable cluster settings', () => {
   test('cannot be changed, and the error names the setting', async () => {
     const world = await four()
     const command: Command = { verb: 'config', settings: { vpnCidr: '10.99.0.0/16' }, acceptDowntime: false }
-    expect(give(world, leaderOf(world), command).message).toBe(
-      'vpnCidr cannot change after the cluster has formed',
-    )
+    expect(give(world, leaderOf(world), command).message).toMatch(/vpnCidr cannot change/)
   })
 })

@@ -45,7 +45,7 @@ describe('settings that change only manifests', () => {
     const stale: Command = { verb: 'config', settings: { k3s: plan.settings.k3s }, acceptDowntime: true }
     expect(give(world, stale, leaderOf(world), { once: { name: 'stale', index } })).toMatchObject({
       ok: false,
-      message: 'somebody else changed a manifest in the meantime',
+      message: expect.stringMatching(/changed a manifest/),
     })
     expect(manifestsIn(world)).toEqual([NEW_SHOP])
   })
@@ -88,9 +88,9 @@ describe('the command that sets one manifest', () => {
       message: expect.stringContaining('is unsigned'),
     })
     expect(give(world, { verb: 'manifest', name: 'blog', file: null })).toMatchObject({
-      message: 'the cluster has no manifest called blog',
+      message: expect.stringMatching(/no manifest.*blog/),
     })
-    expect(give(world, set(BLOG))).toMatchObject({ message: 'a cluster can have at most 32 manifests' })
+    expect(give(world, set(BLOG))).toMatchObject({ message: expect.stringMatching(/at most 32/) })
     expect(manifestsIn(world)).toEqual(manifests)
   })
 

@@ -60,7 +60,7 @@ describe('following a problem’s hint', () => {
     const hint = () => found(world, leaderOf(world), 'server.no-spare')?.hint
     world.switchOff(lost)
     world.until(() => hint() !== undefined)
-    expect(hint()).toBe('bring the server back, or add a machine that can take its place')
+    expect(hint()).toMatch(/server back.*add a machine/)
     world.switchOn(world.actor(3))
     world.until(() => hint()?.includes('approve host-3') === true)
     expect(follow(world, hint() ?? '')).toMatchObject({

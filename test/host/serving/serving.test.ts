@@ -241,19 +241,16 @@ test.each([
   ['..xx.xx.xx.', []],
   ['xxx..x..x', ['refused']],
   ['xxx...', ['refused', null]],
-])(
-  'the Ingress monitor reports only three equal probes in a row (%s, x = failed)',
-  async (rounds, expected) => {
-    const [left, changes] = [[...rounds], [] as (string | null)[]]
-    const round = watchEntryPoint({
-      find: async () => HEALTHY.entryPoint,
-      probe: async () => (left.shift() === 'x' ? failed('refused') : PASSED),
-      onChange: (failure) => changes.push(failure),
-    })
-    while (left.length > 0) await round()
-    expect(changes).toEqual(expected)
-  },
-)
+])('the Ingress monitor needs three equal probes in a row (%s, x = failed)', async (rounds, expected) => {
+  const [left, changes] = [[...rounds], [] as (string | null)[]]
+  const round = watchEntryPoint({
+    find: async () => HEALTHY.entryPoint,
+    probe: async () => (left.shift() === 'x' ? failed('refused') : PASSED),
+    onChange: (failure) => changes.push(failure),
+  })
+  while (left.length > 0) await round()
+  expect(changes).toEqual(expected)
+})
 
 test('a new OS image fails its health check if the directory of a volume is missing after the reboot', async () => {
   const { failure } = await change({ volumes: ['/tmp'] }, { volumes: ['/tmp', '/unmounted/till'] })

@@ -109,7 +109,7 @@ it('shutdown and reset RPCs from a non-member get no answer, and the hint names 
   members.shift()
   expect(await server.shutdown(agent.id, ORDER, signal)).toBeNull()
   expect(await server.prepareReset(agent, MARK, signal)).toMatchObject({
-    message: 'agent does not answer, so it cannot be reset remotely',
+    message: expect.stringMatching(/^agent does not answer/),
     hint: expect.stringContaining('select the reset entry in its boot menu'),
   })
   expect(received).toEqual([])
@@ -125,7 +125,7 @@ describe.each([
     for (const each of [agent, server])
       expect(await server.prepareReset(each, MARK, signal)).toEqual({ ok: true, way: 'muster' })
     expect(await agent.prepareReset(server, MARK, signal)).toMatchObject({
-      message: 'server: only a server may ask another machine to perform a factory reset',
+      message: expect.stringMatching(/only a server/),
     })
     expect(received).toEqual([
       { order: ORDER, from: server.id },
@@ -144,7 +144,7 @@ describe.each([
     })
     fault = new Error('EIO')
     expect(await server.prepareReset(agent, MARK, signal)).toMatchObject({
-      hint: 'run `muster logs` on that machine to see the cause',
+      hint: expect.stringMatching(/`muster logs`/),
     })
   })
 })

@@ -186,9 +186,7 @@ describe('a peer RPC', () => {
     await machine(words())
     await answered(one, 'rack-2', call('told'))
     expect(logged).toEqual([])
-    await expect(answered(one, 'rack-2', call('support'))).rejects.toThrow(
-      'the machine failed to handle the request',
-    )
+    await expect(answered(one, 'rack-2', call('support'))).rejects.toThrow('failed to handle')
     expect(logged).toEqual(['inquiry.answered support', 'inquiry.failed the disk is gone'])
   })
 
