@@ -1,10 +1,10 @@
 import { execFile } from 'node:child_process'
-import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { beforeAll, describe, expect, it } from 'vitest'
 import packageJson from '../../package.json' with { type: 'json' }
+import { useSharedDirectory } from '../directories.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
 const BIN = join(ROOT, 'node_modules/.bin')
@@ -84,11 +84,10 @@ function plant(
 }
 
 describe('npm run check', () => {
-  let tree = ''
+  const tree = useSharedDirectory()
   const output = new Map<string, string>()
 
   beforeAll(async () => {
-    tree = mkdtempSync(join(tmpdir(), 'muster-architecture-'))
     for (const name of ['src', 'test', 'sim', 'lab', 'scripts', 'biome.json', 'knip.json', 'tsconfig.json']) {
       cpSync(join(ROOT, name), join(tree, name), { recursive: true })
     }
@@ -116,7 +115,6 @@ describe('npm run check', () => {
       output.set(tool.replace(/ --max.*/, ''), stdout + stderr)
     }
   }, 600_000)
-  afterAll(() => rmSync(tree, { recursive: true, force: true }))
 
   it('runs tsc, the linter, knip and the architecture tests', () => {
     const stages = packageJson.scripts.check.split(' && ')

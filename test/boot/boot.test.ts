@@ -2,13 +2,12 @@
  * Tests slots in QEMU with config/grub.cfg, a real kernel, real partitions and power cuts. A boot takes 8 s on an idle
  * core. The default run has about ten boots. TEST_LONG=1 adds tests, and cuts the power at every step of an upgrade.
  */
-import { mkdtempSync, rmSync } from 'node:fs'
-import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { gatherParts, makeDisk, makeRootImage } from '../../lab/boot/disk.ts'
 import { QemuMachine } from '../../lab/boot/qemu.ts'
 import { until } from '../../lab/machines/until.ts'
 import type { PreparedImage, SlotStatus } from '../../src/host/os/slot-engine.ts'
+import { useSharedDirectory } from '../directories.ts'
 import { leaveOut } from '../left-out.ts'
 import { TEST_LONG } from '../options.ts'
 
@@ -21,7 +20,7 @@ function itIfLong(name: string, test: () => Promise<void>): void {
   else it(name, test)
 }
 
-let directory: string
+const directory = useSharedDirectory(PARENT)
 let v0: PreparedImage
 let v1: PreparedImage
 let v2: PreparedImage
@@ -31,7 +30,6 @@ let withoutKernel: PreparedImage
 let booted: QemuMachine
 
 beforeAll(async () => {
-  directory = mkdtempSync(join(PARENT, 'muster-boot-'))
   const parts = await gatherParts(directory)
   v0 = await makeRootImage(parts, 'v0', 'healthy')
   v1 = await makeRootImage(parts, 'v1', 'healthy')
@@ -47,10 +45,7 @@ beforeAll(async () => {
   expect(booted.console).toMatch(/Command line: .* root=LABEL=COS_ACTIVE .* selinux=0/)
   await booted.remember()
 })
-afterAll(async () => {
-  await booted?.[Symbol.asyncDispose]()
-  rmSync(directory, { recursive: true, force: true })
-})
+afterAll(() => booted?.[Symbol.asyncDispose]())
 
 async function machine(): Promise<QemuMachine> {
   const copy = await booted.copy()

@@ -1,19 +1,16 @@
 /** `muster image build --arch arm64` on a computer with amd64, and one machine that boots that disk. */
-import { mkdtempSync, rmSync } from 'node:fs'
 import { afterAll, expect, it, onTestFailed } from 'vitest'
 import { startArm64Programs } from '../../lab/boot/arm64-programs.ts'
 import { BUNDLED, buildDisk, SOURCES, writeCloudConfig } from '../../lab/boot/built-disk.ts'
 import { Rack } from '../../lab/boot/rack.ts'
 import { RemoteOperator } from '../../lab/boot/remote-operator.ts'
+import { useSharedDirectory } from '../directories.ts'
 
 const SLOW_MS = 3 * 3_600_000
 
 let rack: Rack
-const directory = mkdtempSync('/var/tmp/muster-built-arm64-')
-afterAll(async () => {
-  await rack?.[Symbol.asyncDispose]()
-  rmSync(directory, { recursive: true, force: true })
-})
+const directory = useSharedDirectory('/var/tmp')
+afterAll(() => rack?.[Symbol.asyncDispose]())
 
 it(
   'an arm64 machine boots a cross-built disk, and forms a single-node cluster',

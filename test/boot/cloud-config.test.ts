@@ -2,16 +2,16 @@
  * Tests a cloud-config on a QEMU machine that boots the image of `muster image build`. Each test depends on the
  * previous tests. Set MUSTER_BOOT_ROOT to a prebuilt root file system to skip the build.
  */
-import { mkdtempSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { type CloudConfigSite, makeSite } from '../../lab/boot/cloud-config-site.ts'
 import { buildMuster } from '../../lab/boot/muster-build.ts'
+import { useSharedDirectory } from '../directories.ts'
 
 const SLOW_MS = 3_600_000
 vi.setConfig({ testTimeout: SLOW_MS, hookTimeout: SLOW_MS })
 
-let directory: string
+const directory = useSharedDirectory('/var/tmp')
 let site: CloudConfigSite
 let name: string
 
@@ -22,15 +22,11 @@ const shows = (text: string): Promise<string> =>
     case $all in *'${text}'*) exec echo "$all" ;; esac; sleep 3; done; false`)
 
 beforeAll(async () => {
-  directory = mkdtempSync('/var/tmp/muster-cloud-config-')
   const root = process.env.MUSTER_BOOT_ROOT ?? null
   const sources = [process.execPath, join(import.meta.dirname, '../../src/main.ts')] as const
   site = await makeSite(directory, root === null ? (await buildMuster()).muster : sources, root)
 })
-afterAll(async () => {
-  await site?.[Symbol.asyncDispose]()
-  rmSync(directory, { recursive: true, force: true })
-})
+afterAll(() => site?.[Symbol.asyncDispose]())
 
 describe('a machine whose network interfaces are listed in the cloud-config', () => {
   beforeAll(async () => {

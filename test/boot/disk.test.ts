@@ -1,11 +1,12 @@
 /** Checks the partitions and files of a disk from `muster image make`, without booting it. */
-import { mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import { recordSchema } from '../../src/host/os/engines/kairos/record.ts'
 import { uuidOfDigest } from '../../src/host/os/engines/kairos/superblock.ts'
 import { type CommandResult, documentOf, run } from '../cli/run.ts'
+import { useSharedDirectory } from '../directories.ts'
 import { machineTree } from '../host/os/images/containers.ts'
 
 const TOKEN = 'muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK'
@@ -24,7 +25,7 @@ interface Made {
   readonly system: { readonly version: string; readonly digest: string }
   readonly bytes: number
 }
-let directory: string
+const directory = useSharedDirectory('/var/tmp')
 let disk: string
 let made: Made
 /** Where each partition begins, in bytes, by its name. */
@@ -34,7 +35,6 @@ const make = (...more: readonly string[]): Promise<CommandResult> =>
   run(['image', 'make', join(directory, 'root'), join(directory, 'shop.yaml'), '--json', ...more])
 
 beforeAll(async () => {
-  directory = mkdtempSync('/var/tmp/muster-disk-')
   machineTree(join(directory, 'root'))
   writeFileSync(join(directory, 'shop.yaml'), CONFIG, { mode: 0o600 })
   // Debian 13's mke2fs enables features that older versions of e2fsck do not support.
@@ -46,7 +46,6 @@ beforeAll(async () => {
 })
 afterAll(() => {
   vi.unstubAllEnvs()
-  rmSync(directory, { recursive: true, force: true })
 })
 
 interface Partition {

@@ -2,7 +2,7 @@
  * Follows the tutorial from a blank machine to an app on the real k3s, and then cuts the power. The machine is on an
  * isolated LAN with a DHCP server. Its clock is slowed, so that k3s can use its default timeouts.
  */
-import { constants, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { constants, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { afterAll, beforeAll, describe, expect } from 'vitest'
@@ -17,6 +17,7 @@ import { fileIn } from '../../lab/machines/real-program.ts'
 import { until } from '../../lab/machines/until.ts'
 import { filled } from '../../lab/manual/pages.ts'
 import { shellWord } from '../../src/core/base/shell-quoted.ts'
+import { useSharedDirectory } from '../directories.ts'
 import { leaveOut } from '../left-out.ts'
 import { SCENARIO, SHOP_FILE } from './end-to-end-script.ts'
 import { stepsOf } from './steps.ts'
@@ -53,7 +54,7 @@ function machinesFile(token: string, release: object, sshKey: string): string {
 
 function runScenario(program: string, archives: string): void {
   const step = stepsOf(STEP_MS)
-  let directory: string
+  const directory = useSharedDirectory('/var/tmp')
   let lan: InstallLan
   let laptop: Laptop
   let machine: QemuMachine
@@ -63,7 +64,6 @@ function runScenario(program: string, archives: string): void {
   beforeAll(async () => {
     rmSync(RECORDS, { recursive: true, force: true })
     mkdirSync(RECORDS, { recursive: true })
-    directory = mkdtempSync('/var/tmp/muster-end-to-end-')
     laptop = await Laptop.with((await buildMuster()).deb, directory, join(RECORDS, 'laptop.txt'))
     lan = await InstallLan.of(directory, 1)
     release = await supplyBuild(join(directory, 'home', USER), program, archives)
@@ -73,7 +73,6 @@ function runScenario(program: string, archives: string): void {
     await machine?.[Symbol.asyncDispose]()
     await lan?.[Symbol.asyncDispose]()
     laptop?.[Symbol.dispose]()
-    rmSync(directory, { recursive: true, force: true })
   })
 
   const page = (path: string): Promise<string> =>

@@ -3,7 +3,7 @@
  * Windows on its NVMe disk. It gets a static address on an isolated LAN with a DHCP server. To finish within an hour
  * without KVM, the test uses one machine, no Kubernetes, and the kernel for virtual machines.
  */
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect } from 'vitest'
 import { parseDocument } from 'yaml'
@@ -15,6 +15,7 @@ import { makeWindowsDisk } from '../../lab/boot/windows-disk.ts'
 import { until } from '../../lab/machines/until.ts'
 import { filled } from '../../lab/manual/pages.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
+import { useSharedDirectory } from '../directories.ts'
 import { SCENARIO, SHOP_FILE } from './end-to-end-script.ts'
 import { stepsOf } from './steps.ts'
 
@@ -27,7 +28,7 @@ const STEP_MS = 3_600_000
 const LONG_WAIT = { timeoutMs: STEP_MS, everyMs: 30_000 }
 const SSH = `ssh -o BatchMode=yes -o StrictHostKeyChecking=accept-new ${ADDRESS}`
 
-let directory: string
+const directory = useSharedDirectory('/var/tmp')
 let lan: InstallLan
 let laptop: Laptop
 let machine: QemuMachine
@@ -35,7 +36,6 @@ let machine: QemuMachine
 beforeAll(async () => {
   rmSync(RECORDS, { recursive: true, force: true })
   mkdirSync(RECORDS, { recursive: true })
-  directory = mkdtempSync('/var/tmp/muster-end-to-end-')
   laptop = await Laptop.with((await buildMuster()).deb, directory, join(RECORDS, 'laptop.txt'))
   lan = await InstallLan.of(directory, 1)
   machine = await QemuMachine.on(directory, await makeWindowsDisk(join(directory, 'windows.img'), 64e9), {
@@ -48,7 +48,6 @@ afterAll(async () => {
   await machine?.[Symbol.asyncDispose]()
   await lan?.[Symbol.asyncDispose]()
   laptop?.[Symbol.dispose]()
-  rmSync(directory, { recursive: true, force: true })
 })
 
 const step = stepsOf(STEP_MS)

@@ -4,7 +4,7 @@
  * cannot emulate three k3s servers, so test/k3s/address.test.ts covers the same events with k3s in namespaces.
  */
 import { createHash } from 'node:crypto'
-import { createReadStream, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { createReadStream, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { execa } from 'execa'
@@ -22,6 +22,7 @@ import { PollingClient, SLOW } from '../../lab/machines/polling-client.ts'
 import { until } from '../../lab/machines/until.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import { makeFileSystem } from '../../src/host/os/images/file-system.ts'
+import { useSharedDirectory } from '../directories.ts'
 
 const FIRMWARE = ['BIOS', 'BIOS', 'UEFI'] as const
 const ADDRESS = '192.0.2.9'
@@ -33,7 +34,7 @@ const STEADY = 5
 const GAP_MAX_MS = 30_000
 const time = new SlowTime(3)
 
-let directory: string
+const directory = useSharedDirectory('/var/tmp')
 let lan: InstallLan
 let operator: RemoteOperator
 let image: string
@@ -46,7 +47,6 @@ const inLan = (argv: readonly string[]): readonly [string, ...string[]] => [
 ]
 
 beforeAll(async () => {
-  directory = mkdtempSync('/var/tmp/muster-from-blank-')
   const { muster, tarball } = await buildMuster()
   lan = await InstallLan.of(directory, FIRMWARE.length)
   operator = new RemoteOperator(inLan(time.inside(muster)), directory)
@@ -62,10 +62,7 @@ beforeAll(async () => {
   await execa('truncate', ['-s', `${DISK_GIB}G`, join(directory, 'blank.img')])
   next = await publish(root)
 }, SLOW_MS)
-afterAll(async () => {
-  await lan?.[Symbol.asyncDispose]()
-  rmSync(directory, { recursive: true, force: true })
-})
+afterAll(() => lan?.[Symbol.asyncDispose]())
 
 /** Serves the next OS version from the laptop. @returns the argument for `muster upgrade` */
 async function publish(root: string): Promise<string> {

@@ -3,7 +3,7 @@
  * API. TEST_LONG=1 uses three machines instead of one. The system is Kairos-like, with musl and busybox.
  * MUSTER_BOOT_SYSTEM=debian uses config/debian instead, which takes three times as long.
  */
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFailed } from 'vitest'
 import { makeDebianRoot } from '../../lab/boot/debian-image.ts'
@@ -15,6 +15,7 @@ import { buildMuster, type MusterBuild } from '../../lab/boot/muster-build.ts'
 import { membersIn, Rack } from '../../lab/boot/rack.ts'
 import { RemoteOperator } from '../../lab/boot/remote-operator.ts'
 import { until } from '../../lab/machines/until.ts'
+import { useSharedDirectory } from '../directories.ts'
 import {
   containerOf,
   indexOf,
@@ -36,13 +37,12 @@ const PAUSE_MS = 20_000
 /** The path of the registry's CA certificate in the guest. */
 const AUTHORITY = '/etc/ssl/registry.pem'
 
-let directory: string
+const directory = useSharedDirectory(PARENT)
 let registry: Registry
 let operator: RemoteOperator
 let rack: Rack
 
 beforeAll(async () => {
-  directory = mkdtempSync(join(PARENT, 'muster-from-zero-'))
   const built = await buildMuster()
   registry = await startRegistry(directory, 'registry', [REGISTRY])
   const base = await (process.env.MUSTER_BOOT_SYSTEM === 'debian' ? debian(built) : likeKairos(built))
@@ -68,7 +68,6 @@ beforeAll(async () => {
 afterAll(async () => {
   await rack?.[Symbol.asyncDispose]()
   await registry?.[Symbol.asyncDispose]()
-  rmSync(directory, { recursive: true, force: true })
 })
 
 async function likeKairos({ tarball }: MusterBuild): Promise<Buffer> {

@@ -2,7 +2,7 @@
  * Sets up one QEMU machine with the real immucore, kairos-agent and stages of Kairos, on an isolated LAN. It starts with
  * the image `v1`. The image `v2` is a working upgrade, and the kernel of `v3` panics.
  */
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { afterAll, beforeAll, beforeEach } from 'vitest'
@@ -13,6 +13,7 @@ import { buildMuster } from '../../lab/boot/muster-build.ts'
 import { QemuMachine } from '../../lab/boot/qemu.ts'
 import { addSerialShell, SerialShell } from '../../lab/boot/serial-shell.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
+import { useSharedDirectory } from '../directories.ts'
 
 const EXAMPLE = join(import.meta.dirname, '../../config/kairos.yaml')
 /** The disk is this much larger than its image, whose size depends on KAIROS_ROOT. */
@@ -43,7 +44,7 @@ stages:
 
 /** Registers the hooks of a test suite. `base` is a directory with the files of a Kairos core image that has systemd. */
 export function useKairosMachine(base: string) {
-  let directory: string
+  const directory = useSharedDirectory('/var/tmp')
   let shell: SerialShell
   let lan: Lan
   let machine: QemuMachine
@@ -51,7 +52,6 @@ export function useKairosMachine(base: string) {
   let listener: ConsoleListener
 
   beforeAll(async () => {
-    directory = mkdtempSync('/var/tmp/muster-real-kairos-')
     const at = (name: string): string => join(directory, name)
     const {
       muster: [program, ...first],
@@ -98,7 +98,6 @@ export function useKairosMachine(base: string) {
   afterAll(async () => {
     await machine?.[Symbol.asyncDispose]()
     await lan?.[Symbol.asyncDispose]()
-    rmSync(directory, { recursive: true, force: true })
   })
 
   const statusWhen = (what: string, holds: (status: StatusDocument) => boolean): Promise<StatusDocument> =>

@@ -3,7 +3,7 @@
  * files of a bootc image that uses DHCP and has GRUB 2.14 or later for BIOS. The machine can reach only the test's
  * registry.
  */
-import { constants, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { constants, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { execa } from 'execa'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
@@ -16,6 +16,7 @@ import { membersIn } from '../../lab/boot/rack.ts'
 import { addSerialShell, SerialShell } from '../../lab/boot/serial-shell.ts'
 import { fileIn } from '../../lab/machines/real-program.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
+import { useSharedDirectory } from '../directories.ts'
 import {
   type BuiltContainer,
   containerOf,
@@ -69,7 +70,7 @@ function ownLayer(tree: string, version: string): Buffer {
 }
 
 function runScenario(base: string): void {
-  let directory: string
+  const directory = useSharedDirectory('/var/tmp')
   let registry: Registry
   let shell: SerialShell
   let lan: Lan
@@ -79,7 +80,6 @@ function runScenario(base: string): void {
   let listener: ConsoleListener
 
   beforeAll(async () => {
-    directory = mkdtempSync('/var/tmp/muster-real-bootc-')
     const at = (name: string): string => join(directory, name)
     registry = await startRegistry(directory, 'registry', [REGISTRY])
     const common = [tarOf(base), await musterLayer(at('muster'), registry)]
@@ -115,7 +115,6 @@ function runScenario(base: string): void {
     await machine?.[Symbol.asyncDispose]()
     await lan?.[Symbol.asyncDispose]()
     await registry?.[Symbol.asyncDispose]()
-    rmSync(directory, { recursive: true, force: true })
   })
 
   const statusWhen = (what: string, holds: (status: StatusDocument) => boolean): Promise<StatusDocument> =>

@@ -3,7 +3,7 @@
  * build`. The cluster's server runs in namespaces. The tests share one machine, because each Debian boot takes
  * minutes. MUSTER_BOOT_ROOT names a prebuilt root file system.
  */
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { afterAll, beforeAll, expect, it, onTestFailed, vi } from 'vitest'
@@ -13,6 +13,7 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { CONFIG_PATH } from '../../lab/machines/lab.ts'
 import { until } from '../../lab/machines/until.ts'
 import type { StatusNode } from '../../src/core/status/status.ts'
+import { useSharedDirectory } from '../directories.ts'
 import { type Cluster, cachedProgram, createCluster, untilReady } from '../e2e/cluster.ts'
 
 const SLOW_MS = 3_600_000
@@ -31,7 +32,7 @@ muster:
   distribution: {kind: none}
 `
 
-let directory: string
+const directory = useSharedDirectory('/var/tmp')
 let cluster: Cluster
 let server: LabHost
 let machine: QemuMachine
@@ -60,7 +61,6 @@ async function onServer(...words: string[]): Promise<void> {
 }
 
 beforeAll(async () => {
-  directory = mkdtempSync('/var/tmp/muster-reset-')
   cluster = await createCluster({ name: 'reset', hosts: 1 })
   server = cluster.host(1)
   expect(await server.exec(['sh', '-ec', CABLE])).toMatchObject({ exitCode: 0 })
@@ -87,7 +87,6 @@ beforeAll(async () => {
 afterAll(async () => {
   await machine?.[Symbol.asyncDispose]()
   await cluster?.lab.destroy()
-  rmSync(directory, { recursive: true, force: true })
 })
 
 /** @returns what the console has shown since this call */

@@ -1,28 +1,27 @@
 /** Tests each installation method with Secure Boot enabled and Microsoft's keys. */
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
-import { afterAll, beforeAll, expect, it } from 'vitest'
+import { beforeAll, expect, it } from 'vitest'
 import type { Board } from '../../lab/boot/board.ts'
 import { InstallLan } from '../../lab/boot/install-lan.ts'
 import { QemuMachine } from '../../lab/boot/qemu.ts'
 import { IS_SECURE, IS_UP, makeSignedSystem } from '../../lab/boot/signed-system.ts'
+import { useSharedDirectory } from '../directories.ts'
 
 const MAIN = join(import.meta.dirname, '../../src/main.ts')
 const TOKEN = 'muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK'
 const AS_SOLD: Board = { firmware: 'Secure Boot', nvmeSerial: 'S5GXNF0R' }
 
-let directory: string
+const directory = useSharedDirectory('/var/tmp')
 let blank: string
 let image: string
 
 beforeAll(async () => {
-  directory = mkdtempSync('/var/tmp/muster-secure-boot-')
   blank = join(directory, 'blank.img')
   await execa('truncate', ['-s', '4G', blank])
   image = await makeImage('x64')
 })
-afterAll(() => rmSync(directory, { recursive: true, force: true }))
 
 /** Runs `muster image` on a laptop that has none of GRUB's modules. */
 async function onBareLaptop(...args: readonly string[]): Promise<void> {

@@ -1,9 +1,8 @@
 /** A fake daemon API on a private socket, with state that tests can change. */
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach } from 'vitest'
 import { type LocalApiServer, startLocalApi } from '../../src/host/api/server.ts'
+import { testDirectory } from '../directories.ts'
 import { FakeDaemon } from '../host/api/fixtures.ts'
 
 export interface DaemonFixture {
@@ -19,9 +18,7 @@ export interface DaemonFixture {
 export function useDaemon(): () => DaemonFixture {
   let lab: DaemonFixture | null = null
   beforeEach(async ({ onTestFinished }) => {
-    const directory = await mkdtemp(join(tmpdir(), 'muster-cli-'))
-    // These hooks run in reverse order, so whatever the test starts has stopped before the directory is removed.
-    onTestFinished(() => rm(directory, { recursive: true, force: true }))
+    const directory = testDirectory()
     const socket = join(directory, 'muster.sock')
     const daemon = new FakeDaemon()
     let server: LocalApiServer | null = null

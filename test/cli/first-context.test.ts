@@ -1,26 +1,24 @@
 /** Tests the context that `image serve` creates for its user. test/boot/end-to-end.test.ts covers real machines. */
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterEach, beforeEach, expect, it } from 'vitest'
+import { beforeEach, expect, it } from 'vitest'
 import { type ClusterAccess, FirstContext } from '../../src/cli/image/first-context.ts'
 import { makeOperatorKey } from '../../src/cli/operator/operator-key.ts'
 import { changeContexts, readContexts } from '../../src/cli/sites/contexts-file.ts'
 import { makeToken } from '../../src/core/base/token.ts'
 import type { ConnectedMember } from '../../src/tools/pxe/serve.ts'
+import { useEmptyDirectory } from '../directories.ts'
 
-let directory: string
+const directory = useEmptyDirectory()
 let contexts: string
 let key: string
 let cluster: ClusterAccess
 beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'muster-first-context-'))
   contexts = join(directory, 'contexts.yaml')
   key = join(directory, 'shop-12.pem')
   const token = makeToken(new Uint8Array(32), 3, 'shop-12', null)
   cluster = { token, address: null, keys: [makeOperatorKey(key).operator], port: 7948, rendezvous: [] }
 })
-afterEach(() => rmSync(directory, { recursive: true }))
 
 const member = (number: number, isInstalledHere = true): ConnectedMember => ({
   id: makeOperatorKey(join(directory, 'machines', `${number}.pem`)).operator,

@@ -1,8 +1,7 @@
 /** Tests the preparation steps of `muster image build`. test/boot/built.test.ts runs a real build. */
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { existsSync, mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { beforeEach, describe, expect, it } from 'vitest'
 import { admit } from '../../src/cli/image/access.ts'
 import { makeOperatorKey, readOperatorKey } from '../../src/cli/operator/operator-key.ts'
 import { readContexts } from '../../src/cli/sites/contexts-file.ts'
@@ -11,19 +10,18 @@ import { readDiskConfig } from '../../src/config/image/disk-config.ts'
 import { readSystemRecipe } from '../../src/config/image/system-recipe.ts'
 import { writtenKeys } from '../../src/core/base/settings.ts'
 import { encodeToken, makeToken } from '../../src/core/base/token.ts'
+import { useEmptyDirectory } from '../directories.ts'
 import { run } from './run.ts'
 
 const TOKEN = encodeToken(makeToken(new Uint8Array(32).fill(7), 3, 'shop-12', null))
 const MUSTER = `muster:\n  token: ${TOKEN}\n`
 const IS_ROOT = process.getuid?.() === 0
 
-let directory: string
+const directory = useEmptyDirectory()
 let person: Person
 beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'muster-image-build-'))
   person = { behindSudo: null, contexts: join(directory, 'home/.config/muster/contexts.yaml') }
 })
-afterEach(() => rmSync(directory, { recursive: true }))
 
 function saved(text: string, name = 'shop.yaml'): string {
   const path = join(directory, name)

@@ -1,21 +1,17 @@
 /** test/boot covers the resulting disk images. */
-import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterEach, beforeEach, expect, it } from 'vitest'
+import { expect, it } from 'vitest'
 import { clusterIn } from '../../src/cli/image/serve.ts'
 import { addWipeTarget } from '../../src/cli/image/wipe-option.ts'
 import { encodeToken, makeToken } from '../../src/core/base/token.ts'
+import { useEmptyDirectory } from '../directories.ts'
 import { documentOf, run } from './run.ts'
 
 const tokenFor = (machines: number): string =>
   encodeToken(makeToken(new Uint8Array(32).fill(7), machines, 'shop-12', null))
 
-let directory: string
-beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'muster-image-'))
-})
-afterEach(() => rmSync(directory, { recursive: true }))
+const directory = useEmptyDirectory()
 
 function configured(text: string): string {
   const path = join(directory, 'shop.yaml')

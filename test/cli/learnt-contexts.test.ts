@@ -1,13 +1,11 @@
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it } from 'vitest'
 import { changeContexts, readContexts } from '../../src/cli/sites/contexts-file.ts'
 import { saveLearnt } from '../../src/cli/sites/remote-cluster.ts'
+import { testDirectory } from '../directories.ts'
 
 it('a save that waits for the lock on contexts.yaml writes the newest state of the cluster', async () => {
-  const directory = mkdtempSync(join(tmpdir(), 'muster-learnt-'))
-  onTestFinished(() => rmSync(directory, { recursive: true }))
+  const directory = testDirectory()
   const path = join(directory, 'contexts.yaml')
   const context = { addresses: ['192.0.2.10:7948'], key: join(directory, 'shop.pem') }
   await changeContexts(path, () => ({ sites: new Map([['shop', context]]) }))

@@ -1,19 +1,15 @@
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import type { CommandAnswer } from '../../src/core/plan/commands.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
+import { useEmptyDirectory } from '../directories.ts'
 import { readyStatus } from '../host/api/fixtures.ts'
 import { useDaemon } from './daemon.ts'
 import { type CliRunOptions, documentOf, run } from './run.ts'
 
 const lab = useDaemon()
-let directory = ''
-beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'muster-act-run-'))
-})
-afterEach(() => rmSync(directory, { recursive: true, force: true }))
+const directory = useEmptyDirectory()
 
 const LATER = (message: string): CommandAnswer => ({ ok: false, message, hint: null, later: true })
 const YES: CommandAnswer = { ok: true, message: 'held', hint: null, later: false }

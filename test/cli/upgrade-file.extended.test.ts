@@ -1,19 +1,10 @@
 // @module-tag root
 import { execFileSync } from 'node:child_process'
 import { createHash, randomBytes } from 'node:crypto'
-import {
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  truncateSync,
-  writeFileSync,
-} from 'node:fs'
-import { tmpdir } from 'node:os'
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, truncateSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { gzipSync, zstdCompressSync } from 'node:zlib'
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
+import { afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { uploadedBytes, withRefusal } from '../../src/host/api/daemon-requests.ts'
 import { errorResponse } from '../../src/host/api/routing.ts'
 import { noDrainer } from '../../src/host/distribution/node-drainer.ts'
@@ -22,6 +13,7 @@ import { makeFileSystem } from '../../src/host/os/images/file-system.ts'
 import { addMountPoints } from '../../src/host/os/images/mount-points.ts'
 import { type OsUpdater, startOsUpdater } from '../../src/host/os/os-updater.ts'
 import { UPLOAD_PIECE_BYTES } from '../../src/host/os/sources/upload-requests.ts'
+import { useSharedDirectory } from '../directories.ts'
 import { containerOf, rootTree, tarOf, writeDockerArchive } from '../host/os/images/containers.ts'
 import { laptop, type RemoteMember, startMember } from './remote-member.ts'
 import { Screen } from './run.ts'
@@ -29,12 +21,11 @@ import { Screen } from './run.ts'
 const TOKEN = 'muster1-the-secret-of-this-shop'
 const sumOf = (bytes: Uint8Array): string => createHash('sha256').update(bytes).digest('hex')
 
-let shared: string
+const shared = useSharedDirectory()
 let system: Buffer
 const at = (name: string): string => join(shared, name)
 
 beforeAll(async () => {
-  shared = mkdtempSync(join(tmpdir(), 'muster-upgrade-file-'))
   await makeFileSystem(rootTree(at('root')), at('system.img'))
   await addMountPoints(at('system.img'))
   system = readFileSync(at('system.img'))
@@ -60,7 +51,6 @@ function makeDisk(path: string, cloudConfig: string): string {
   }
   return path
 }
-afterAll(() => rmSync(shared, { recursive: true, force: true }))
 
 let work: string
 let member: RemoteMember

@@ -1,9 +1,8 @@
 /** Boot loaders do not replay a file system's journal. */
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { expect, it } from 'vitest'
+import { testDirectory } from '../directories.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
 
@@ -24,15 +23,11 @@ console.log(JSON.stringify(all))
 `
 
 it('a boot loader sees the latest writes and renames even after a power cut', async () => {
-  const directory = mkdtempSync(join(tmpdir(), 'muster-boot-loader-'))
+  const directory = testDirectory()
   const image = join(directory, 'disk.img')
-  try {
-    await execa('mke2fs', ['-q', '-t', 'ext4', image, '16M'])
-    const script = 'mkdir "$2" && mount -o loop "$1" "$2" && exec node --input-type=module -e "$3" "$1" "$2"'
-    const at = join(directory, 'state')
-    const { stdout } = await execa('unshare', ['--mount', 'sh', '-c', script, 'sh', image, at, WORK])
-    expect(JSON.parse(stdout)).toEqual(['first', 'second', 'second', ''])
-  } finally {
-    rmSync(directory, { recursive: true })
-  }
+  await execa('mke2fs', ['-q', '-t', 'ext4', image, '16M'])
+  const script = 'mkdir "$2" && mount -o loop "$1" "$2" && exec node --input-type=module -e "$3" "$1" "$2"'
+  const at = join(directory, 'state')
+  const { stdout } = await execa('unshare', ['--mount', 'sh', '-c', script, 'sh', image, at, WORK])
+  expect(JSON.parse(stdout)).toEqual(['first', 'second', 'second', ''])
 })

@@ -1,11 +1,11 @@
 /** Debian's cloud-init is unpacked, not installed. */
 import { execFileSync } from 'node:child_process'
-import { chmodSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { chmodSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterAll, beforeAll, expect, it } from 'vitest'
+import { beforeAll, expect, it } from 'vitest'
 import { parse } from 'yaml'
 import { read } from '../config/config-files.ts'
+import { useSharedDirectory } from '../directories.ts'
 
 const EXAMPLE = join(import.meta.dirname, '../../config/cloud-config.yaml')
 const PACKAGES = [
@@ -14,16 +14,14 @@ const PACKAGES = [
   ...['markupsafe', 'netifaces', 'oauthlib', 'pyrsistent', 'requests', 'serial', 'six', 'urllib3', 'yaml'],
 ].map((name) => (name === 'cloud-init' ? name : `python3-${name}`))
 
-let directory: string
+const directory = useSharedDirectory()
 beforeAll(() => {
-  directory = mkdtempSync(join(tmpdir(), 'muster-cloud-init-'))
   // apt downloads as an unprivileged user.
   chmodSync(directory, 0o777)
   execFileSync('apt-get', ['download', '-q', ...PACKAGES], { cwd: directory, stdio: 'ignore' })
   for (const file of readdirSync(directory))
     execFileSync('dpkg-deb', ['-x', join(directory, file), directory])
 })
-afterAll(() => rmSync(directory, { recursive: true }))
 
 const python = (...args: readonly string[]): string =>
   execFileSync('/usr/bin/python3', args, {

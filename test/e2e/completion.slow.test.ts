@@ -1,14 +1,13 @@
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { beforeAll, describe, expect, it } from 'vitest'
+import { useSharedDirectory } from '../directories.ts'
 
 const PROGRAM = join(import.meta.dirname, '../../src/main.ts')
 
-let directory: string
+const directory = useSharedDirectory()
 beforeAll(async () => {
-  directory = mkdtempSync(join(tmpdir(), 'muster-shells-'))
   for (const shell of ['bash', 'zsh', 'fish']) {
     const { stdout } = await execa(process.execPath, [PROGRAM, 'completion', shell])
     writeFileSync(join(directory, shell), stdout)
@@ -18,7 +17,6 @@ beforeAll(async () => {
   writeFileSync(join(directory, 'muster'), `#!/bin/sh\ncat <<'EOF'\n${nodes}\nEOF\n`, { mode: 0o755 })
   writeFileSync(join(directory, 'key-of-shop'), '')
 })
-afterAll(() => rmSync(directory, { recursive: true, force: true }))
 
 const run = async (shell: string, args: readonly string[]): Promise<string> => {
   const env = { PATH: `${directory}:${process.env.PATH}`, HOME: directory, TERM: 'dumb' }

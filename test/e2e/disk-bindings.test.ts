@@ -1,7 +1,6 @@
 /** Tests bindings in a LUKS2 file with the real cryptsetup, clevis and tang. */
 
 import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { execa } from 'execa'
 import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
@@ -16,6 +15,7 @@ import { SYSTEM_CLOCK } from '../../src/host/base/clock.ts'
 import { type DiskPlaces, diskPlaces } from '../../src/host/os/encrypted-layout/paths.ts'
 import { newRecoveryKey, recoveryPair } from '../../src/host/os/encrypted-layout/recovery-key.ts'
 import { run } from '../cli/run.ts'
+import { testDirectory } from '../directories.ts'
 
 /** The power fails after this many changes to the LUKS header. */
 const power = vi.hoisted(() => ({ changes: Number.POSITIVE_INFINITY }))
@@ -35,7 +35,7 @@ let root: string
 let places: DiskPlaces
 
 beforeEach(async () => {
-  root = mkdtempSync(join(tmpdir(), 'muster-bindings-'))
+  root = testDirectory()
   places = diskPlaces(root)
   for (const file of [places.device, places.passphrase]) mkdirSync(dirname(file), { recursive: true })
   await execa('truncate', ['--size=17M', places.device])
@@ -43,7 +43,6 @@ beforeEach(async () => {
 })
 afterEach(() => {
   vi.restoreAllMocks()
-  rmSync(root, { recursive: true })
 })
 
 async function startTang() {

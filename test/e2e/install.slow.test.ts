@@ -1,6 +1,5 @@
 /** The BusyBox DHCP and TFTP clients act as the firmware. test/boot covers the boot that follows. */
-import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { afterAll, beforeAll, expect, it } from 'vitest'
@@ -9,6 +8,7 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { createLan, type Topology } from '../../lab/machines/network.ts'
 import { inNetworkOf } from '../../lab/machines/switch.ts'
 import { run } from '../cli/run.ts'
+import { useSharedDirectory } from '../directories.ts'
 import { machineTree } from '../host/os/images/containers.ts'
 import { type Cluster, createCluster, startAll, TIMEOUT_MS, untilReady } from './cluster.ts'
 
@@ -16,14 +16,13 @@ import { type Cluster, createCluster, startAll, TIMEOUT_MS, untilReady } from '.
 const NIC = 'br0'
 const LAPTOP = '10.77.9.1'
 
-let directory: string
+const directory = useSharedDirectory()
 let image: string
 let topology: Topology
 let cluster: Cluster
 let laptop: number
 
 beforeAll(async () => {
-  directory = mkdtempSync(join(tmpdir(), 'muster-install-'))
   topology = await createLan()
   laptop = topology.pids()[0] ?? 0
   await inNetworkOf(laptop, ['ip', 'address', 'add', `${LAPTOP}/16`, 'dev', NIC])
@@ -35,10 +34,7 @@ beforeAll(async () => {
   const made = await run(['image', 'make', machineTree(join(directory, 'root')), config, '--output', image])
   expect(made.code, made.stderr).toBe(0)
 }, 2 * TIMEOUT_MS)
-afterAll(async () => {
-  await cluster?.lab.destroy()
-  rmSync(directory, { recursive: true, force: true })
-})
+afterAll(() => cluster?.lab.destroy())
 
 /**
  * @param kind the client architecture: 0 for BIOS, 7 for UEFI

@@ -1,15 +1,14 @@
 /** Tests the image build's k3s smoke test in a root that has only a shell. Requires root. */
-import { copyFileSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { copyFileSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it } from 'vitest'
 import { checkKubernetes } from '../../src/tools/system/kubernetes.ts'
+import { testDirectory } from '../directories.ts'
 
 const VERSION = 'echo "k3s version v1.36.3+k3s1 (469d009f)"'
 
 function check(program: string): Promise<void> {
-  const root = mkdtempSync(join(tmpdir(), 'muster-system-'))
-  onTestFinished(() => rmSync(root, { recursive: true }))
+  const root = testDirectory()
   for (const folder of ['bin', 'usr/bin', 'proc']) mkdirSync(join(root, folder), { recursive: true })
   copyFileSync('/usr/bin/busybox', join(root, 'bin/sh'))
   writeFileSync(join(root, 'usr/bin/k3s'), program, { mode: 0o755 })

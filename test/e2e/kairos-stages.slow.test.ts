@@ -1,17 +1,13 @@
 /** Uses a real image file. kairos-agent is a fake that records its calls. */
-import { chmodSync, copyFileSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { chmodSync, copyFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
-import { afterEach, beforeEach, expect, it } from 'vitest'
+import { expect, it } from 'vitest'
 import { kairosStages } from '../../src/host/os/engines/kairos/stages.ts'
 import { systemShell } from '../../src/host/os/shell.ts'
+import { useEmptyDirectory } from '../directories.ts'
 
-let directory: string
-beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'muster-stages-'))
-})
-afterEach(() => rmSync(directory, { recursive: true }))
+const directory = useEmptyDirectory()
 
 function script(path: string, ...lines: string[]): void {
   writeFileSync(path, `#!/bin/sh\n${lines.join('\n')}\n`)

@@ -1,9 +1,8 @@
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { makeOperatorKey } from '../../src/cli/operator/operator-key.ts'
+import { useSharedDirectory } from '../directories.ts'
 import {
   type Cluster,
   createCluster,
@@ -20,7 +19,7 @@ describe('in a cluster of three servers and an agent,', () => {
   let hosts: readonly LabHost[]
   let servers: readonly LabHost[]
   let agent: LabHost
-  const directory = mkdtempSync(join(tmpdir(), 'muster-operator-'))
+  const directory = useSharedDirectory()
   const key = join(directory, 'operator.pem')
 
   beforeAll(async () => {
@@ -39,10 +38,7 @@ describe('in a cluster of three servers and an agent,', () => {
     if (found === undefined || servers.length !== 3) throw new Error('not three servers and an agent')
     agent = found
   }, 2 * TIMEOUT_MS)
-  afterAll(async () => {
-    rmSync(directory, { recursive: true })
-    await cluster.lab.destroy()
-  })
+  afterAll(() => cluster.lab.destroy())
 
   const server = (index: number): LabHost => {
     const host = servers[index]

@@ -1,7 +1,6 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { cpSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
@@ -10,6 +9,7 @@ import { freePort } from '../../lab/machines/free-port.ts'
 import { nodeId } from '../../src/core/base/ids.ts'
 import { startDashboardServer } from '../../src/features/dashboard/server.ts'
 import { createMetrics } from '../../src/host/observe/metrics/metrics.ts'
+import { useSharedDirectory } from '../directories.ts'
 import { eventually } from '../eventually.ts'
 import { busyStatus } from '../features/dashboard/busy.ts'
 import { FakeDaemon } from '../host/api/fixtures.ts'
@@ -53,7 +53,7 @@ class UnhealthyDaemon extends FakeDaemon {
 }
 
 describe('a real Prometheus', () => {
-  const directory = mkdtempSync(join(tmpdir(), 'muster-prometheus-'))
+  const directory = useSharedDirectory()
   const closing: (() => unknown)[] = []
   let at = ''
   const ask = async (path: string) => {
@@ -99,7 +99,6 @@ describe('a real Prometheus', () => {
   })
   afterAll(async () => {
     for (const close of closing.reverse()) await close()
-    rmSync(directory, { recursive: true, force: true })
   })
 
   it('accepts the metrics in `promtool check metrics`', async () => {

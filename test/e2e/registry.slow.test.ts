@@ -1,17 +1,7 @@
 /** Uses the real Distribution registry and skopeo. */
 import { execFileSync, spawn } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import {
-  chmodSync,
-  closeSync,
-  mkdirSync,
-  mkdtempSync,
-  openSync,
-  readFileSync,
-  rmSync,
-  writeFileSync,
-} from 'node:fs'
-import { tmpdir } from 'node:os'
+import { chmodSync, closeSync, mkdirSync, openSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { stringify } from 'yaml'
@@ -27,6 +17,7 @@ import { parseReference, type RegistrySettings } from '../../src/host/os/images/
 import { registryBlobs } from '../../src/host/os/images/registry/registry.ts'
 import { resolveContainer } from '../../src/host/os/images/registry/resolve.ts'
 import { systemShell } from '../../src/host/os/shell.ts'
+import { useSharedDirectory } from '../directories.ts'
 import { by } from '../host/os/engines/fake.ts'
 import { bootableTree, containerOf, indexOf, tarOf, writeLayout } from '../host/os/images/containers.ts'
 
@@ -34,7 +25,7 @@ import { bootableTree, containerOf, indexOf, tarOf, writeLayout } from '../host/
 const PASSWORDS = 'robot:$2b$04$lnyJxHhHWqrC6y7PEv6mKOs25kcO9UoNH7SXmSzrh7eN0LTJICdna\n'
 const { signal } = new AbortController()
 
-const work = mkdtempSync(join(tmpdir(), 'muster-registry-'))
+const work = useSharedDirectory()
 const place = (name: string): string => join(work, name)
 const skopeo = (...args: string[]): string => {
   const policy = ['--insecure-policy', '--override-os', 'linux', '--override-arch', 'amd64']
@@ -91,7 +82,6 @@ beforeAll(async () => {
 })
 afterAll(() => {
   end?.()
-  rmSync(work, { recursive: true })
 })
 
 const reference = () => {

@@ -1,6 +1,5 @@
 /** Opens the volume repository and the LUKS2 header of 0.3.0 with the real restic, cryptsetup, clevis and tang. */
-import { cpSync, mkdtempSync, readdirSync, readFileSync, readlinkSync, rmSync, statSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { cpSync, readdirSync, readFileSync, readlinkSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
@@ -12,17 +11,17 @@ import { checkDisk, openByRecoveryKey } from '../../src/features/disk-encryption
 import { directoryStore } from '../../src/features/volumes/backup-server/stores.ts'
 import { listSnapshots, readBack, restoreSnapshot } from '../../src/features/volumes/restic.ts'
 import { diskPlaces, UNLOCK_SERVER_PORT } from '../../src/host/os/encrypted-layout/paths.ts'
+import { testDirectory } from '../directories.ts'
 
 const FIXTURE = join(import.meta.dirname, '../fixtures/ff7c959e')
 const { signal } = new AbortController()
 let root: string
 
 beforeEach(() => {
-  root = mkdtempSync(join(tmpdir(), 'muster-released-'))
+  root = testDirectory()
 })
 afterEach(() => {
   vi.restoreAllMocks()
-  rmSync(root, { recursive: true })
 })
 
 it('every volume backup of release 0.3.0 can be listed, verified and restored', async () => {

@@ -1,12 +1,11 @@
 /** The operator's computer is on the same network, but is not a member. */
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
+import { useSharedDirectory } from '../directories.ts'
 import { type Cluster, createCluster, startAll, TIMEOUT_MS, untilReady, untilSeen } from './cluster.ts'
 
-const directory = mkdtempSync(join(tmpdir(), 'muster-laptop-'))
+const directory = useSharedDirectory()
 const env = { MUSTER_CONTEXTS: join(directory, 'contexts.yaml') }
 let cluster: Cluster
 let members: readonly LabHost[]
@@ -43,10 +42,7 @@ beforeAll(async () => {
   await startAll(members)
   await untilReady(members)
 }, 2 * TIMEOUT_MS)
-afterAll(async () => {
-  rmSync(directory, { recursive: true })
-  await cluster.lab.destroy()
-})
+afterAll(() => cluster.lab.destroy())
 
 it('remote access works through the life of an operator key, from creation to removal', {
   timeout: 4 * TIMEOUT_MS,

@@ -1,17 +1,13 @@
 /** Writes the slot partition under the unit's restrictions, as far as they can be reproduced without systemd. */
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { answerEvent } from '../../src/tools/kairos-provider/provider.ts'
+import { useSharedDirectory } from '../directories.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
-let directory: string
-beforeAll(() => {
-  directory = mkdtempSync(join(tmpdir(), 'muster-service-'))
-})
-afterAll(() => rmSync(directory, { recursive: true }))
+const directory = useSharedDirectory()
 
 const shipped = async (): Promise<string> => readFileSync(join(ROOT, 'config/muster.service'), 'utf8')
 

@@ -1,10 +1,9 @@
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { execa } from 'execa'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { type LocalApiServer, startLocalApi } from '../../src/host/api/server.ts'
+import { testDirectory } from '../directories.ts'
 import { eventually } from '../eventually.ts'
 import { busyStatus } from '../features/dashboard/busy.ts'
 import { FakeDaemon } from '../host/api/fixtures.ts'
@@ -15,7 +14,7 @@ let directory: string
 let daemon: FakeDaemon
 let server: LocalApiServer
 beforeEach(async () => {
-  directory = mkdtempSync(join(tmpdir(), 'muster-top-'))
+  directory = testDirectory()
   daemon = new FakeDaemon(busyStatus())
   server = await startLocalApi({ socketPath: join(directory, 'api'), view: daemon, groupFile: '/dev/null' })
   // The tmux server keeps running, and would hold the pipes open.
@@ -30,7 +29,6 @@ beforeEach(async () => {
 afterEach(async () => {
   await execa('tmux', [...at(), 'kill-server'], { reject: false })
   await server.close()
-  rmSync(directory, { recursive: true, force: true })
 })
 
 /** Set the prompt here, because an intermediate shell may drop PS1 from the environment. */

@@ -4,10 +4,10 @@ import type { LocalVolume, Machine } from '../../src/features/volumes/core/recor
 import { diskUsageHandler, diskUsageProblems } from '../../src/features/volumes/disk-usage.ts'
 import { SYSTEM_CLOCK } from '../../src/host/base/clock.ts'
 import { startPeers } from '../../src/host/net/rpc/peers.ts'
-import { temporary } from '../features/backups/fixtures.ts'
+import { testDirectory } from '../directories.ts'
 
 it('the volume that fills a disk is reported until data is deleted from it', async ({ signal }) => {
-  const disk = temporary()
+  const disk = testDirectory()
   await execa('mount', ['-t', 'tmpfs', '-o', 'size=10000K', 'disk', disk])
   await using mounted = new AsyncDisposableStack()
   mounted.defer(async () => void (await execa('umount', [disk])))

@@ -5,7 +5,7 @@ import { expect, it } from 'vitest'
 import { PACE } from '../../lab/volumes/rig.ts'
 import { bucketStore, directoryStore } from '../../src/features/volumes/backup-server/stores.ts'
 import { DamagedRepository, readBack, saveDirectory } from '../../src/features/volumes/restic.ts'
-import { temporary } from '../features/backups/fixtures.ts'
+import { testDirectory } from '../directories.ts'
 import { bucketWith } from '../features/volumes/served-repository.ts'
 
 const CLAIM = 'shop/till'
@@ -28,7 +28,7 @@ sleep 600 & [ $! = $holder ]
 kill $holder; wait $holder || kill -l $?`
 
 it('the lock of a killed restic is removed without signalling the process that reused its PID', async () => {
-  const root = temporary()
+  const root = testDirectory()
   const { address, password } = await repositoryIn(root)
   const { stdout } = await execa(
     'unshare',
@@ -39,7 +39,7 @@ it('the lock of a killed restic is removed without signalling the process that r
 })
 
 it('verifying a backup of 300 directories needs few S3 requests, and distinguishes damage from an outage', async () => {
-  const [root, volume] = [temporary(), temporary()]
+  const [root, volume] = [testDirectory(), testDirectory()]
   await execa('sh', ['-ec', 'mkdir $(seq 300); for n in *; do echo $n >$n/file; done'], { cwd: volume })
   const tags = { at: 1_000, kind: 'live', bytes: 1, machine: 'a', volume: 'pvc-1', cluster: 'ours' } as const
   await saveDirectory(await repositoryIn(root), volume, tags, { ...PACE, distrustsTimes: false })

@@ -15,14 +15,14 @@ import { recordSchema } from '../../src/features/volumes/core/record.ts'
 import { previewVolumes } from '../../src/features/volumes/recovery-preview.ts'
 import { copySnapshots, listSnapshots, saveDirectory } from '../../src/features/volumes/restic.ts'
 import { sizeOf } from '../../src/features/volumes/tools.ts'
-import { temporary } from '../features/backups/fixtures.ts'
+import { testDirectory } from '../directories.ts'
 import { bucketAt } from '../features/backups/served-bucket.ts'
 import { behindFirewall, startTinyproxy } from '../host/base/outbound/tinyproxy.ts'
 
 it.each(['folder', 'record'])(
   'a server that takes over a volume’s backups finds the last one in the %s, and uploads nothing again',
   async (source) => {
-    const [volume, usb] = [temporary(), temporary()]
+    const [volume, usb] = [testDirectory(), testDirectory()]
     await execa('sh', ['-c', 'head -c 12000000 /dev/urandom > photos'], { cwd: volume })
     const folder = directoryStore('folder', usb, () => 'usb')
     const { server } = new SimulatedServer(new World(randomFrom(1, '')), new Host('a', true), new Map())
@@ -37,7 +37,7 @@ it.each(['folder', 'record'])(
     const claim = 'shop/till'
     const record = recordSchema.parse({ volume: 'pvc-1', claim, cluster: 'ours', since: 0 })
     for (const serial of [1_000, 2_000]) {
-      const own = directoryStore('server', temporary(), () => 'server')
+      const own = directoryStore('server', testDirectory(), () => 'server')
       const from = await ownRepository(
         { ...server, own, external: source === 'folder' ? [folder] : [] },
         { claim, record },
@@ -97,7 +97,7 @@ it('the S3 client and restic both use the proxy in ALL_PROXY', async () => {
 })
 
 it('a recovery preview reads the lost cluster’s repositories with the key from its datastore backup', async () => {
-  const [volume, folder] = [temporary(), directoryStore('folder', temporary(), () => 'usb')]
+  const [volume, folder] = [testDirectory(), directoryStore('folder', testDirectory(), () => 'usb')]
   await execa('touch', ['books'], { cwd: volume })
   const repository = await folder.findOrCreate('lost key', 'shop/till', PACE)
   for (const [cluster, at] of Object.entries({ lost: 1e9, test: 2e9 })) {
@@ -114,7 +114,7 @@ it('a recovery preview reads the lost cluster’s repositories with the key from
     await saveDirectory(repository, volume, tags, { ...PACE, distrustsTimes: false })
   }
   const { server } = new SimulatedServer(new World(randomFrom(1, '')), new Host('a', true), new Map())
-  const own = directoryStore('server', temporary(), () => 'server')
+  const own = directoryStore('server', testDirectory(), () => 'server')
   const claims = ['shop/till', 'shop/new'].map((claim) => ({ claim, cluster: 'lost' }))
   expect(
     await previewVolumes(

@@ -1,13 +1,11 @@
 /** The tests build on each other. */
 
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect } from 'vitest'
 import { ADMINS, callAs } from '../../lab/kubernetes/administrator.ts'
 import { OriginServer } from '../../lab/machines/origin.ts'
 import type { LabView } from '../../lab/machines/view.ts'
 import { K0S } from '../../src/host/distribution/k0s/program.ts'
+import { useSharedDirectory } from '../directories.ts'
 import { historyOf, startAll, viewOf } from '../e2e/cluster.ts'
 import { expectRollingStop } from '../k3s/clusters.ts'
 import { K3sWriter } from '../k3s/machines.ts'
@@ -21,7 +19,7 @@ const NEXT_VERSION = 'v1.37.0+k0s.0'
 const OTHER = '--api-server-stop-timeout=15s'
 
 describe('four machines that fetch k0s', () => {
-  const scratch = mkdtempSync(join(tmpdir(), 'muster-k0s-'))
+  const scratch = useSharedDirectory()
   let k0sCluster: K0sCluster
   let first: Release
   let next: Release
@@ -49,10 +47,7 @@ describe('four machines that fetch k0s', () => {
     cluster.upWith('muster', { settings: settings(first) })
     await startAll(hosts)
   })
-  afterAll(async () => {
-    rmSync(scratch, { recursive: true })
-    await k0sCluster.cluster.lab.destroy()
-  })
+  afterAll(() => k0sCluster.cluster.lab.destroy())
 
   const controllersAre = (count: number, isSo?: (view: LabView) => boolean) =>
     expectControllers(k0sCluster, count, isSo)

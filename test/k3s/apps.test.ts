@@ -1,15 +1,14 @@
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
+import { useSharedDirectory } from '../directories.ts'
 import { type Cluster, startAll } from '../e2e/cluster.ts'
 import { type AppCluster, appChecks, map } from './app-checks.ts'
 import { createK3sCluster, serversOf } from './clusters.ts'
 import { callApi, TIMEOUT_MS } from './machines.ts'
 import { itNeeds, testedK3s } from './tested-program.ts'
 
-const directory = mkdtempSync(join(tmpdir(), 'muster-laptop-'))
+const directory = useSharedDirectory()
 let cluster: Cluster
 let apps: AppCluster
 
@@ -28,10 +27,7 @@ beforeAll(async () => {
     share: (name, text) => cluster.lab.share(name, text),
   }
 })
-afterAll(async () => {
-  rmSync(directory, { recursive: true })
-  await cluster.lab.destroy()
-})
+afterAll(() => cluster.lab.destroy())
 
 appChecks(() => apps)
 

@@ -1,7 +1,5 @@
 /** The tests build on each other. */
-import { mkdtempSync, rmSync, statSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { statSync } from 'node:fs'
 import { afterAll, beforeAll, describe, expect } from 'vitest'
 import * as z from 'zod'
 import type { LabHost } from '../../lab/machines/host.ts'
@@ -9,6 +7,7 @@ import { OriginServer } from '../../lab/machines/origin.ts'
 import { isReady, type LabView } from '../../lab/machines/view.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import { K3S } from '../../src/host/distribution/k3s/program.ts'
+import { useSharedDirectory } from '../directories.ts'
 import { type Cluster, logged, startAll, statusOf, untilSeen, untilView, viewOf } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster, expectRollingStop, machineOf, settings } from './clusters.ts'
 import { callApi, FIRST_VERSION, type K3sMachine, NEXT_VERSION, TIMEOUT_MS } from './machines.ts'
@@ -19,7 +18,7 @@ import { itNeeds, testedK3s } from './tested-program.ts'
 const COUNT = testedK3s.has.includes('node') ? 5 : 3
 
 describe('machines that download their k3s binary', () => {
-  const scratch = mkdtempSync(join(tmpdir(), 'muster-releases-'))
+  const scratch = useSharedDirectory()
   let cluster: Cluster
   let origin: OriginServer
   let hosts: readonly LabHost[]
@@ -76,10 +75,7 @@ describe('machines that download their k3s binary', () => {
     await startAll(hosts)
     servers = await expectOneCluster(cluster, hosts, 3)
   })
-  afterAll(async () => {
-    rmSync(scratch, { recursive: true })
-    await cluster.lab.destroy()
-  })
+  afterAll(() => cluster.lab.destroy())
 
   const server = (index: number): K3sMachine => {
     const found = servers[index]

@@ -1,6 +1,4 @@
 /** The tests build on each other. */
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
@@ -8,6 +6,7 @@ import { DISK_PATH } from '../../lab/machines/lab-machine.ts'
 import { OriginServer } from '../../lab/machines/origin.ts'
 import { until } from '../../lab/machines/until.ts'
 import { isReady } from '../../lab/machines/view.ts'
+import { useSharedDirectory } from '../directories.ts'
 import { type Cluster, historyOf, logged, startAll, statusOf, untilSeen, untilView } from '../e2e/cluster.ts'
 import { createK3sCluster, machineOf, settings } from './clusters.ts'
 import { TIMEOUT_MS } from './machines.ts'
@@ -19,7 +18,7 @@ const EIP = '10.77.0.200'
 const hookCommand = (when: string): string => `echo "${when} $MUSTER_ROLE $MUSTER_NODE" >>${HOOKS_LOG}`
 
 describe('three machines with an external datastore', () => {
-  const scratch = mkdtempSync(join(tmpdir(), 'muster-elsewhere-'))
+  const scratch = useSharedDirectory()
   let cluster: Cluster
   let hosts: readonly LabHost[]
   let elsewhere: LabHost
@@ -50,10 +49,7 @@ describe('three machines with an external datastore', () => {
     await startAll(hosts)
     await untilView(hosts, 'all ready', (view) => isReady(view, hosts.length), TIMEOUT_MS)
   })
-  afterAll(async () => {
-    rmSync(scratch, { recursive: true })
-    await cluster.lab.destroy()
-  })
+  afterAll(() => cluster.lab.destroy())
 
   const machines = () => hosts.map((host) => machineOf(cluster, host))
   const hooksOf = async (host: LabHost): Promise<string[]> =>

@@ -1,19 +1,18 @@
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { beforeAll, describe, expect, it } from 'vitest'
 import { installK0s } from '../../lab/k0s/install.ts'
 import { bootstrapToken, joinToken } from '../../src/host/distribution/k0s/tokens.ts'
+import { useSharedDirectory } from '../directories.ts'
 
-const root = mkdtempSync(join(tmpdir(), 'muster-k0s-fake-'))
+const root = useSharedDirectory()
 const k0s = join(root, 'k0s')
 const own = ['--data-dir', join(root, 'data'), '--status-socket', join(root, 'status.sock')]
 
 beforeAll(async () => {
   await installK0s(k0s, { version: 'v1.36.1+k0s.0' })
 })
-afterAll(() => rmSync(root, { recursive: true }))
 
 const run = (...args: string[]) =>
   execa(k0s, [...args], { reject: false, env: { PATH: process.env.PATH ?? '' }, extendEnv: false })

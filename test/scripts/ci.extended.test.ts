@@ -1,15 +1,14 @@
 /** Runs .ci/run with small stage lists in an empty project. */
-import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { cpSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it } from 'vitest'
+import { testDirectory } from '../directories.ts'
 
 const CI = join(import.meta.dirname, '../../.ci')
 
 function run(stages: string, ...args: string[]) {
-  const root = mkdtempSync(join(tmpdir(), 'muster-ci-'))
-  onTestFinished(() => rmSync(root, { recursive: true }))
+  const root = testDirectory()
   cpSync(CI, join(root, '.ci'), { recursive: true })
   writeFileSync(join(root, '.ci/stages'), `declare -A REASONS=([BY_HAND]='no download')\n${stages}`)
   // The installation stages do nothing.

@@ -1,13 +1,12 @@
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execaSync } from 'execa'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it } from 'vitest'
 import { commitOf, debianVersion } from '../../scripts/commit.ts'
+import { testDirectory } from '../directories.ts'
 
 function repository() {
-  const root = mkdtempSync(join(tmpdir(), 'muster-commit-'))
-  onTestFinished(() => rmSync(root, { recursive: true }))
+  const root = testDirectory()
   const git = (args: readonly string[], env = {}) => execaSync('git', args, { cwd: root, env }).stdout
   git(['init', '--quiet'])
   let edits = 0

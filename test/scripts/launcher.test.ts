@@ -2,16 +2,15 @@
 // @module-tag busybox-static
 /** Simulates musl, where the Node.js binary from npm exists but cannot run. */
 import { execFileSync } from 'node:child_process'
-import { copyFileSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { copyFileSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterEach, beforeEach, expect, it } from 'vitest'
+import { beforeEach, expect, it } from 'vitest'
+import { useEmptyDirectory } from '../directories.ts'
 
 const PACKAGE = 'app/node_modules/muster'
-let root: string
+const root = useEmptyDirectory()
 
 beforeEach(() => {
-  root = mkdtempSync(join(tmpdir(), 'muster-launcher-'))
   for (const at of ['bin', 'dev', 'lib', `${PACKAGE}/dist`, `${PACKAGE}/scripts`])
     mkdirSync(join(root, at), { recursive: true })
   copyFileSync('/bin/busybox', join(root, 'bin/busybox'))
@@ -25,7 +24,6 @@ beforeEach(() => {
   // Without the loader, the shell reports "not found", as it does for a glibc binary.
   writeFileSync(join(node, 'node'), '#!/lib64/ld-linux-x86-64.so.2\n', { mode: 0o755 })
 })
-afterEach(() => rmSync(root, { recursive: true }))
 
 const run = (): string =>
   execFileSync(

@@ -1,19 +1,18 @@
 /** Tests the real ostree on a sysroot directory, without booting it. */
 import { execFileSync } from 'node:child_process'
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { OstreeTool } from '../../../src/host/os/engines/ostree.ts'
 import { systemShell } from '../../../src/host/os/shell.ts'
+import { useSharedDirectory } from '../../directories.ts'
 
-const directory = mkdtempSync(join(tmpdir(), 'muster-ostree-'))
+const directory = useSharedDirectory()
 const sysroot = join(directory, 'sysroot')
 const options = [`--sysroot=${sysroot}`]
 afterAll(() => {
   // Deployments are immutable.
   execFileSync('sh', ['-c', `chattr -R -i '${sysroot}/ostree/deploy' 2>/dev/null; exit 0`])
-  rmSync(directory, { recursive: true, force: true })
 })
 
 const ostree = (...args: string[]): string =>

@@ -1,21 +1,19 @@
 /** Debian's snapd is unpacked, not installed. */
 import { execFileSync } from 'node:child_process'
-import { chmodSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { chmodSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterAll, beforeAll } from 'vitest'
+import { beforeAll } from 'vitest'
+import { useSharedDirectory } from '../../directories.ts'
 import { snapFacts } from '../../host/os/engines/snap-facts.ts'
 import { realSnap } from '../../host/os/engines/snap-real.ts'
 
-let directory: string
+const directory = useSharedDirectory()
 beforeAll(() => {
-  directory = mkdtempSync(join(tmpdir(), 'muster-snapd-'))
   // apt downloads as an unprivileged user.
   chmodSync(directory, 0o777)
   execFileSync('apt-get', ['download', '-q', 'snapd'], { cwd: directory, stdio: 'ignore' })
   const [file = ''] = readdirSync(directory)
   execFileSync('dpkg-deb', ['-x', join(directory, file), directory])
 })
-afterAll(() => rmSync(directory, { recursive: true }))
 
 snapFacts('the real snapd', async () => realSnap(directory))

@@ -1,29 +1,18 @@
 /** Uses real root file systems, with a script as a fake muster. */
 import { execFileSync } from 'node:child_process'
-import {
-  chmodSync,
-  copyFileSync,
-  mkdirSync,
-  mkdtempSync,
-  readFileSync,
-  rmSync,
-  symlinkSync,
-  writeFileSync,
-} from 'node:fs'
-import { tmpdir } from 'node:os'
+import { chmodSync, copyFileSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { beforeEach, describe, expect, it } from 'vitest'
 import { otherProviderProblem } from '../../../src/host/os/kairos/other-provider.ts'
 import { stagedImageError } from '../../../src/host/os/rollout-step/staged-image-check.ts'
 import { type Shell, systemShell } from '../../../src/host/os/shell.ts'
+import { useEmptyDirectory } from '../../directories.ts'
 
-let directory: string
+const directory = useEmptyDirectory()
 let log: string[]
 beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'muster-new-root-'))
   log = []
 })
-afterEach(() => rmSync(directory, { recursive: true }))
 
 const MUSTER = 'usr/bin/muster'
 const WANTED = 'etc/systemd/system/multi-user.target.wants/muster.service'

@@ -1,9 +1,7 @@
 /** A server on loopback with the real remote API and access feature, a small Kubernetes API, and a laptop. */
 import { once } from 'node:events'
-import { mkdtempSync, rmSync } from 'node:fs'
 import { createServer } from 'node:https'
 import type { AddressInfo, Server } from 'node:net'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import type { TLSSocket } from 'node:tls'
@@ -15,6 +13,7 @@ import { accessFeature } from '../../../src/features/access/feature.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import type { WriteLog } from '../../../src/host/base/log/log.ts'
 import { laptop, startMember } from '../../cli/remote-member.ts'
+import { testDirectory } from '../../directories.ts'
 import { membersIn, node } from '../../host/api/fixtures.ts'
 
 /** Listens until the test ends, and returns the port. */
@@ -26,8 +25,7 @@ export async function listen(server: Server): Promise<number> {
 
 /** The laptop has the contexts `operator` and `reader`. Only rack-2 has the address on which `listen` listens. */
 export async function startSite(kind: 'k3s' | 'k0s' = 'k3s') {
-  const directory = mkdtempSync(join(tmpdir(), 'muster-access-'))
-  onTestFinished(() => rmSync(directory, { recursive: true }))
+  const directory = testDirectory()
   const ca = await createAuthority('ca')
   writePrivate(join(directory, 'server/tls/client-ca.crt'), ca.crt)
   writePrivate(join(directory, 'server/tls/client-ca.key'), ca.key)

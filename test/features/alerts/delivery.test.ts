@@ -1,15 +1,13 @@
 import { createHmac } from 'node:crypto'
 import { once } from 'node:events'
-import { mkdtempSync, rmSync } from 'node:fs'
 import { createServer, type IncomingHttpHeaders, type Server } from 'node:http'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { EventFormat } from '../../../src/config/local/events.ts'
 import { Secret } from '../../../src/core/base/secret.ts'
 import type { StatusDocument } from '../../../src/core/status/status.ts'
 import { type EventDelivery, startEventDelivery } from '../../../src/features/alerts/delivery.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
+import { testDirectory } from '../../directories.ts'
 import { eventually } from '../../eventually.ts'
 import { historyOfThree, readyStatus } from '../../host/api/fixtures.ts'
 
@@ -29,7 +27,7 @@ const received: Received[] = []
 const running: EventDelivery[] = []
 
 beforeEach(async () => {
-  directory = mkdtempSync(join(tmpdir(), 'muster-notices-'))
+  directory = testDirectory()
   receiver = createServer(async (request, response) => {
     let body = ''
     for await (const piece of request) body += String(piece)
@@ -43,7 +41,6 @@ afterEach(async () => {
   for (const delivery of running.splice(0)) await delivery.stop()
   receiver.closeAllConnections()
   receiver.close()
-  rmSync(directory, { recursive: true })
   answers.length = 0
   isFull = false
   received.length = 0

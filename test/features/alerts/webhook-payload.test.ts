@@ -4,16 +4,14 @@
  */
 
 import { once } from 'node:events'
-import { mkdtempSync, rmSync } from 'node:fs'
 import { createServer, type IncomingMessage, type Server } from 'node:http'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { EventFormat } from '../../../src/config/local/events.ts'
 import { Secret } from '../../../src/core/base/secret.ts'
 import { startEventDelivery } from '../../../src/features/alerts/delivery.ts'
 import { type EventDocument, webhookPayload } from '../../../src/features/alerts/webhook-payload.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
+import { testDirectory } from '../../directories.ts'
 import { historyOfThree, readyStatus } from '../../host/api/fixtures.ts'
 
 type Answer = readonly [status: number, text: string]
@@ -60,7 +58,7 @@ let directory: string
 let receiver: Receiver
 
 beforeEach(async () => {
-  directory = mkdtempSync(join(tmpdir(), 'muster-forms-'))
+  directory = testDirectory()
   server = createServer(async (request, response) => {
     let body = ''
     for await (const piece of request) body += String(piece)
@@ -72,7 +70,6 @@ beforeEach(async () => {
 afterEach(() => {
   server.closeAllConnections()
   server.close()
-  rmSync(directory, { recursive: true })
 })
 
 /** Sends a test alert, as `muster events test` does. */

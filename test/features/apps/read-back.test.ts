@@ -1,8 +1,7 @@
 import { createHash } from 'node:crypto'
-import { mkdtempSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { statSync, utimesSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { describe, expect, it, onTestFinished } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { manifestObjects } from '../../../src/config.ts'
 import type { KubernetesKind } from '../../../src/core/base/settings.ts'
 import { contentOf } from '../../../src/features/apps/manifest-content.ts'
@@ -10,6 +9,7 @@ import { ReadBack } from '../../../src/features/apps/read-back.ts'
 import { shownReason } from '../../../src/features/apps/refusals.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
+import { testDirectory } from '../../directories.ts'
 
 const WRITTEN = new Date('2026-01-02T03:00:00.500Z')
 const MAP = 'apiVersion: v1\nkind: ConfigMap\nmetadata: {name: hours, namespace: shop}\n'
@@ -22,8 +22,7 @@ const CREATE = 'POST /api/v1/namespaces/shop/configmaps'
  * paths do not exist.
  */
 function serverWith(kind: KubernetesKind, text: string | Buffer, given: Record<string, object | string>) {
-  const directory = mkdtempSync(join(tmpdir(), 'muster-apps-'))
-  onTestFinished(() => rmSync(directory, { recursive: true }))
+  const directory = testDirectory()
   const path = join(directory, 'shop.yaml')
   writeFileSync(path, text)
   utimesSync(path, WRITTEN, WRITTEN)

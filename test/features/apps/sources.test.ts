@@ -1,11 +1,11 @@
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { describe, expect, it, onTestFinished } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import type { Context } from '../../../src/cli/framework/context.ts'
 import { valuesOf } from '../../../src/config/manifest/read-manifest.ts'
 import { manifestFrom, type SourceOptions } from '../../../src/features/apps/cli/manifest-source.ts'
 import { inNamespace, namespaceName } from '../../../src/features/apps/cli/namespace.ts'
+import { testDirectory } from '../../directories.ts'
 
 const HEAD = 'apiVersion: v1\nkind: ConfigMap\n'
 const map = (name: string): string => `${HEAD}metadata:\n  name: ${name}\n`
@@ -13,8 +13,7 @@ const json = (name: string): string =>
   JSON.stringify({ apiVersion: 'v1', kind: 'ConfigMap', metadata: { name } })
 
 async function read(files: Record<string, string>, paths = ['.'], options: SourceOptions = {}) {
-  const root = mkdtempSync(join(tmpdir(), 'muster-sources-'))
-  onTestFinished(() => rmSync(root, { recursive: true }))
+  const root = testDirectory()
   const pathOf = (name: string): string => join(root, 'shop', name)
   for (const [name, text] of Object.entries(files)) {
     mkdirSync(dirname(pathOf(name)), { recursive: true })

@@ -3,7 +3,8 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { expect, it } from 'vitest'
-import { backupIn, temporary } from './fixtures.ts'
+import { testDirectory } from '../../directories.ts'
+import { backupIn } from './fixtures.ts'
 import { bucketAt } from './served-bucket.ts'
 
 const SCRIPT = join(import.meta.dirname, 'observed-s3-client.ts')
@@ -11,11 +12,11 @@ const SCRIPT = join(import.meta.dirname, 'observed-s3-client.ts')
 const NO_SETTINGS = /^AWS_(LAMBDA_.*|EXECUTION_ENV|SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED)$/
 
 it('the S3 client reads credentials and settings only from muster’s configuration', async () => {
-  const home = temporary()
+  const home = testDirectory()
   const other = join(home, 'config')
   writeFileSync(other, '[default]\nregion = elsewhere\naws_access_key_id = a\naws_secret_access_key = b\n')
   const { port, keys } = await bucketAt()
-  const { path } = await backupIn(temporary(), 'large', 1_000, 6 * 1024 ** 2)
+  const { path } = await backupIn(testDirectory(), 'large', 1_000, 6 * 1024 ** 2)
   const env = {
     HOME: home,
     AWS_CONFIG_FILE: other,

@@ -6,13 +6,14 @@ import { gunzipSync } from 'node:zlib'
 import { describe, expect, it } from 'vitest'
 import { BackupError } from '../../../src/features/backups/backup-errors.ts'
 import { checkBackup, openBackup } from '../../../src/features/backups/backup-file.ts'
-import { backupIn, SECRETS, temporary, token } from './fixtures.ts'
+import { testDirectory } from '../../directories.ts'
+import { backupIn, SECRETS, token } from './fixtures.ts'
 
 const RECORDED = join(import.meta.dirname, '../../fixtures/backups')
 
 describe('a backup from an earlier release', () => {
   const opened = async (file: string) => {
-    const found = await openBackup(join(RECORDED, file), [token()], temporary(), file)
+    const found = await openBackup(join(RECORDED, file), [token()], testDirectory(), file)
     expect(readFileSync(found.path, 'utf8')).toBe('stands for a snapshot of etcd\n')
     expect(found.secrets).toEqual(SECRETS)
     return found.settings
@@ -45,7 +46,7 @@ describe('a backup file', () => {
   it.each([15, 16])(
     'at format level %i stores large manifests completely, and encrypts manifests and settings',
     async (level) => {
-      const directory = temporary()
+      const directory = testDirectory()
       const packed = randomBytes(400_000).toString('base64')
       const manifests = [{ name: 'till', url: null, sha256: 'cd'.repeat(32), packed }]
       const settings = { manifests, fixed: {}, args: ['--tls-san=käse.example'] }
@@ -59,7 +60,7 @@ describe('a backup file', () => {
   )
 
   it('can be decrypted with only the token', async () => {
-    const directory = temporary()
+    const directory = testDirectory()
     const { path, about, id } = await backupIn(directory)
     expect(about).toMatchObject({ name: 'first', node: 'rack-1', network: 'shop-12' })
     expect(id).toMatch(/^[0-9a-f]{64}$/)
@@ -70,21 +71,21 @@ describe('a backup file', () => {
   })
 
   it('of an empty datastore can be opened, too', async () => {
-    const directory = temporary()
+    const directory = testDirectory()
     const { path } = await backupIn(directory, 'empty', 1, 0)
     const opened = await openBackup(path, [token()], join(directory, 'open'), 'empty')
     expect(readFileSync(opened.path)).toHaveLength(32)
   })
 
   it('is rejected immediately if it is a directory or a named pipe', async () => {
-    const directory = temporary()
+    const directory = testDirectory()
     execFileSync('mkfifo', [join(directory, 'pipe')])
     for (const path of [directory, join(directory, 'pipe')])
       await expect(checkBackup(path, 'it')).rejects.toThrow(/not a file/)
   })
 
   it('cannot be opened with a different token, and the error suggests --token-file', async () => {
-    const directory = temporary()
+    const directory = testDirectory()
     const { path } = await backupIn(directory)
     const opening = openBackup(path, [token(2)], join(directory, 'open'), 'first')
     await expect(opening).rejects.toThrow(/does not know/)
@@ -93,7 +94,7 @@ describe('a backup file', () => {
   })
 
   it('is not reported as damaged if the destination directory is unwritable', async () => {
-    const { path } = await backupIn(temporary())
+    const { path } = await backupIn(testDirectory())
     // /proc allows no directories, not even for root.
     const opening = openBackup(path, [token()], '/proc/muster/open', 'first')
     await expect(opening).rejects.toThrow(/could not unpack first/)
@@ -110,7 +111,7 @@ describe('a backup file', () => {
     ['has unrelated content', () => Buffer.from('hello')],
     ['is empty', () => Buffer.alloc(0)],
   ])('that %s is reported as damaged', async (_, corrupt) => {
-    const { path } = await backupIn(temporary())
+    const { path } = await backupIn(testDirectory())
     writeFileSync(path, corrupt(readFileSync(path)))
     await expect(checkBackup(path, 'first')).rejects.toThrow(BackupError)
     await expect(checkBackup(path, 'first')).rejects.toThrow(/first is damaged/)

@@ -9,8 +9,9 @@ import { backupProblems } from '../../../src/features/backups/backup-problems.ts
 import { type BackupSettings, type Backups, startBackups } from '../../../src/features/backups/backups.ts'
 import { prepareRestore } from '../../../src/features/backups/node-backups.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
+import { testDirectory } from '../../directories.ts'
 import { eventually } from '../../eventually.ts'
-import { GENESIS, SECRETS, snapshotIn, temporary, token } from './fixtures.ts'
+import { GENESIS, SECRETS, snapshotIn, token } from './fixtures.ts'
 
 const SELF = { id: nodeId('12D3KooWAlpha'), name: 'rack-1', alive: true }
 
@@ -30,7 +31,7 @@ const shopOf = (text: string): Manifest[] => [{ name: 'shop', url: null, sha256:
 function setUp(
   changes: Partial<BackupSettings> = {},
   kind: 'etcd' | 'k3s' = 'k3s',
-  directory = temporary(),
+  directory = testDirectory(),
   { isNew = false, isOwnDatastore = true, shop = 'the shop', id = GENESIS, images = [] as string[] } = {},
 ): DemoEnvironment {
   const snapshot = snapshotIn(directory)
@@ -147,7 +148,7 @@ describe('a server’s datastore backups', () => {
   })
 
   it('are fetched from another location if the local copy is damaged', async () => {
-    const folder = temporary()
+    const folder = testDirectory()
     const { backups, directory, checked } = setUp({ folder })
     await backups.save('first')
     const path = join(directory, 'backups/first.backup')
@@ -159,7 +160,7 @@ describe('a server’s datastore backups', () => {
   })
 
   it('are copied to a backup folder once it becomes available, even after a daemon restart', async () => {
-    const folder = join(temporary(), 'usb')
+    const folder = join(testDirectory(), 'usb')
     const first = setUp({ folder })
     const { places, missing } = await first.backups.save('first')
     expect(places).toMatchObject([{ name: 'rack-1' }])
@@ -186,9 +187,9 @@ describe('a server’s datastore backups', () => {
   })
 
   it('restore their manifests in another cluster, even if the command does not list them', async () => {
-    const old = setUp({}, 'k3s', temporary(), { shop: 'version two' })
+    const old = setUp({}, 'k3s', testDirectory(), { shop: 'version two' })
     await old.backups.save('last')
-    const { backups, adopted } = setUp({}, 'k3s', temporary(), { shop: 'version one' })
+    const { backups, adopted } = setUp({}, 'k3s', testDirectory(), { shop: 'version one' })
     const { id, takeover } = await backups.open(join(old.directory, 'backups/last.backup'), null)
     const [one, two] = [shopOf('version one'), shopOf('version two')]
     expect(takeover).toEqual({ manifests: two, present: one, isKnown: true, remarks: [] })
@@ -223,7 +224,7 @@ describe('a server’s datastore backups', () => {
   })
 
   it('follow the schedule even if the clock started ahead, and reach the backup folder once it exists', async () => {
-    const folder = join(temporary(), 'usb')
+    const folder = join(testDirectory(), 'usb')
     vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + 86_400_000 })
     const { backups } = setUp({ schedule: { everyMs: 60_000, atMs: 0 }, folder })
     vi.useRealTimers()
@@ -245,12 +246,12 @@ describe('a server’s datastore backups', () => {
 
 it('a newly formed cluster has scheduled backups by default, and an older cluster gets a hint to enable them', async () => {
   const unsaid = { usesDefault: true }
-  const founded = setUp(unsaid, 'k3s', temporary(), { isNew: true }).backups
+  const founded = setUp(unsaid, 'k3s', testDirectory(), { isNew: true }).backups
   const older = setUp(unsaid).backups
   const others = [
     // The datastore is external, or the configuration says `every: 0s`.
-    setUp(unsaid, 'k3s', temporary(), { isNew: true, isOwnDatastore: false }).backups,
-    setUp({}, 'k3s', temporary(), { isNew: true }).backups,
+    setUp(unsaid, 'k3s', testDirectory(), { isNew: true, isOwnDatastore: false }).backups,
+    setUp({}, 'k3s', testDirectory(), { isNew: true }).backups,
   ]
   await eventually(async () => expect((await founded.list()).backups).toHaveLength(1))
   expect((await founded.list()).backups[0]?.about.isScheduled).toBe(true)
@@ -284,8 +285,8 @@ describe('backups of uploaded container images', () => {
       .map((path) => readFileSync(path, 'latin1'))
 
   async function savedWithImage() {
-    const [folder, images] = [temporary(), ['image:1']]
-    const { backups } = setUp({ folder }, 'k3s', temporary(), { images })
+    const [folder, images] = [testDirectory(), ['image:1']]
+    const { backups } = setUp({ folder }, 'k3s', testDirectory(), { images })
     expect((await backups.save('a')).missing).toEqual([])
     return { folder, images, backups }
   }
@@ -304,8 +305,8 @@ describe('backups of uploaded container images', () => {
   })
 
   it('must reach the backup folder before the datastore backup there counts as complete', async () => {
-    const folder = temporary()
-    const { backups } = setUp({ folder }, 'k3s', temporary(), { images: ['image:1'] })
+    const folder = testDirectory()
+    const { backups } = setUp({ folder }, 'k3s', testDirectory(), { images: ['image:1'] })
     writeFileSync(join(folder, 'images'), 'a file in place of the directory')
     const { id, places } = await backups.save('a')
     expect(places.map(({ name }) => name)).toContain(folder)
@@ -316,7 +317,7 @@ describe('backups of uploaded container images', () => {
 
   it('can be restored in another cluster, whose retention does not delete them', async () => {
     const { folder } = await savedWithImage()
-    const { backups, adopted } = setUp({ folder }, 'k3s', temporary(), { id: OTHER })
+    const { backups, adopted } = setUp({ folder }, 'k3s', testDirectory(), { id: OTHER })
     for (const name of ['x', 'y', 'z']) await backups.save(name)
     expect((await backups.open('a', null)).takeover?.remarks).toEqual([
       expect.stringContaining('images of shop'),
@@ -339,7 +340,10 @@ describe('backups of uploaded container images', () => {
   it('are read in a recovery drill, which writes nothing to the backup folder', async () => {
     const { folder, images } = await savedWithImage()
     const before = globSync(`${folder}/**`)
-    const { backups, adopted } = setUp({ folder, isDrill: true }, 'k3s', temporary(), { id: OTHER, images })
+    const { backups, adopted } = setUp({ folder, isDrill: true }, 'k3s', testDirectory(), {
+      id: OTHER,
+      images,
+    })
     await backups.openWithImages('a', null)
     await backups.save('trial')
     expect([adopted, globSync(`${folder}/**`)]).toEqual([images, before])

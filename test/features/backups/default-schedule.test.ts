@@ -2,12 +2,12 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { DefaultSchedule } from '../../../src/features/backups/default-schedule.ts'
+import { testDirectory } from '../../directories.ts'
 import { eventually } from '../../eventually.ts'
-import { temporary } from './fixtures.ts'
 
 describe('daily backups by default', () => {
   it('are enabled on machines that form a new cluster, even across a restart', async () => {
-    const directory = join(temporary(), 'backups')
+    const directory = join(testDirectory(), 'backups')
     const first = new DefaultSchedule(directory, true)
     expect(first.isDaily).toBe(false)
     await eventually(() => expect(existsSync(join(directory, 'habit'))).toBe(true))
@@ -18,7 +18,7 @@ describe('daily backups by default', () => {
   })
 
   it('are not enabled on a joining machine until another server reports them as enabled', async () => {
-    const directory = join(temporary(), 'backups')
+    const directory = join(testDirectory(), 'backups')
     const schedule = new DefaultSchedule(directory, true)
     await schedule.noteCluster(false)
     expect(schedule.isDaily).toBe(false)
@@ -27,7 +27,7 @@ describe('daily backups by default', () => {
   })
 
   it('are not enabled on a machine that was already a member before the update', async () => {
-    const schedule = new DefaultSchedule(temporary(), false)
+    const schedule = new DefaultSchedule(testDirectory(), false)
     await schedule.noteCluster(true)
     expect(schedule.isDaily).toBe(false)
   })

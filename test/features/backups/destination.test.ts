@@ -3,7 +3,8 @@ import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { type BackupDestination, BackupFolder } from '../../../src/features/backups/destination.ts'
 import { listBackups } from '../../../src/features/backups/list-backups.ts'
-import { backupIn, temporary } from './fixtures.ts'
+import { testDirectory } from '../../directories.ts'
+import { backupIn } from './fixtures.ts'
 import { bucketAt } from './served-bucket.ts'
 
 interface DemoEnvironment {
@@ -12,7 +13,7 @@ interface DemoEnvironment {
 }
 
 function folder(): DemoEnvironment {
-  const directory = join(temporary(), 'usb')
+  const directory = join(testDirectory(), 'usb')
   mkdirSync(directory)
   const corrupt = (name: string, offset = 9_000): void => {
     const path = join(directory, `${name}.backup`)
@@ -40,7 +41,7 @@ describe.each([
     const { place } = await make()
     expect(await place.list()).toEqual([])
     const before = Date.now() - 2_000
-    const own = temporary()
+    const own = testDirectory()
     const backups = [await backupIn(own, 'first'), await backupIn(own, 'second.one')]
     for (const { path, ...backup } of backups) await place.put(backup, path)
     const list = await place.list()
@@ -55,7 +56,7 @@ describe.each([
 
   it('reports a backup with a damaged header, unless another location has a readable copy', async () => {
     const { place, corrupt } = await make()
-    const { path, ...backup } = await backupIn(temporary())
+    const { path, ...backup } = await backupIn(testDirectory())
     await place.put(backup, path)
     corrupt('first', 0)
     expect(await listBackups([place], [])).toEqual({
@@ -70,10 +71,10 @@ describe.each([
 
   it('returns a corrupted backup as it is, for the caller to verify', async () => {
     const { place, corrupt } = await make()
-    const { path, ...backup } = await backupIn(temporary())
+    const { path, ...backup } = await backupIn(testDirectory())
     await place.put(backup, path)
     corrupt('first')
-    const back = join(temporary(), 'back')
+    const back = join(testDirectory(), 'back')
     await place.fetch('first', back)
     expect(readFileSync(back).equals(readFileSync(path))).toBe(false)
   })
@@ -81,15 +82,15 @@ describe.each([
 
 describe('a backup folder', () => {
   it('is not created if it is missing, so that an unmounted path does not fill the disk', async () => {
-    const directory = join(temporary(), 'not-mounted')
+    const directory = join(testDirectory(), 'not-mounted')
     const place = new BackupFolder(directory, directory, false)
-    const { path, ...backup } = await backupIn(temporary())
+    const { path, ...backup } = await backupIn(testDirectory())
     await expect(place.put(backup, path)).rejects.toThrow(/cannot be read/)
     await expect(place.list()).rejects.toThrow(/not-mounted cannot be read/)
   })
 
   it('ignores files that are not backups', async () => {
-    const directory = temporary()
+    const directory = testDirectory()
     writeFileSync(join(directory, 'letter.backup'), 'Dear shop')
     writeFileSync(join(directory, 'letter.txt'), 'Dear shop')
     expect(await new BackupFolder('usb', directory, false).list()).toEqual([])

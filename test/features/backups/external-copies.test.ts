@@ -6,18 +6,19 @@ import { sendsBackup } from '../../../src/features/backups/core/schedule.ts'
 import { BackupFolder } from '../../../src/features/backups/destination.ts'
 import { ExternalCopies } from '../../../src/features/backups/external-copies.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
-import { backupIn, GENESIS, temporary } from './fixtures.ts'
+import { testDirectory } from '../../directories.ts'
+import { backupIn, GENESIS } from './fixtures.ts'
 
 const CLUSTER = { id: GENESIS, self: { name: 'rack-1' }, servers: [{ name: 'rack-1', alive: true }] }
 
 /** The destination folder does not exist yet. */
 async function setUp(names: readonly string[], keep = 8) {
-  const directory = join(temporary(), 'usb')
+  const directory = join(testDirectory(), 'usb')
   const place = new BackupFolder('usb', directory, false)
-  const local = new BackupFolder('here', join(temporary(), 'backups'), true)
+  const local = new BackupFolder('here', join(testDirectory(), 'backups'), true)
   const backups = []
   for (const [i, name] of names.entries()) {
-    const { path, ...backup } = await backupIn(temporary(), name, 1_000 + i)
+    const { path, ...backup } = await backupIn(testDirectory(), name, 1_000 + i)
     await local.put(backup, path)
     backups.push(backup)
   }
@@ -64,7 +65,7 @@ it('an off-site location receives no more backups than the retention count', asy
 it('a different off-site backup with the same name is kept, and does not block other copies', async () => {
   const { directory, place, outside, told, there } = await setUp(['a', 'b'])
   mkdirSync(directory)
-  const theirs = await backupIn(temporary(), 'b')
+  const theirs = await backupIn(testDirectory(), 'b')
   await place.put(theirs, theirs.path)
   await outside.retryMissing(CLUSTER)
   expect(await there()).toEqual(['a', 'b'])

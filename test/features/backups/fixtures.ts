@@ -1,9 +1,7 @@
 /** Directories and snapshots for the tests of backups. */
 import { createHash, randomBytes } from 'node:crypto'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { onTestFinished } from 'vitest'
 import { digest } from '../../../src/core/base/ids.ts'
 import { LEVEL } from '../../../src/core/base/levels.ts'
 import { makeToken, type Token } from '../../../src/core/base/token.ts'
@@ -11,12 +9,6 @@ import { type CheckedBackup, checkBackup, sealBackup } from '../../../src/featur
 import type { SavedSettings } from '../../../src/features/backups/saved-settings.ts'
 
 export const token = (seed = 1): Token => makeToken(new Uint8Array(32).fill(seed), 3, 'shop-12', null)
-
-export function temporary(): string {
-  const directory = mkdtempSync(join(tmpdir(), 'muster-backups-'))
-  onTestFinished(() => rmSync(directory, { recursive: true, force: true }))
-  return directory
-}
 
 /** Writes a fake etcd snapshot: random content followed by its SHA-256. */
 export function snapshotIn(directory: string, bytes = 300_000): string {

@@ -12,8 +12,8 @@ import { type K0sPaths, k0sPaths } from '../../../src/host/distribution/k0s/path
 import { k3sDistro } from '../../../src/host/distribution/k3s/k3s.ts'
 import { serverPassword } from '../../../src/host/distribution/k3s/tokens.ts'
 import { type Marker, readMarker } from '../../../src/host/distribution/marker.ts'
+import { testDirectory } from '../../directories.ts'
 import { k3sOrder } from '../../host/distribution/k3s/fixtures.ts'
-import { temporary } from './fixtures.ts'
 
 const [OWN, OTHER, BACKUP] = ['a1', 'b2', 'ba'].map((byte) => digest(byte.repeat(32))) as [
   Marker['genesis'],
@@ -30,7 +30,7 @@ const markerText = (marker: Marker): string => JSON.stringify({ version: 1, ...m
 
 describe('a k3s server’s data', () => {
   function setUp(marker: Marker) {
-    const server = join(temporary(), 'server')
+    const server = join(testDirectory(), 'server')
     const path = join(server, 'muster.json')
     write(path, markerText(marker))
     write(join(server, 'db/data'), 'of before')
@@ -59,7 +59,7 @@ describe('a k3s server’s data', () => {
   })
 
   it('is not backed up while the server still uses the token from before a rotation', async () => {
-    const root = temporary()
+    const root = testDirectory()
     const distro = k3sDistro({
       directory: join(root, 'state'),
       runDirectory: join(root, 'run'),
@@ -84,7 +84,7 @@ describe('a k3s server’s data', () => {
 
 describe('a k0s server’s data', () => {
   function setUp() {
-    const root = temporary()
+    const root = testDirectory()
     const paths: K0sPaths = k0sPaths({
       directory: join(root, 'state'),
       runDirectory: join(root, 'run'),

@@ -7,8 +7,9 @@ import { BackupPeer, serveBackups } from '../../../src/features/backups/peers.ts
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { ByteRateLimit } from '../../../src/host/downloads/byte-rate-limit.ts'
 import type { Streams } from '../../../src/host/net/p2p/streams/streams.ts'
+import { testDirectory } from '../../directories.ts'
 import { makePeers } from '../../host/net/p2p/peers.ts'
-import { backupIn, temporary } from './fixtures.ts'
+import { backupIn } from './fixtures.ts'
 
 let directory: string
 let asking: Streams
@@ -22,7 +23,7 @@ let isDaily = false
 beforeEach(async () => {
   const peers = makePeers()
   onTestFinished(() => peers.end())
-  directory = join(temporary(), 'local')
+  directory = join(testDirectory(), 'local')
   mkdirSync(directory)
   const one = await peers.start()
   const other = await peers.start({ peers: [one.address] })
@@ -42,10 +43,10 @@ beforeEach(async () => {
 
 describe('over peer RPC, a server', { timeout: 60_000 }, () => {
   it('lists and serves its backups', async () => {
-    const made = await backupIn(temporary(), 'first', 1_000, 3_000_000)
+    const made = await backupIn(testDirectory(), 'first', 1_000, 3_000_000)
     copyFileSync(made.path, join(directory, 'first.backup'))
     expect(await server.list()).toMatchObject([{ id: made.id, about: { name: 'first' }, verifiedAt: null }])
-    const copy = join(temporary(), 'copy')
+    const copy = join(testDirectory(), 'copy')
     await server.fetch('first', copy)
     expect(readFileSync(copy).equals(readFileSync(made.path))).toBe(true)
   })
@@ -57,14 +58,14 @@ describe('over peer RPC, a server', { timeout: 60_000 }, () => {
   })
 
   it('copies a backup that a peer offers', async () => {
-    const made = await backupIn(temporary(), 'first')
+    const made = await backupIn(testDirectory(), 'first')
     await expect(server.offer('first')).rejects.toThrow(/could not copy/)
     found = async () => copyFileSync(made.path, join(directory, 'first.backup'))
     await server.offer('first')
   })
 
   it('refuses backup requests from agents, and paths outside its backups', async () => {
-    const copy = join(temporary(), 'copy')
+    const copy = join(testDirectory(), 'copy')
     await expect(server.fetch('../local/first', copy)).rejects.toThrow(/does not have that file/)
     servers.clear()
     await expect(server.list()).rejects.toThrow()

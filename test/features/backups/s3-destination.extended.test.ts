@@ -4,8 +4,9 @@ import { ClientRequest } from 'node:http'
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { S3_CREDENTIALS } from '../../../lab/s3/bucket.ts'
+import { testDirectory } from '../../directories.ts'
 import { placeAt } from './destination-at.ts'
-import { backupIn, temporary } from './fixtures.ts'
+import { backupIn } from './fixtures.ts'
 import { bucketAt } from './served-bucket.ts'
 
 /** Resolves every host name to loopback, like a provider's wildcard DNS record. */
@@ -45,7 +46,7 @@ describe('the S3 backup destination', () => {
 
   it('caches a backup’s header across listings', async () => {
     const { bucket, s3 } = await bucketAt('/backups')
-    const { path, ...backup } = await backupIn(temporary())
+    const { path, ...backup } = await backupIn(testDirectory())
     await s3.put(backup, path)
     for (let i = 0; i < 3; i++) await s3.list()
     expect(bucket.asked.filter((line) => line === 'GET first.backup')).toHaveLength(2)
@@ -54,7 +55,7 @@ describe('the S3 backup destination', () => {
   it('uploads a large backup in parts, with the checksums that Object Lock requires', async () => {
     const { bucket, s3 } = await bucketAt()
     bucket.isLocked = true
-    const { path, ...backup } = await backupIn(temporary(), 'large', 1_000, 6 * 1024 ** 2)
+    const { path, ...backup } = await backupIn(testDirectory(), 'large', 1_000, 6 * 1024 ** 2)
     await s3.put(backup, path)
     expect(bucket.objects.get('shop 12/large.backup')?.bytes.equals(readFileSync(path))).toBe(true)
     expect(await s3.list()).toMatchObject([{ id: backup.id, verifiedAt: expect.any(Number) }])
@@ -62,7 +63,7 @@ describe('the S3 backup destination', () => {
 
   it('uploads in small writes, so that a slow uplink does not trigger the idle timeout', async () => {
     const { s3 } = await bucketAt()
-    const { path, ...backup } = await backupIn(temporary(), 'large', 1_000, 6 * 1024 ** 2)
+    const { path, ...backup } = await backupIn(testDirectory(), 'large', 1_000, 6 * 1024 ** 2)
     const spies = [vi.spyOn(ClientRequest.prototype, 'write'), vi.spyOn(ClientRequest.prototype, 'end')]
     onTestFinished(() => void vi.restoreAllMocks())
     await s3.put(backup, path)
@@ -77,15 +78,15 @@ describe('the S3 backup destination', () => {
     bucket.hasEmptyToken = true
     bucket.page = 1
     expect(await s3.list()).toEqual([])
-    const { path, ...backup } = await backupIn(temporary())
+    const { path, ...backup } = await backupIn(testDirectory())
     await s3.put(backup, path)
     expect(await s3.list()).toMatchObject([{ id: backup.id, verifiedAt: expect.any(Number) }])
   })
 
   it('lists the other backups if one is archived, and does not overwrite the archived one', async () => {
     const { bucket, s3, port, keys } = await bucketAt()
-    const { path, ...old } = await backupIn(temporary(), 'old')
-    const { path: newer, ...backup } = await backupIn(temporary(), 'new')
+    const { path, ...old } = await backupIn(testDirectory(), 'old')
+    const { path: newer, ...backup } = await backupIn(testDirectory(), 'new')
     await s3.put(old, path)
     await s3.put(backup, newer)
     bucket.archived.add('shop 12/old.backup')
@@ -99,8 +100,8 @@ describe('the S3 backup destination', () => {
 
   it('skips a backup that is deleted during a listing, and allows its name to be reused', async () => {
     const { bucket, s3, port, keys } = await bucketAt()
-    const { path, ...old } = await backupIn(temporary(), 'old')
-    const { path: newer, ...backup } = await backupIn(temporary(), 'new')
+    const { path, ...old } = await backupIn(testDirectory(), 'old')
+    const { path: newer, ...backup } = await backupIn(testDirectory(), 'new')
     await s3.put(old, path)
     await s3.put(backup, newer)
     const get = bucket.objects.get.bind(bucket.objects)
@@ -119,10 +120,10 @@ describe('the S3 backup destination', () => {
 
   it('retries a download when the connection breaks, up to a limit', async () => {
     const { bucket, s3 } = await bucketAt()
-    const { path, ...backup } = await backupIn(temporary())
+    const { path, ...backup } = await backupIn(testDirectory())
     await s3.put(backup, path)
     bucket.breaks = 2
-    const back = join(temporary(), 'back')
+    const back = join(testDirectory(), 'back')
     await s3.fetch('first', back)
     expect(bucket.breaks).toBe(0)
     expect(readFileSync(back).equals(readFileSync(path))).toBe(true)
@@ -135,7 +136,7 @@ describe('the S3 backup destination', () => {
     const host = path === '/shop-12' ? 'backups.s3.example' : 's3.example'
     const { bucket, s3 } = await bucketAt(path, host)
     bucket.isByHost = true
-    const { path: file, ...backup } = await backupIn(temporary())
+    const { path: file, ...backup } = await backupIn(testDirectory())
     await s3.put(backup, file)
     expect([...bucket.objects.keys()]).toEqual(['shop-12/first.backup', 'shop-12/first.backup.verified'])
     expect(await s3.nameIn('s3://backups/shop-12/first')).toBe('first')

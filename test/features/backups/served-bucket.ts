@@ -6,8 +6,8 @@ import { join } from 'node:path'
 import { onTestFinished } from 'vitest'
 import { S3_CREDENTIALS, S3Fake } from '../../../lab/s3/bucket.ts'
 import type { S3Destination } from '../../../src/features/backups/s3-destination.ts'
+import { testDirectory } from '../../directories.ts'
 import { placeAt } from './destination-at.ts'
-import { temporary } from './fixtures.ts'
 
 export interface ServedBucket {
   readonly bucket: S3Fake
@@ -23,7 +23,7 @@ export async function bucketAt(path = '/backups/shop 12/', host = '127.0.0.1'): 
   await once(bucket.server, 'listening')
   onTestFinished(() => void bucket.server.close())
   const { port } = bucket.server.address() as AddressInfo
-  const keys = join(temporary(), 'keys')
+  const keys = join(testDirectory(), 'keys')
   writeFileSync(keys, S3_CREDENTIALS)
   return { bucket, port, keys, s3: placeAt(`http://${host}:${port}${path}`, keys) }
 }

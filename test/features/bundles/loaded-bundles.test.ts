@@ -1,6 +1,5 @@
 import { createHash } from 'node:crypto'
-import { createWriteStream, mkdtempSync, readdirSync, rmSync, statSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { createWriteStream, readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { packTar } from 'modern-tar/fs'
@@ -10,6 +9,7 @@ import { type Bundles, startBundles } from '../../../src/features/bundles/loaded
 import type { BundleManifest } from '../../../src/features/bundles/manifest.ts'
 import { type Content, startContent } from '../../../src/host/downloads/content.ts'
 import { noSpace } from '../../../src/host/downloads/errors.ts'
+import { testDirectory } from '../../directories.ts'
 
 const SIZE = 100_000
 
@@ -18,7 +18,7 @@ async function startSmall(
   bytes: number,
   taken: (bundles: Bundles) => Promise<unknown> = async () => null,
 ): Promise<{ directory: string; content: Content; bundles: Bundles }> {
-  const directory = mkdtempSync(join(tmpdir(), 'muster-loaded-'))
+  const directory = testDirectory()
   const store = join(directory, 'content')
   const room = async (_: string, needed: number, what: string): Promise<void> => {
     const whole = readdirSync(store).filter((name) => /^[0-9a-f]{64}$/.test(name))
@@ -30,7 +30,6 @@ async function startSmall(
   const content = await startContent({ ...report, directory: store, bytesPerSecond: null, origin })
   onTestFinished(async () => {
     await content.stop()
-    rmSync(directory, { recursive: true })
   })
   await content.keep([], 'os')
   await content.keep([], 'distribution')

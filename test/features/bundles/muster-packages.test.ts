@@ -1,13 +1,12 @@
 import { execFileSync } from 'node:child_process'
-import { chownSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { chownSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it } from 'vitest'
 import { packInstalled } from '../../../src/features/bundles/build/muster-packages.ts'
+import { testDirectory } from '../../directories.ts'
 
 it('the files in a repackaged muster tarball belong to root, whoever owns the local installation', async () => {
-  const directory = mkdtempSync(join(tmpdir(), 'muster-installed-'))
-  onTestFinished(() => rmSync(directory, { recursive: true }))
+  const directory = testDirectory()
   const files = ['bin/muster', 'lib/muster/muster.mjs']
   for (const file of files) {
     mkdirSync(join(directory, file, '..'), { recursive: true })

@@ -1,6 +1,5 @@
 import { randomBytes } from 'node:crypto'
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { encodeToken, makeToken, pinToken, type Token } from '../../../src/core/base/token.ts'
@@ -8,6 +7,7 @@ import { MARK_FORGOTTEN } from '../../../src/core/membership/factory-reset.ts'
 import { type FactoryReset, startFactoryReset } from '../../../src/features/factory-reset/factory-reset.ts'
 import { systemShell } from '../../../src/host/os/shell.ts'
 import { rejoinToken } from '../../../src/host/state/rejoin.ts'
+import { testDirectory } from '../../directories.ts'
 import { readyStatus } from '../../host/api/fixtures.ts'
 
 const MARK = '0badcafe'
@@ -26,16 +26,13 @@ const stateDirectory = (): string => join(root, 'usr/local/muster')
 const inOem = (): string[] => readdirSync(join(root, 'oem')).sort()
 
 beforeEach(() => {
-  root = mkdtempSync(join(tmpdir(), 'muster-factory-reset-'))
+  root = testDirectory()
   for (const path of [stateDirectory(), join(root, 'oem')]) mkdirSync(path, { recursive: true })
   removedWith = null
   done = []
   part = null
 })
-afterEach(async () => {
-  await part?.stop()
-  rmSync(root, { recursive: true })
-})
+afterEach(() => part?.stop())
 
 async function start(files: readonly string[], bootId = 'first boot'): Promise<FactoryReset> {
   await part?.stop()

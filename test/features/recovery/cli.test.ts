@@ -5,7 +5,8 @@ import { RECOVERY_ROUTES, type RecoveryPreview } from '../../../src/features/rec
 import { bindRoutes } from '../../../src/host/api/routing.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { type CliRunOptions, run } from '../../cli/run.ts'
-import { backupIn, temporary } from '../backups/fixtures.ts'
+import { testDirectory } from '../../directories.ts'
+import { backupIn } from '../backups/fixtures.ts'
 
 const lab = useDaemon()
 
@@ -34,7 +35,7 @@ async function recover(preview: RecoveryPreview | null, options: CliRunOptions =
 }
 
 const preview = async (): Promise<RecoveryPreview> => ({
-  backup: backupDocumentOf({ ...(await backupIn(temporary())), places: [] }),
+  backup: backupDocumentOf({ ...(await backupIn(testDirectory())), places: [] }),
   takeover: null,
   current: CLUSTER,
   wanted: { ...CLUSTER, address: '192.0.2.10' },

@@ -1,17 +1,15 @@
 /** PATH has only fakes, so nothing here can reach this computer's own programs. */
-import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { globSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterEach, beforeEach, expect, it } from 'vitest'
+import { beforeEach, expect, it } from 'vitest'
 import { powerSwitch } from '../../../src/features/shutdown/power-off.ts'
+import { useEmptyDirectory } from '../../directories.ts'
 
-let root: string
+const root = useEmptyDirectory()
 beforeEach(() => {
-  root = mkdtempSync(join(tmpdir(), 'muster-power-'))
   for (const name of ['systemctl', 'poweroff', 'own'])
     writeFileSync(join(root, name), `#!/bin/sh\necho ${name} "$@" >>${root}/ran\n`, { mode: 0o755 })
 })
-afterEach(() => rmSync(root, { recursive: true }))
 
 const ran = (): string => readFileSync(join(root, 'ran'), 'utf8')
 const limits = (): string[] => globSync(join(root, 'run/**/*.conf')).map((path) => readFileSync(path, 'utf8'))

@@ -1,10 +1,8 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { chmodSync, existsSync, statSync, writeFileSync } from 'node:fs'
-import { mkdtemp, rm } from 'node:fs/promises'
 import { createServer, request } from 'node:http'
 import { connect } from 'node:net'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
@@ -12,6 +10,7 @@ import { nodeId } from '../../../src/core/base/ids.ts'
 import { connectTo } from '../../../src/host/api/client.ts'
 import { DaemonApiError, NoDaemonError } from '../../../src/host/api/errors.ts'
 import { type LocalApiServer, startLocalApi } from '../../../src/host/api/server.ts'
+import { testDirectory } from '../../directories.ts'
 import { eventually } from '../../eventually.ts'
 import { FakeDaemon, historyOfThree, logEvent, readyStatus } from './fixtures.ts'
 
@@ -22,7 +21,7 @@ let servers: LocalApiServer[]
 const failures: unknown[] = []
 
 beforeEach(async () => {
-  directory = await mkdtemp(join(tmpdir(), 'muster-api-'))
+  directory = testDirectory()
   socketPath = join(directory, 'muster.sock')
   daemon = new FakeDaemon()
   servers = []
@@ -30,7 +29,6 @@ beforeEach(async () => {
 })
 afterEach(async () => {
   for (const server of servers) await server.close()
-  await rm(directory, { recursive: true, force: true })
 })
 
 async function start(options: { groupFile?: string } = {}): Promise<LocalApiServer> {

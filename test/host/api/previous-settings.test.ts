@@ -1,24 +1,21 @@
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import type { ClusterSettings } from '../../../src/core/base/settings.ts'
 import { type KubernetesSettings, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { trackPreviousSettings } from '../../../src/host/api/previous-settings.ts'
 import type { PlanSettings } from '../../../src/host/api/view.ts'
+import { testDirectory } from '../../directories.ts'
 
 let directory: string
 let plan: PlanSettings | null
 let stops: (() => Promise<void>)[]
 
 beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'muster-before-'))
+  directory = testDirectory()
   plan = null
   stops = []
 })
 afterEach(async () => {
   for (const stop of stops) await stop()
-  rmSync(directory, { recursive: true, force: true })
 })
 
 const version = (name: string): KubernetesSettings => ({ ...plainKubernetes(), version: name })

@@ -2,10 +2,10 @@ import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { expect, it } from 'vitest'
-import { temporary } from '../../features/backups/fixtures.ts'
+import { testDirectory } from '../../directories.ts'
 
 it('a safety copy of the datastore fails without using space if the disk is too full, and reports the space needed', async () => {
-  const directory = temporary()
+  const directory = testDirectory()
   const module = join(import.meta.dirname, '../../../src/host/distribution/data-directory.ts')
   const work = `
     import { readdirSync } from 'node:fs'

@@ -1,8 +1,7 @@
 /** Failover cases that test/k3s/failover-checks.ts does not cover on complete clusters. */
 import { once } from 'node:events'
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { type AddressInfo, createServer } from 'node:net'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { freePort } from '../../../lab/machines/free-port.ts'
@@ -17,6 +16,7 @@ import { shortenConntrackTimeout } from '../../../src/host/distribution/failover
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
 import { podSchema } from '../../../src/host/distribution/kubernetes/schemas.ts'
 import { degradedAppsIn } from '../../../src/host/distribution/kubernetes/short-apps.ts'
+import { testDirectory } from '../../directories.ts'
 
 const noVolumes = async () => []
 const metadata = (name: string) => ({ name, namespace: 'default', resourceVersion: '1' })
@@ -302,8 +302,7 @@ it.each([
 ])(
   'the conntrack timeout %j for unanswered connections, with failover %s, becomes %j',
   async (before, isOn, after) => {
-    const directory = mkdtempSync(join(tmpdir(), 'muster-conntrack-'))
-    onTestFinished(() => rmSync(directory, { recursive: true }))
+    const directory = testDirectory()
     const knob = join(directory, 'timeout')
     writeFileSync(knob, before)
     const asked = Promise.withResolvers<void>()

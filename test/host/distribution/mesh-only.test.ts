@@ -1,12 +1,11 @@
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { startDistribution } from '../../../src/host/distribution/distribution.ts'
 import { distributionPaths } from '../../../src/host/observe/left-running.ts'
+import { testDirectory } from '../../directories.ts'
 
 it('a kubeconfig request on a mesh-only cluster explains that there is no Kubernetes', async () => {
-  const directory = mkdtempSync(join(tmpdir(), 'muster-mesh-alone-'))
+  const directory = testDirectory()
   const distribution = startDistribution({
     expected: 'none',
     directory,
@@ -17,7 +16,6 @@ it('a kubeconfig request on a mesh-only cluster explains that there is no Kubern
   })
   onTestFinished(async () => {
     await distribution.stop()
-    rmSync(directory, { recursive: true })
   })
   await expect(distribution.kubeconfig('lan')).rejects.toMatchObject({
     problem: { code: 'datastore.no-kubernetes', message: expect.stringContaining('only a mesh') },
@@ -25,7 +23,7 @@ it('a kubeconfig request on a mesh-only cluster explains that there is no Kubern
 })
 
 it('a mesh-only cluster declares that it needs no downloads, so that garbage collection can run', async () => {
-  const directory = mkdtempSync(join(tmpdir(), 'muster-mesh-alone-'))
+  const directory = testDirectory()
   const kept: (readonly string[])[] = []
   const report = { onFacts: () => undefined, log: () => undefined, count: () => undefined }
   const { kubernetes, ...paths } = distributionPaths({
@@ -55,7 +53,6 @@ it('a mesh-only cluster declares that it needs no downloads, so that garbage col
   const [alone, waiting] = [start('none'), start('k3s')]
   onTestFinished(async () => {
     await Promise.all([alone.stop(), waiting.stop()])
-    rmSync(directory, { recursive: true })
   })
   // A k3s machine also gets this desired state until it knows its settings.
   waiting.apply({ kind: 'none' })

@@ -1,20 +1,20 @@
 import { once } from 'node:events'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { writeFileSync } from 'node:fs'
 import { createServer, type Server } from 'node:http'
 import { createServer as createSecureServer } from 'node:https'
 import { connect } from 'node:net'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { createAuthority, sign } from '../../../lab/kubernetes/pki.ts'
 import { OFFICIAL_K3S } from '../../../src/core/kubernetes/k3s-release.ts'
 import { releaseChecksum } from '../../../src/host/downloads/k3s-release.ts'
 import { type OriginOptions, openOrigin } from '../../../src/host/downloads/origin.ts'
+import { useSharedDirectory } from '../../directories.ts'
 
 /** The origin has a certificate from a private CA. The proxy records the requested hosts. */
 let origin: Server
 let proxy: Server
-let directory: string
+const directory = useSharedDirectory()
 let caFile: string
 const SUM = 'ab'.repeat(32)
 const tunnels: string[] = []
@@ -24,7 +24,6 @@ const portOf = (server: Server): number => {
 }
 
 beforeAll(async () => {
-  directory = mkdtempSync(join(tmpdir(), 'muster-origin-'))
   const authority = await createAuthority('shop')
   const { crt, key } = await sign(authority, {
     commonName: 'origin',
@@ -55,7 +54,6 @@ beforeAll(async () => {
 })
 afterAll(() => {
   for (const server of [origin, proxy]) server.close()
-  rmSync(directory, { recursive: true })
 })
 
 async function read(url: string, options: OriginOptions): Promise<string> {

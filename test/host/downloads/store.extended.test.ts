@@ -1,25 +1,11 @@
-import {
-  appendFile,
-  copyFile,
-  mkdtemp,
-  readdir,
-  readFile,
-  rm,
-  stat,
-  truncate,
-  writeFile,
-} from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { appendFile, copyFile, readdir, readFile, stat, truncate, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { ContentStore } from '../../../src/host/downloads/store.ts'
+import { useEmptyDirectory } from '../../directories.ts'
 import { MEBIBYTE, noise, sha256 } from './nodes.ts'
 
-let root: string
-beforeEach(async () => {
-  root = await mkdtemp(join(tmpdir(), 'muster-content-'))
-})
-afterEach(() => rm(root, { recursive: true, force: true }))
+const root = useEmptyDirectory()
 
 const BYTES = noise(20 * MEBIBYTE)
 const SUM = sha256(BYTES)

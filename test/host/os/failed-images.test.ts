@@ -1,16 +1,13 @@
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { trackFailedImages } from '../../../src/host/os/failed-images.ts'
 import { leaderOf, planIn, statusIn } from '../../core/harness.ts'
 import { OLD, slotted, upgrade } from '../../core/os-harness.ts'
+import { testDirectory } from '../../directories.ts'
 
 test('an upgrade back to the good OS image clears the fallback warning, and a restarted daemon remembers the failed image', async ({
   onTestFinished,
 }) => {
-  const directory = mkdtempSync(join(tmpdir(), 'muster-failed-'))
-  onTestFinished(() => rmSync(directory, { recursive: true }))
+  const directory = testDirectory()
   const stage = await slotted({ count: 3 })
   const cluster = { plan: () => planIn(leaderOf(stage)).plan, status: () => statusIn(stage, leaderOf(stage)) }
   const failedAfterStart = (): string[] => {

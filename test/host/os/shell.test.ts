@@ -1,12 +1,12 @@
-import { mkdtemp, open, rm } from 'node:fs/promises'
+import { open } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { runOrThrow, systemShell } from '../../../src/host/os/shell.ts'
+import { testDirectory } from '../../directories.ts'
 
 it('the system shell kills a program and its children as soon as the timeout expires', async () => {
-  const directory = await mkdtemp(join(tmpdir(), 'muster-shell-'))
-  onTestFinished(() => rm(directory, { recursive: true }))
+  const directory = testDirectory()
   const shell = systemShell({ env: process.env, notes: directory })
   const fifo = join(directory, 'fifo')
   await runOrThrow(shell, 'mkfifo', [fifo])

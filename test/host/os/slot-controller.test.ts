@@ -1,11 +1,10 @@
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import type { OsFacts, OsOrder, OsRelease } from '../../../src/core/plan/os.ts'
 import { DrainError, PodsRemainError } from '../../../src/host/distribution/node-drainer.ts'
 import { SlotController, type SlotControllerOptions } from '../../../src/host/os/slot-controller.ts'
 import { NO_TRAITS, SlotError } from '../../../src/host/os/slot-engine.ts'
+import { testDirectory } from '../../directories.ts'
 import { eventually } from '../../eventually.ts'
 import { NEW, NO_CHECKS, OLD, TwoSlotMachine } from './two-slots.ts'
 
@@ -64,14 +63,11 @@ const restart = async (changes: Partial<SlotControllerOptions> = {}): Promise<Sl
 const expectFacts = (wanted: Partial<OsFacts>) => eventually(() => expect(facts).toMatchObject(wanted))
 
 beforeEach(async () => {
-  directory = await mkdtemp(join(tmpdir(), 'slots-'))
+  directory = testDirectory()
   machine = new TwoSlotMachine()
   facts = null
 })
-afterEach(async () => {
-  await running?.stop()
-  await rm(directory, { recursive: true })
-})
+afterEach(() => running?.stop())
 
 describe('an OS image download', () => {
   test('reports progress in 5% increments and any problem, until it completes', async () => {

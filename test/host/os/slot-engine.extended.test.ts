@@ -1,11 +1,10 @@
 /** Engines that start real programs are in slot-engine.slow.test.ts. */
-import { chmodSync, mkdtempSync, writeFileSync } from 'node:fs'
-import { rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { chmodSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterAll, describe, expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { ExecTool } from '../../../src/host/os/engines/exec.ts'
 import { systemShell } from '../../../src/host/os/shell.ts'
+import { useSharedDirectory } from '../../directories.ts'
 import { BootcFake, OstreeFake, RpmOstreeFake } from './engines/deployments.ts'
 import { failedWith } from './engines/fake.ts'
 import { K3osFake, KairosAgentFake, RaucFake, RosFake, SnapFake, TalosFake } from './engines/fakes.ts'
@@ -102,8 +101,7 @@ it('the Kairos EFI partition is remounted read-only after staging runs out of sp
 })
 
 describe('the exec engine reports an error if the user’s program', () => {
-  const directory = mkdtempSync(join(tmpdir(), 'muster-contract-'))
-  afterAll(() => rm(directory, { recursive: true, force: true }))
+  const directory = useSharedDirectory()
   const start = async (script: string): Promise<ExecTool> => {
     const program = join(directory, 'program')
     writeFileSync(program, `#!/bin/sh\n${script}\n`)

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { FIRST_LEVEL, LEVEL } from '../../../src/core/base/levels.ts'
 import { trackSlotLevels } from '../../../src/host/os/slot-levels.ts'
-import { temporary } from '../../features/backups/fixtures.ts'
+import { testDirectory } from '../../directories.ts'
 
 /** Takes the digests of the active (running), passive and recovery slots. */
 const slots = (...digests: (string | null)[]) => ({
@@ -16,7 +16,7 @@ const slots = (...digests: (string | null)[]) => ({
 })
 
 it('an OS slot is assumed to support only the oldest data format level until this muster has run on its image', async () => {
-  const directory = temporary()
+  const directory = testDirectory()
   const boot = (...digests: (string | null)[]) => trackSlotLevels(directory, false)(slots(...digests))
   expect(await boot(null, null)).toEqual({ fallback: FIRST_LEVEL, recovery: null })
   expect(await boot('a', null, null)).toEqual({ fallback: FIRST_LEVEL, recovery: FIRST_LEVEL })
@@ -25,7 +25,7 @@ it('an OS slot is assumed to support only the oldest data format level until thi
 })
 
 it('all OS slots support the current data format level on a machine that this muster installed', async () => {
-  const directory = temporary()
+  const directory = testDirectory()
   await trackSlotLevels(directory, true)(slots(null, null, null))
   expect(await trackSlotLevels(directory, false)(slots('a', null, null))).toEqual({
     fallback: LEVEL,

@@ -1,13 +1,12 @@
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it } from 'vitest'
 import { nodeId } from '../../../src/core/base/ids.ts'
 import { readBootstrapLevels, saveBootstrapLevels } from '../../../src/host/state/bootstrap-levels-file.ts'
+import { testDirectory } from '../../directories.ts'
 
 it('the saved format levels of a cluster’s initial members are read back, and are empty if the file is missing or damaged', async () => {
-  const directory = mkdtempSync(join(tmpdir(), 'muster-founders-'))
-  onTestFinished(() => rmSync(directory, { recursive: true }))
+  const directory = testDirectory()
   expect(readBootstrapLevels(directory)).toEqual([])
   await saveBootstrapLevels(directory, [[nodeId('a'), 16]])
   expect(readBootstrapLevels(directory)).toEqual([['a', 16]])

@@ -1,18 +1,14 @@
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { whyEphemeral } from '../../../src/host/state/ephemeral.ts'
+import { useEmptyDirectory } from '../../directories.ts'
 
 const DISK = '36 1 8:1 / / rw,relatime - ext4 /dev/sda1 rw'
 const STATE = '/var/lib/muster'
 
 describe('a state directory', () => {
-  let root: string
-  beforeEach(() => {
-    root = mkdtempSync(join(tmpdir(), 'ephemeral-'))
-  })
-  afterEach(() => rmSync(root, { recursive: true }))
+  const root = useEmptyDirectory()
 
   const put = (path: string, text: string): void => {
     mkdirSync(dirname(join(root, path)), { recursive: true })

@@ -3,7 +3,7 @@ import { cpSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { gunzipSync } from 'node:zlib'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { beforeEach, describe, expect, it } from 'vitest'
 import { CLUSTER, NO_DATASTORE } from '../../../sim/engine/defaults.ts'
 import { decode } from '../../../src/core/base/codec.ts'
 import { digest, millis } from '../../../src/core/base/ids.ts'
@@ -28,6 +28,7 @@ import { createCrypto } from '../../../src/host/state/identity/crypto.ts'
 import { loadOrCreateIdentity } from '../../../src/host/state/identity/identity.ts'
 import { STATE_FORMAT } from '../../../src/host/state/state-format.ts'
 import { openStateStore } from '../../../src/host/state/store.ts'
+import { useEmptyDirectory } from '../../directories.ts'
 
 const FIXTURES = join(import.meta.dirname, '../../fixtures')
 
@@ -101,12 +102,10 @@ describe.each([
   },
 ])('the state that release $release stored on $name', ({ release, name, id, role, term, index, last }) => {
   const written = join(FIXTURES, release, name)
-  let directory = ''
+  const directory = useEmptyDirectory()
   beforeEach(() => {
-    directory = mkdtempSync(join(tmpdir(), 'muster-released-'))
     cpSync(written, directory, { recursive: true })
   })
-  afterEach(() => rmSync(directory, { recursive: true }))
 
   const open = async () => {
     const store = await openStateStore(directory, STATE_FORMAT)
@@ -229,14 +228,12 @@ describe('the auxiliary files of release 3613af61', () => {
 })
 
 describe('the data that release ff7c959e stored', () => {
-  let directory = ''
+  const directory = useEmptyDirectory()
   const at = (path: string): string => join(directory, path)
   const read = (path: string): string => readFileSync(at(path), 'utf8')
   beforeEach(() => {
-    directory = mkdtempSync(join(tmpdir(), 'muster-released-'))
     cpSync(join(FIXTURES, 'ff7c959e'), directory, { recursive: true })
   })
-  afterEach(() => rmSync(directory, { recursive: true }))
 
   it('keeps every field of the state, and both backup schedules', () => {
     const durable = STATE_FORMAT.parse(rawState(at('node-2')))

@@ -4,11 +4,11 @@
  */
 import { copyFileSync, existsSync, readFileSync, renameSync, statSync, truncateSync } from 'node:fs'
 import type * as FsPromises from 'node:fs/promises'
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { rm } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { openStateStore } from '../../../src/host/state/store.ts'
+import { testDirectory } from '../../directories.ts'
 
 const disk = vi.hoisted(() => ({
   /** The number of steps until the power cut, or null if none is scheduled. */
@@ -90,11 +90,10 @@ vi.mock('node:fs/promises', async (importOriginal) => {
 
 let directory: string
 beforeEach(async () => {
-  directory = await mkdtemp(join(tmpdir(), 'muster-crash-'))
+  directory = testDirectory()
 })
 afterEach(async () => {
   disk.left = null
-  await rm(directory, { recursive: true, force: true })
 })
 
 const format = { version: 1, parse: (value: unknown) => value }

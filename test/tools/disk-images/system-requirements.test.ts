@@ -1,14 +1,14 @@
 // @module-tag e2fsprogs
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { afterEach, beforeEach, expect, it } from 'vitest'
+import { expect, it } from 'vitest'
 import { makeFileSystem } from '../../../src/host/os/images/file-system.ts'
 import { programArchitecture } from '../../../src/host/os/images/inspect-image.ts'
 import {
   checkSystemRequirements,
   type SystemRequirements,
 } from '../../../src/tools/disk-images/system-requirements.ts'
+import { useEmptyDirectory } from '../../directories.ts'
 
 const NOTHING: SystemRequirements = { program: null, blocks: {}, others: [], machineErrors: [], files: [] }
 const K3S: SystemRequirements = { ...NOTHING, program: { name: 'k3s', path: null } }
@@ -18,11 +18,7 @@ const SERVICE = 'etc/systemd/system/multi-user.target.wants/muster.service'
 const DEBIAN = [HOOK, SERVICE, 'usr/bin/muster']
 const KAIROS = ['etc/kairos-release', 'usr/bin/muster']
 
-let directory: string
-beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'muster-system-'))
-})
-afterEach(() => rmSync(directory, { recursive: true }))
+const directory = useEmptyDirectory()
 
 async function imageOf(files: readonly string[], text: string | Buffer = 'something'): Promise<string> {
   const tree = join(directory, 'tree')

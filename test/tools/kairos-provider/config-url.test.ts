@@ -1,12 +1,12 @@
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import { readConfig } from '../../../src/config.ts'
 import { answerEvent, type PluginResponse } from '../../../src/tools/kairos-provider/provider.ts'
 import { muster, TOKEN } from '../../config/config-files.ts'
+import { testDirectory } from '../../directories.ts'
 
 let root: string
 let server: Server
@@ -15,7 +15,7 @@ let url: string
 let there: string | null
 
 beforeEach(async () => {
-  root = mkdtempSync(join(tmpdir(), 'muster-elsewhere-'))
+  root = testDirectory()
   mkdirSync(join(root, 'run/systemd/system'), { recursive: true })
   there = null
   server = createServer((request, response) => {
@@ -27,7 +27,6 @@ beforeEach(async () => {
 })
 afterEach(() => {
   server.close()
-  rmSync(root, { recursive: true, force: true })
 })
 
 /** Boots with an empty /run. `fetched` contains the other parts of Kairos' merged configuration. */

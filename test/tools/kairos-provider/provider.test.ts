@@ -1,9 +1,8 @@
 import { execFileSync } from 'node:child_process'
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import fc from 'fast-check'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { beforeEach, describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
 import { readConfig } from '../../../src/config.ts'
 import { encodeToken, parseToken, pinToken } from '../../../src/core/base/token.ts'
@@ -13,18 +12,17 @@ import {
   type ProviderMachine,
 } from '../../../src/tools/kairos-provider/provider.ts'
 import { muster, TOKEN } from '../../config/config-files.ts'
+import { useEmptyDirectory } from '../../directories.ts'
 
 const WITH_TOKEN = '#cloud-config\np2p:\n  network_token: secret-token\n'
-let root: string
+const root = useEmptyDirectory()
 let ran: string[]
 let exitCode: number
 
 beforeEach(() => {
-  root = mkdtempSync(join(tmpdir(), 'muster-provider-'))
   ran = []
   exitCode = 0
 })
-afterEach(() => rmSync(root, { recursive: true, force: true }))
 
 const machine = (): ProviderMachine => ({
   root,

@@ -1,11 +1,11 @@
 /** Tests which boot loaders an OS image offers to machines. test/boot/secure-boot.test.ts boots the real ones. */
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { afterEach, beforeEach, expect, it } from 'vitest'
+import { expect, it } from 'vitest'
 import { makeFileSystem } from '../../../src/host/os/images/file-system.ts'
 import { type BootPrograms, bootProgramsOf } from '../../../src/tools/disk-images/boot-programs.ts'
 import { writeBootPrograms } from '../../../src/tools/pxe/boot-files.ts'
+import { useEmptyDirectory } from '../../directories.ts'
 
 const KERNEL = 'boot/vmlinuz'
 const SHIM = 'usr/lib/shim/shimx64.efi.signed'
@@ -30,11 +30,7 @@ const DEBIAN_13: Files = {
 }
 const DEBIAN_12: Files = { ...DEBIAN_13, [NETWORK_GRUB]: program('grub') }
 
-let directory: string
-beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'muster-boot-files-'))
-})
-afterEach(() => rmSync(directory, { recursive: true }))
+const directory = useEmptyDirectory()
 
 async function programsOf(files: Files): Promise<BootPrograms> {
   const [tree, image] = [join(directory, 'tree'), join(directory, 'system.img')]

@@ -2,19 +2,10 @@
 // @module-tag e2fsprogs
 /** Tests the installer's real shell functions, with files in place of disks. */
 import { execFileSync } from 'node:child_process'
-import {
-  closeSync,
-  mkdirSync,
-  mkdtempSync,
-  openSync,
-  readFileSync,
-  rmSync,
-  writeFileSync,
-  writeSync,
-} from 'node:fs'
-import { tmpdir } from 'node:os'
+import { closeSync, mkdirSync, openSync, readFileSync, rmSync, writeFileSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { beforeEach, describe, expect, it } from 'vitest'
+import { useEmptyDirectory } from '../../directories.ts'
 
 const MAC = '52:54:00:00:00:07'
 const SECTORS = 8_192
@@ -27,15 +18,13 @@ const functions = installer
   .replaceAll(/(?<!proc)\/sys\//g, 'sys/')
   .replaceAll('/dev/$', 'dev/$')
 
-let root: string
+const root = useEmptyDirectory()
 beforeEach(() => {
-  root = mkdtempSync(join(tmpdir(), 'muster-disks-'))
   for (const at of ['bin', 'dev', 'sys/class/net/eth0', 'sys/block'])
     mkdirSync(join(root, at), { recursive: true })
   writeFileSync(join(root, 'sys/class/net/eth0/address'), `${MAC}\n`)
   execFileSync('busybox', ['--install', '-s', join(root, 'bin')])
 })
-afterEach(() => rmSync(root, { recursive: true }))
 
 /** Adds a fake disk. `at` is its path in sysfs. */
 function addDisk(name: string, content: string, { at = `sys/block/${name}`, offset = 3 } = {}): void {

@@ -1,26 +1,24 @@
 /** test/boot covers installations on virtual machines. */
 import { createHash, randomUUID } from 'node:crypto'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { beforeEach, describe, expect, it } from 'vitest'
 import { dnsmasqArguments, rangeBeside, reader } from '../../../src/tools/pxe/dnsmasq.ts'
 import { needsIn } from '../../../src/tools/pxe/drivers.ts'
 import { startImageServer } from '../../../src/tools/pxe/image-server.ts'
 import { type Machine, Machines } from '../../../src/tools/pxe/machines.ts'
 import { sharedAddressWarning } from '../../../src/tools/pxe/network-interface.ts'
 import { piecesOf } from '../../../src/tools/pxe/pieces.ts'
+import { useEmptyDirectory } from '../../directories.ts'
 
 const MIB = 1024 * 1024
 const MAC = '52:54:00:00:00:07'
 
-let directory: string
+const directory = useEmptyDirectory()
 let path: string
 beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'muster-pieces-'))
   path = join(directory, 'disk.img')
 })
-afterEach(() => rmSync(directory, { recursive: true }))
 
 /** Builds a disk image that is all zeros except for these mebibytes. */
 function disk(size: number, filled: readonly number[]): Buffer {

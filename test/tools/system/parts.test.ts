@@ -1,10 +1,9 @@
 /** Tests the parts of an OS image that do not come from Debian packages. */
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { globSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { readDiskConfig } from '../../../src/config/image/disk-config.ts'
@@ -12,15 +11,12 @@ import { encodeToken, makeToken } from '../../../src/core/base/token.ts'
 import { kubernetesFor } from '../../../src/tools/system/kubernetes.ts'
 import { PINNED_NODE } from '../../../src/tools/system/node.ts'
 import { placeMuster } from '../../../src/tools/system/own-muster.ts'
+import { useEmptyDirectory } from '../../directories.ts'
 
 const { signal } = new AbortController()
 const sha256 = (text: string): string => createHash('sha256').update(text).digest('hex')
 
-let directory: string
-beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'muster-system-parts-'))
-})
-afterEach(() => rmSync(directory, { recursive: true }))
+const directory = useEmptyDirectory()
 
 function saved(path: string, text = '', mode = 0o600): string {
   mkdirSync(dirname(join(directory, path)), { recursive: true })

@@ -2,11 +2,11 @@ import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from
 import { dirname, join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { copyServer } from '../../../../src/features/backups/import/copy-server.ts'
-import { temporary } from '../fixtures.ts'
+import { testDirectory } from '../../../directories.ts'
 
 /** Creates files that each contain their own path, and symlinks from `links`, which maps paths to targets. */
 function disk(files: readonly string[], links: Readonly<Record<string, string>>): (path: string) => string {
-  const directory = temporary()
+  const directory = testDirectory()
   const at = (path: string): string => join(directory, path)
   for (const path of [...files, ...Object.keys(links)]) mkdirSync(dirname(at(path)), { recursive: true })
   for (const path of files) writeFileSync(at(path), path)

@@ -1,11 +1,10 @@
-import { mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterAll, describe, expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { makeDirectoryDurably } from '../../../../src/host/base/files/durable-file.ts'
+import { useSharedDirectory } from '../../../directories.ts'
 
-const root = mkdtempSync(join(tmpdir(), 'muster-durable-'))
-afterAll(() => rmSync(root, { recursive: true, force: true }))
+const root = useSharedDirectory()
 const modeOf = (path: string) => statSync(path).mode & 0o777
 
 describe('makeDirectoryDurably', () => {

@@ -1,5 +1,4 @@
-import { closeSync, mkdtempSync, openSync, readFileSync, rmSync, statSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { closeSync, openSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
@@ -13,6 +12,7 @@ import {
   logOptions,
   sinkTo,
 } from '../../../../src/host/base/log/log.ts'
+import { testDirectory } from '../../../directories.ts'
 
 function logged(options: Partial<LogOptions>, write: (log: ReturnType<typeof createLog>) => void): string[] {
   const lines: string[] = []
@@ -132,8 +132,7 @@ const LINE = `${'x'.repeat(64 * 1024 - 1)}\n`
 
 /** Returns the size of the log file after writing 20 MiB. */
 function sizeAfterYears(flags: 'a' | 'w'): { readonly now: number; readonly before: string | null } {
-  const directory = mkdtempSync(join(tmpdir(), 'muster-log-'))
-  onTestFinished(() => rmSync(directory, { recursive: true }))
+  const directory = testDirectory()
   const path = join(directory, 'muster.log')
   const file = openSync(path, flags)
   const write = sinkTo(file)

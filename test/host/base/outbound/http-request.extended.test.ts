@@ -13,13 +13,14 @@ import { freePort } from '../../../../lab/machines/free-port.ts'
 import { errorText } from '../../../../src/core/base/error-text.ts'
 import { outboundVariables, type Variables } from '../../../../src/host/base/outbound/settings.ts'
 import { fetchText } from '../../../../src/host/downloads/fetch-text.ts'
-import { listen, PROXY_SOURCE, startTinyproxy, temporaryDirectory } from './tinyproxy.ts'
+import { testDirectory } from '../../../directories.ts'
+import { listen, PROXY_SOURCE, startTinyproxy } from './tinyproxy.ts'
 
 /** Starts a proxy, and HTTP and HTTPS servers that respond with the route that a request took. */
 async function setUp(hosts = ['127.0.0.1', 'localhost']) {
   const authority = await createAuthority('shop')
   const { crt: cert, key } = await sign(authority, { commonName: 'origin', hosts, uses: ['server'] })
-  const directory = temporaryDirectory()
+  const directory = testDirectory()
   const ca = join(directory, 'ca.pem')
   writeFileSync(ca, authority.crt)
   const respond: RequestListener = ({ socket }, response) =>

@@ -2,7 +2,7 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { expect, it } from 'vitest'
 import { goVariables, proxyFor } from '../../../../src/host/base/outbound/proxies.ts'
 import { machineOutboundVariables } from '../../../../src/host/base/outbound/settings.ts'
-import { temporaryDirectory } from './tinyproxy.ts'
+import { testDirectory } from '../../../directories.ts'
 
 const ALL_PROXY = 'http://proxy.example:3128'
 const isDirect = (url: string, NO_PROXY: string): boolean =>
@@ -40,7 +40,7 @@ it('a proxy URL without a scheme defaults to http://', () => {
 })
 
 it('each proxy or CA variable comes from the environment, or else from /etc/default/muster, or else from /etc/environment', () => {
-  const root = temporaryDirectory()
+  const root = testDirectory()
   mkdirSync(`${root}/etc/default`, { recursive: true })
   writeFileSync(
     `${root}/etc/default/muster`,

@@ -1,26 +1,20 @@
 /** Runs the real tinyproxy on loopback for the duration of a test. */
 import { once } from 'node:events'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { writeFileSync } from 'node:fs'
 import { type AddressInfo, connect, createServer, type Server } from 'node:net'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { expect, onTestFinished } from 'vitest'
 import { freePort } from '../../../../lab/machines/free-port.ts'
+import { testDirectory } from '../../../directories.ts'
 
 /** The source address of the proxy's connections, by which a server tells them from direct ones. */
 export const PROXY_SOURCE = '127.0.0.2'
 
-export function temporaryDirectory(): string {
-  const directory = mkdtempSync(join(tmpdir(), 'muster-proxy-'))
-  onTestFinished(() => rmSync(directory, { recursive: true }))
-  return directory
-}
-
 /** Returns the proxy's URL, which contains a user name and a password. */
 export async function startTinyproxy(...settings: string[]): Promise<string> {
   const port = await freePort()
-  const file = join(temporaryDirectory(), 'tinyproxy.conf')
+  const file = join(testDirectory(), 'tinyproxy.conf')
   const lines = [
     `Port ${port}`,
     'Listen 127.0.0.1',

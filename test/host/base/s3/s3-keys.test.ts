@@ -2,10 +2,10 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { keysWarning, readKeys } from '../../../../src/host/base/s3/s3-keys.ts'
-import { temporary } from '../../../features/backups/fixtures.ts'
+import { testDirectory } from '../../../directories.ts'
 
 function file(text: string | Buffer): string {
-  const path = join(temporary(), 'keys')
+  const path = join(testDirectory(), 'keys')
   writeFileSync(path, text)
   return path
 }

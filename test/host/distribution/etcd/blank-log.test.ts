@@ -1,9 +1,9 @@
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it } from 'vitest'
 import { isLogBlank } from '../../../../src/host/distribution/etcd/blank-log.ts'
 import { frameOf, HARD_STATE } from '../../../../src/host/distribution/etcd/wal.ts'
+import { testDirectory } from '../../../directories.ts'
 
 /** A raftpb.HardState with term 2 and no vote. */
 const hardState = (commit: number) =>
@@ -13,8 +13,7 @@ it.each([
   ['is blank if the member has only learned the leader’s term', [0], true],
   ['is not blank once an entry is committed', [0, 1], false],
 ])('an etcd log %s', (_, commits, isBlank) => {
-  const directory = mkdtempSync(join(tmpdir(), 'blank-log-'))
-  onTestFinished(() => rmSync(directory, { recursive: true }))
+  const directory = testDirectory()
   const wal = join(directory, 'member/wal')
   mkdirSync(wal, { recursive: true })
   const log = Buffer.concat([...commits.map(hardState), Buffer.alloc(64)])

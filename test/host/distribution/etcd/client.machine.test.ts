@@ -1,8 +1,7 @@
 import { once } from 'node:events'
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { createSecureServer, type ServerHttp2Stream } from 'node:http2'
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createServer as createTlsServer, type TLSSocket } from 'node:tls'
 import { create, toBinary } from '@bufbuild/protobuf'
@@ -16,6 +15,7 @@ import {
 } from '../../../../src/host/distribution/etcd/rpc_pb.ts'
 import { saveSnapshot } from '../../../../src/host/distribution/etcd/snapshot.ts'
 import type { ClientCredentials } from '../../../../src/host/distribution/kubernetes/api.ts'
+import { useSharedDirectory } from '../../../directories.ts'
 import { EtcdLab } from './etcd-lab.ts'
 
 vi.mock('../../../../src/host/distribution/timing.ts', async (original) => ({
@@ -23,7 +23,7 @@ vi.mock('../../../../src/host/distribution/timing.ts', async (original) => ({
   REQUEST_MS: 2_000,
 }))
 
-const directory = mkdtempSync(join(tmpdir(), 'muster-etcd-client-'))
+const directory = useSharedDirectory()
 let keys: ClientCredentials
 let server: { ca: Buffer; cert: Buffer; key: Buffer }
 const open = new Set<() => void>()
@@ -35,7 +35,6 @@ beforeAll(async () => {
 })
 afterAll(() => {
   for (const close of open) close()
-  rmSync(directory, { recursive: true })
 })
 
 /** Starts listening and returns the server's URL. */

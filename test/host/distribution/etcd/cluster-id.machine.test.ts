@@ -1,21 +1,18 @@
 /** Restores a real etcd in the way that k3s and k0s do: without an initial cluster token. */
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { afterAll, describe, expect, it } from 'vitest'
 import { freePort } from '../../../../lab/machines/free-port.ts'
 import { renewClusterId } from '../../../../src/host/distribution/etcd/cluster-id.ts'
+import { useSharedDirectory } from '../../../directories.ts'
 import { eventually } from '../../../eventually.ts'
 import { GENESIS } from './etcd-lab.ts'
 
-const root = mkdtempSync(join(tmpdir(), 'muster-cluster-id-'))
+const root = useSharedDirectory()
 const snapshot = join(root, 'snapshot')
 const running = new Set<() => Promise<unknown>>()
-afterAll(async () => {
-  await Promise.all([...running].map((end) => end()))
-  rmSync(root, { recursive: true })
-})
+afterAll(() => Promise.all([...running].map((end) => end())))
 
 async function member(name: string) {
   const [client, peer] = [`http://127.0.0.1:${await freePort()}`, `http://127.0.0.1:${await freePort()}`]

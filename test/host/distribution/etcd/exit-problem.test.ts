@@ -1,9 +1,9 @@
-import { appendFileSync, closeSync, mkdtempSync, readFileSync, rmSync, writeSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { appendFileSync, closeSync, readFileSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { OutputLog } from '../../../../src/host/base/log/output-log.ts'
 import { exitReason } from '../../../../src/host/distribution/etcd/exit-problem.ts'
+import { useEmptyDirectory } from '../../../directories.ts'
 
 const logLine = (level: string, msg: string, error?: string): string =>
   `${JSON.stringify({ level, ts: '2026-11-25T00:00:00Z', caller: 'x.go:1', msg, error })}\n`
@@ -59,11 +59,7 @@ describe('the exit reason of etcd', () => {
 })
 
 describe('the etcd log file', () => {
-  let directory: string
-  beforeEach(() => {
-    directory = mkdtempSync(join(tmpdir(), 'muster-etcd-log-'))
-  })
-  afterEach(() => rmSync(directory, { recursive: true }))
+  const directory = useEmptyDirectory()
 
   it('is rotated while etcd holds it open, and the previous part is kept', () => {
     const log = new OutputLog(join(directory, 'etcd.log'))

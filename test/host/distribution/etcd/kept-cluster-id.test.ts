@@ -1,16 +1,13 @@
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it } from 'vitest'
 import {
   keptClusterIdWarning,
   noteKeptClusterId,
 } from '../../../../src/host/distribution/etcd/kept-cluster-id.ts'
+import { testDirectory } from '../../../directories.ts'
 import { k3sOrder, member } from '../k3s/fixtures.ts'
 
 it('a restore that kept the etcd cluster ID causes a warning until the other servers have rejoined', async () => {
-  const state = mkdtempSync(join(tmpdir(), 'muster-kept-id-'))
-  onTestFinished(() => rmSync(state, { recursive: true }))
+  const state = testDirectory()
   const bob = member('bob', '10.86.0.2')
   const order = k3sOrder({ epoch: 2, servers: [k3sOrder().self, bob] })
   expect(await keptClusterIdWarning(state, order)).toBeNull()

@@ -1,5 +1,4 @@
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { gunzipSync } from 'node:zlib'
 import { describe, expect, it } from 'vitest'
@@ -20,6 +19,7 @@ import { bootstrapSecret, bootstrapToken, joinToken } from '../../../../src/host
 import { k0sWarnings } from '../../../../src/host/distribution/k0s/warnings.ts'
 import type { MachineNetwork } from '../../../../src/host/distribution/kubernetes/machine/machine-network.ts'
 import { versionIn } from '../../../../src/host/distribution/kubernetes/program/program-info.ts'
+import { testDirectory } from '../../../directories.ts'
 import { k3sOrder, MACHINE, member } from '../k3s/fixtures.ts'
 
 const paths = k0sPaths({
@@ -175,21 +175,17 @@ describe('the k0s network configuration', () => {
   })
 
   it('from an older muster is kept until k0s restarts, with a warning', async () => {
-    const root = mkdtempSync(join(tmpdir(), 'muster-k0s-network-'))
-    try {
-      const config = join(root, 'k0s.yaml')
-      const around = { machine: MACHINE, version: 'v1.36.1+k0s.0' }
-      const warningsNow = () => k0sWarnings(orderOf(), { ...paths, config }, around)
-      const text = k0sYaml(k0sClusterConfig(orderOf(), { ...around, machine: { ...MACHINE, mtu: 1_280 } }))
-      writeFileSync(config, text)
-      expect(await warningsNow()).toEqual([])
-      writeFileSync(config, text.replace('overlay-type: full', 'overlay-type: subnet'))
-      expect(await warningsNow()).toMatchObject([
-        { code: 'k0s.old-network', hint: expect.stringContaining('systemctl restart k0scontroller') },
-      ])
-    } finally {
-      rmSync(root, { recursive: true })
-    }
+    const root = testDirectory()
+    const config = join(root, 'k0s.yaml')
+    const around = { machine: MACHINE, version: 'v1.36.1+k0s.0' }
+    const warningsNow = () => k0sWarnings(orderOf(), { ...paths, config }, around)
+    const text = k0sYaml(k0sClusterConfig(orderOf(), { ...around, machine: { ...MACHINE, mtu: 1_280 } }))
+    writeFileSync(config, text)
+    expect(await warningsNow()).toEqual([])
+    writeFileSync(config, text.replace('overlay-type: full', 'overlay-type: subnet'))
+    expect(await warningsNow()).toMatchObject([
+      { code: 'k0s.old-network', hint: expect.stringContaining('systemctl restart k0scontroller') },
+    ])
   })
 })
 

@@ -10,9 +10,8 @@ import {
   symlinkSync,
   writeFileSync,
 } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { createAuthority, sign } from '../../../../lab/kubernetes/pki.ts'
 import type { KubernetesOrder } from '../../../../src/core/plan/orders.ts'
 import { ClusterCa } from '../../../../src/host/distribution/k0s/cluster-ca.ts'
@@ -22,15 +21,15 @@ import { type K0sPaths, k0sPaths } from '../../../../src/host/distribution/k0s/p
 import { checkPorts } from '../../../../src/host/distribution/k0s/start-checks.ts'
 import type { ArtefactStore } from '../../../../src/host/distribution/kubernetes/program/fetch.ts'
 import { writeMarker } from '../../../../src/host/distribution/marker.ts'
+import { useEmptyDirectory } from '../../../directories.ts'
 import { eventually } from '../../../eventually.ts'
 import { k3sOrder, MACHINE, member } from '../k3s/fixtures.ts'
 
-let root: string
+const root = useEmptyDirectory()
 let options: Parameters<typeof k0sPaths>[0]
 let paths: K0sPaths
 
 beforeEach(() => {
-  root = mkdtempSync(join(tmpdir(), 'muster-k0s-'))
   options = {
     directory: join(root, 'state'),
     runDirectory: join(root, 'run'),
@@ -40,7 +39,6 @@ beforeEach(() => {
   }
   paths = k0sPaths(options)
 })
-afterEach(() => rmSync(root, { recursive: true }))
 
 function put(path: string, text = 'precious'): string {
   mkdirSync(dirname(path), { recursive: true })

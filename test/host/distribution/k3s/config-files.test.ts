@@ -1,7 +1,6 @@
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { beforeEach, describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
 import {
@@ -18,18 +17,17 @@ import type { K3sPaths } from '../../../../src/host/distribution/k3s/paths.ts'
 import { checkOrder } from '../../../../src/host/distribution/k3s/start-checks.ts'
 import { agentPassword, serverPassword } from '../../../../src/host/distribution/k3s/tokens.ts'
 import { movedFileWarnings } from '../../../../src/host/distribution/kubernetes/managed-files.ts'
+import { useEmptyDirectory } from '../../../directories.ts'
 import { CA_HASH, k3sOrder, MACHINE, member, pathsIn } from './fixtures.ts'
 
-let root: string
+const root = useEmptyDirectory()
 let paths: K3sPaths
 let around: K3sConfigInput
 
 beforeEach(() => {
-  root = mkdtempSync(join(tmpdir(), 'muster-k3s-files-'))
   paths = pathsIn(root)
   around = { paths, machine: MACHINE, target: null, version: null, endpoint: null, isRooted: false }
 })
-afterEach(() => rmSync(root, { recursive: true }))
 
 const bob = member('bob', '10.86.0.2')
 const put = (path: string, text: string): void => {

@@ -1,17 +1,17 @@
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { afterEach, beforeEach, expect, it } from 'vitest'
+import { beforeEach, expect, it } from 'vitest'
 import { PodNameServers } from '../../../../src/host/distribution/k3s/name-servers.ts'
 import type { PodReference } from '../../../../src/host/distribution/kubernetes/pods.ts'
 import { type Pod, podSchema } from '../../../../src/host/distribution/kubernetes/schemas.ts'
+import { useEmptyDirectory } from '../../../directories.ts'
 
 const GOOGLE = 'nameserver 8.8.8.8\n'
 const OF_PODS = 'agent/etc/resolv.conf'
 const OF_DHCP = 'run/systemd/resolve/resolv.conf'
 const KUBELET = 'agent/etc/kubelet.conf.d/00-k3s-defaults.conf'
 
-let root: string
+const root = useEmptyDirectory()
 let servers: PodNameServers
 let evicted: string[]
 
@@ -34,14 +34,12 @@ const api = {
 }
 
 beforeEach(() => {
-  root = mkdtempSync(join(tmpdir(), 'muster-name-servers-'))
   servers = new PodNameServers(root, join(root, 'agent'))
   evicted = []
   put('etc/resolv.conf', 'nameserver 127.0.0.53\nsearch .\n')
   put(OF_PODS, GOOGLE)
   put(KUBELET, `resolvConf: ${join(root, OF_PODS)}\n`)
 })
-afterEach(() => rmSync(root, { recursive: true }))
 
 it('pods get name servers that DHCP provides after k3s has started, and CoreDNS restarts once', async () => {
   await servers.follow('ada', api)

@@ -1,8 +1,8 @@
-import { mkdirSync, mkdtempSync, rmSync, utimesSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { mkdirSync, utimesSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it } from 'vitest'
 import { PodNetwork, readFlannelBackend } from '../../../../src/host/distribution/k3s/pod-network.ts'
+import { testDirectory } from '../../../directories.ts'
 
 it('the pod network counts as lost after its interface has been missing for a while, until k3s restarts', () => {
   const network = new PodNetwork()
@@ -56,8 +56,7 @@ it('host-gw pod routes count as lost when their interface is recreated, not when
 })
 
 it('a stale flannel configuration is ignored after the user switches to another CNI', () => {
-  const directory = mkdtempSync(join(tmpdir(), 'muster-agent-'))
-  onTestFinished(() => rmSync(directory, { recursive: true }))
+  const directory = testDirectory()
   expect(readFlannelBackend(directory)).toBeNull()
   const [start, network] = ['kubelet.kubeconfig', 'etc/flannel/net-conf.json'].map((name) =>
     join(directory, name),

@@ -6,7 +6,6 @@ import {
   copyFileSync,
   existsSync,
   mkdirSync,
-  mkdtempSync,
   readdirSync,
   readFileSync,
   rmSync,
@@ -14,21 +13,17 @@ import {
   symlinkSync,
   writeFileSync,
 } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { dirname, join, relative } from 'node:path'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { beforeEach, describe, expect, it } from 'vitest'
 import { createAuthority } from '../../../../lab/kubernetes/pki.ts'
 import { repair } from '../../../../src/host/distribution/k3s/repair.ts'
 import { removeBlankCniState } from '../../../../src/host/distribution/kubernetes/power-cut/torn-files.ts'
+import { useEmptyDirectory } from '../../../directories.ts'
 import { pathsIn } from './fixtures.ts'
 
 const [one, other] = await Promise.all([createAuthority('one'), createAuthority('other')])
 
-let root: string
-beforeEach(() => {
-  root = mkdtempSync(join(tmpdir(), 'muster-repair-'))
-})
-afterEach(() => rmSync(root, { recursive: true }))
+const root = useEmptyDirectory()
 
 const at = (path: string): string => join(root, 'data', path)
 

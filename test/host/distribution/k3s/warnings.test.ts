@@ -1,7 +1,6 @@
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { beforeEach, describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
 import { k3sConfig } from '../../../../src/host/distribution/k3s/arguments.ts'
@@ -12,20 +11,19 @@ import { k3sWarnings } from '../../../../src/host/distribution/k3s/warnings.ts'
 import { OutputErrors } from '../../../../src/host/distribution/kubernetes/problems/output-errors.ts'
 import { imagePath } from '../../../../src/host/distribution/kubernetes/program/images.ts'
 import { LOG_SCAN_DELAY_MS } from '../../../../src/host/distribution/timing.ts'
+import { useEmptyDirectory } from '../../../directories.ts'
 import { k3sOrder, MACHINE, pathsIn } from './fixtures.ts'
 
 const OLD = 'v1.21.3+k3s1'
 const NEW = 'v1.33.10+k3s1'
 const SHARING = k3sOrder({ settings: { ...plainKubernetes(), registry: true } })
 
-let root: string
+const root = useEmptyDirectory()
 let paths: K3sPaths
 
 beforeEach(() => {
-  root = mkdtempSync(join(tmpdir(), 'muster-k3s-remarks-'))
   paths = pathsIn(root)
 })
-afterEach(() => rmSync(root, { recursive: true }))
 
 const put = (path: string, text: string): void => {
   mkdirSync(dirname(path), { recursive: true })

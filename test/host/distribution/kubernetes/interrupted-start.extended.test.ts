@@ -1,9 +1,7 @@
 /** A shell script acts as a fake k3s. */
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { until } from '../../../../lab/machines/until.ts'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
 import type { KubernetesOrder } from '../../../../src/core/plan/orders.ts'
@@ -16,6 +14,7 @@ import {
   DatastoreReconciler,
   type Distribution,
 } from '../../../../src/host/distribution/reconciler/reconciler.ts'
+import { useSharedDirectory } from '../../../directories.ts'
 import { k3sOrder, member } from '../k3s/fixtures.ts'
 
 /** New releases exit if etcd has a log without the CAs. */
@@ -31,11 +30,7 @@ mkdir -p ${log}
 exec sleep 1000
 `
 
-let root: string
-beforeAll(async () => {
-  root = await mkdtemp(join(tmpdir(), 'muster-k3s-founding-'))
-})
-afterAll(() => rm(root, { recursive: true, force: true }))
+const root = useSharedDirectory()
 
 /** Sets up a machine whose first k3s start was interrupted just after etcd started. */
 function cutOff(

@@ -1,7 +1,6 @@
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterAll, describe, expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { digest } from '../../../../src/core/base/ids.ts'
 import {
   type DataState,
@@ -10,12 +9,12 @@ import {
   writeMarker,
 } from '../../../../src/host/distribution/marker.ts'
 import { ensureOwnData } from '../../../../src/host/distribution/reconciler/data-ownership.ts'
+import { useSharedDirectory } from '../../../directories.ts'
 
 const COMPANY = { self: { name: 'a' }, members: [{ name: 'b' }] }
 const OURS = digest('a1'.repeat(32))
 const OTHERS = digest('b2'.repeat(32))
-const directory = mkdtempSync(join(tmpdir(), 'muster-settle-'))
-afterAll(() => rmSync(directory, { recursive: true }))
+const directory = useSharedDirectory()
 
 let disks = 0
 

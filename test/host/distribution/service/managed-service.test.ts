@@ -1,7 +1,6 @@
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { beforeEach, describe, expect, it } from 'vitest'
 import { K3S } from '../../../../src/host/distribution/k3s/program.ts'
 import type { NodeRole } from '../../../../src/host/distribution/kubernetes/program/program-info.ts'
 import {
@@ -16,6 +15,7 @@ import {
   startPath,
   systemdUnit,
 } from '../../../../src/host/distribution/service/unit.ts'
+import { useEmptyDirectory } from '../../../directories.ts'
 
 const IDLE: ServiceStatus = { pid: null, isActive: false, restarts: 0 }
 const RUNS: ServiceStatus = { pid: 42, isActive: true, restarts: 0 }
@@ -27,14 +27,13 @@ const LAUNCH: Launch = {
   environment: { HTTP_PROXY: 'http://proxy' },
 }
 
-let root: string
+const root = useEmptyDirectory()
 let run: string
 let service: Service
 let asked: string[]
 const seen = new Map<NodeRole, ServiceStatus>()
 
 beforeEach(() => {
-  root = mkdtempSync(join(tmpdir(), 'muster-k3s-units-'))
   run = join(root, 'run')
   mkdirSync(run)
   asked = []
@@ -81,7 +80,6 @@ beforeEach(() => {
     }),
   })
 })
-afterEach(() => rmSync(root, { recursive: true }))
 
 const unitPath = (role: NodeRole): string => join(root, `${role}.service`)
 

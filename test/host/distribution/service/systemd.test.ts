@@ -1,9 +1,9 @@
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { k3sExitReason } from '../../../../src/host/distribution/k3s/exit-reason.ts'
 import { systemd } from '../../../../src/host/distribution/service/systemd.ts'
+import { testDirectory } from '../../../directories.ts'
 import { pathsIn } from '../k3s/fixtures.ts'
 
 /** Like journalctl 252 with --since, this script prints the oldest lines unless it gets --reverse. */
@@ -17,10 +17,9 @@ $order "$0.log" | head -n "$lines"
 `
 
 it('the exit code and reason of k3s are found at the end of a long systemd journal', async () => {
-  const root = mkdtempSync(join(tmpdir(), 'muster-systemd-'))
+  const root = testDirectory()
   onTestFinished(() => {
     vi.unstubAllEnvs()
-    rmSync(root, { recursive: true })
   })
   const end = [
     'E1226 10:00:00.000000 7 controllermanager.go:368] "leaderelection lost"',

@@ -1,9 +1,8 @@
 import { execFile } from 'node:child_process'
-import { chmodSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { chmodSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { beforeEach, describe, expect, it } from 'vitest'
 import { K3S } from '../../../../src/host/distribution/k3s/program.ts'
 import {
   environmentText,
@@ -14,19 +13,19 @@ import {
   systemdUnit,
   type UnitSettings,
 } from '../../../../src/host/distribution/service/unit.ts'
+import { useEmptyDirectory } from '../../../directories.ts'
 
 const run = promisify(execFile)
 
 /** Characters that systemd or a shell treats specially. */
 const NASTY = `--kubelet-arg=a b$c%d"e'f\\g\`h`
 
-let root: string
+const root = useEmptyDirectory()
 let place: UnitSettings
 /** The file in which the fake k3s records its arguments. */
 let argumentsFile: string
 
 beforeEach(() => {
-  root = mkdtempSync(join(tmpdir(), 'muster-unit-'))
   const binary = join(root, 'k3s')
   argumentsFile = join(root, 'told')
   writeFileSync(binary, `#!/bin/sh\nprintf '%s\\n' "$@" "$MOTTO" >${argumentsFile}\n`)
@@ -43,7 +42,6 @@ beforeEach(() => {
   mkdirSync(place.run)
   writeFileSync(place.environmentFile, environmentText(K3S, { MOTTO: `one "token" $and \`all\`` }))
 })
-afterEach(() => rmSync(root, { recursive: true }))
 
 describe('the systemd unit of k3s', () => {
   it.each(['server', 'agent'] as const)(

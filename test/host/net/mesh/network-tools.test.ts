@@ -1,14 +1,13 @@
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { runNetworkTool } from '../../../../src/host/net/mesh/network-tools.ts'
+import { testDirectory } from '../../../directories.ts'
 
 it('wg gets its key through a pipe, because AppArmor denies key files outside /etc/wireguard', async () => {
-  const directory = mkdtempSync(join(tmpdir(), 'muster-wg-'))
+  const directory = testDirectory()
   onTestFinished(() => {
     vi.unstubAllEnvs()
-    rmSync(directory, { recursive: true })
   })
   const script = '#!/bin/sh\n[ -p "$1" ] && read -r key <"$1" && echo "$key $2"\nexit 3'
   writeFileSync(join(directory, 'wg'), script, { mode: 0o755 })

@@ -1,9 +1,9 @@
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { expect, it, onTestFinished } from 'vitest'
 import type { AddressFacts } from '../../../../src/core/plan/orders.ts'
+import { testDirectory } from '../../../directories.ts'
 
 const NETWORK = `set -e
 ip link add eth0 type veth peer name cable
@@ -32,7 +32,7 @@ function startServer({
   before = '',
   hasArping = true,
 } = {}) {
-  const directory = mkdtempSync(join(tmpdir(), 'muster-shared-address-'))
+  const directory = testDirectory()
   const find = `IP=$(PATH=\${PATH#*:} command -v ip)`
   writeFileSync(join(directory, 'ip'), `#!/bin/sh\n${find}\n${ip}\n`, { mode: 0o755 })
   if (!hasArping) writeFileSync(join(directory, 'arping'), '#!/bin/sh\nexit 127\n', { mode: 0o755 })
@@ -42,7 +42,6 @@ function startServer({
   onTestFinished(async () => {
     server.kill()
     await server
-    rmSync(directory, { recursive: true })
   })
   const lines = server[Symbol.asyncIterator]()
   const run = (...words: readonly string[]) =>

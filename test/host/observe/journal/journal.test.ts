@@ -1,5 +1,4 @@
-import { appendFileSync, copyFileSync, mkdtempSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { appendFileSync, copyFileSync, truncateSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { createLog, type Log } from '../../../../src/host/base/log/log.ts'
@@ -10,6 +9,7 @@ import {
 } from '../../../../src/host/observe/journal/journal.ts'
 import { type LogLine, logLineSchema } from '../../../../src/host/observe/journal/log-line.ts'
 import { startLogRingBuffer } from '../../../../src/host/observe/journal/log-ring-buffer.ts'
+import { testDirectory } from '../../../directories.ts'
 import { eventually } from '../../../eventually.ts'
 
 let directory: string
@@ -19,7 +19,7 @@ let journal: Journal
 const SECRET = 'correct-horse-battery'
 
 beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'muster-journal-'))
+  directory = testDirectory()
   file = join(directory, 'k3s.log')
   log = createLog({ format: 'json', level: 'info' }, () => undefined)
   journal = startJournal({
@@ -31,7 +31,6 @@ beforeEach(() => {
 })
 afterEach(() => {
   journal.stop()
-  rmSync(directory, { recursive: true })
 })
 
 const wish: JournalQuery = { of: 'all', ageMs: null, lines: 100, follow: false }

@@ -1,11 +1,11 @@
 /** A fake journalctl answers like systemd 252's. */
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import { startJournal } from '../../../../src/host/observe/journal/journal.ts'
 import { journalReader } from '../../../../src/host/observe/journal/journald.ts'
 import type { LogLine } from '../../../../src/host/observe/journal/log-line.ts'
+import { testDirectory } from '../../../directories.ts'
 import { eventually } from '../../../eventually.ts'
 
 const PATH = process.env.PATH ?? ''
@@ -21,7 +21,7 @@ const entry = (cursor: string, message: string | number[]): string =>
   })
 
 beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'muster-journald-'))
+  directory = testDirectory()
   const program = `#!/bin/sh
 echo "$*" >>${directory}/asked
 case "$*" in *--follow*) cat ${directory}/later; exec sleep 1000;; esac
@@ -32,7 +32,6 @@ case "$*" in *--all*) cat ${directory}/recent;; *) sed -E 's/"MESSAGE":"[^"]{409
 })
 afterEach(() => {
   process.env.PATH = PATH
-  rmSync(directory, { recursive: true })
 })
 
 it('the journald reader parses muster events and plain lines, and follows from the last cursor', async () => {

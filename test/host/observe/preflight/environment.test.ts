@@ -1,10 +1,10 @@
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { afterEach, beforeEach, expect, it } from 'vitest'
+import { expect, it } from 'vitest'
 import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../../../src/core/base/settings.ts'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
 import { checkEnvironment } from '../../../../src/host/observe/preflight/environment.ts'
+import { useEmptyDirectory } from '../../../directories.ts'
 import { freePort } from '../../net/p2p/peers.ts'
 
 const cluster: ClusterSettings = {
@@ -19,11 +19,7 @@ const cluster: ClusterSettings = {
 }
 const TODAY = Date.UTC(2027, 0, 1)
 
-let root: string
-beforeEach(() => {
-  root = mkdtempSync(join(tmpdir(), 'muster-around-'))
-})
-afterEach(() => rmSync(root, { recursive: true }))
+const root = useEmptyDirectory()
 
 const write = (path: string, text: string): void => {
   mkdirSync(dirname(join(root, path)), { recursive: true })

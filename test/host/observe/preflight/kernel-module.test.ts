@@ -1,17 +1,14 @@
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { release, tmpdir } from 'node:os'
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { release } from 'node:os'
 import { join } from 'node:path'
-import { afterEach, beforeEach, expect, it } from 'vitest'
+import { expect, it } from 'vitest'
 import {
   kubernetesModuleProblems,
   lacksKernelModule,
 } from '../../../../src/host/observe/preflight/kernel-module.ts'
+import { useEmptyDirectory } from '../../../directories.ts'
 
-let root: string
-beforeEach(() => {
-  root = mkdtempSync(join(tmpdir(), 'muster-modules-'))
-})
-afterEach(() => rmSync(root, { recursive: true }))
+const root = useEmptyDirectory()
 
 const kernelWith = (builtIn: string, loadable: string): void => {
   const modules = join(root, 'lib/modules', release())

@@ -1,10 +1,10 @@
 import { execFileSync } from 'node:child_process'
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { withLayout } from '../../../../src/host/os/engines/oci-layout.ts'
 import { systemShell } from '../../../../src/host/os/shell.ts'
+import { testDirectory } from '../../../directories.ts'
 import { BootcFake, RpmOstreeFake } from './deployments.ts'
 import { by, type FakeOs, type ToolFake } from './fake.ts'
 import { KairosAgentFake } from './fakes.ts'
@@ -36,30 +36,26 @@ it.each<[string, () => FakeOs, string]>([
 it('an OCI archive is unpacked into a private directory that is removed afterwards', {
   tags: ['root'],
 }, async () => {
-  const directory = mkdtempSync(join(tmpdir(), 'muster-archive-'))
-  try {
-    const archive = join(directory, 'os.tar')
-    mkdirSync(join(directory, 'image'))
-    writeFileSync(join(directory, 'image/index.json'), '{}')
-    execFileSync('tar', ['-cf', archive, '-C', join(directory, 'image'), '.'])
-    const place = join(directory, 'cache')
-    // Simulate a directory that a killed daemon left behind.
-    mkdirSync(join(place, 'os-before'), { recursive: true })
-    const shell = systemShell({ env: process.env, notes: directory })
-    const seen = await withLayout(
-      shell,
-      by(null, 'v2', archive),
-      async (layout) => {
-        const { mode, uid } = statSync(layout)
-        const text = readFileSync(join(layout, 'index.json'), 'utf8')
-        return { layout, text, mode: mode & 0o777, uid }
-      },
-      place,
-    )
-    const nobody = Number(execFileSync('id', ['-u', 'nobody'], { encoding: 'utf8' }))
-    expect(seen).toMatchObject({ text: '{}', mode: 0o700, uid: nobody })
-    expect([existsSync(seen.layout), existsSync(join(place, 'os-before'))]).toEqual([false, false])
-  } finally {
-    rmSync(directory, { recursive: true })
-  }
+  const directory = testDirectory()
+  const archive = join(directory, 'os.tar')
+  mkdirSync(join(directory, 'image'))
+  writeFileSync(join(directory, 'image/index.json'), '{}')
+  execFileSync('tar', ['-cf', archive, '-C', join(directory, 'image'), '.'])
+  const place = join(directory, 'cache')
+  // Simulate a directory that a killed daemon left behind.
+  mkdirSync(join(place, 'os-before'), { recursive: true })
+  const shell = systemShell({ env: process.env, notes: directory })
+  const seen = await withLayout(
+    shell,
+    by(null, 'v2', archive),
+    async (layout) => {
+      const { mode, uid } = statSync(layout)
+      const text = readFileSync(join(layout, 'index.json'), 'utf8')
+      return { layout, text, mode: mode & 0o777, uid }
+    },
+    place,
+  )
+  const nobody = Number(execFileSync('id', ['-u', 'nobody'], { encoding: 'utf8' }))
+  expect(seen).toMatchObject({ text: '{}', mode: 0o700, uid: nobody })
+  expect([existsSync(seen.layout), existsSync(join(place, 'os-before'))]).toEqual([false, false])
 })

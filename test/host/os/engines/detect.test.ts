@@ -1,17 +1,15 @@
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterAll, describe, expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { detectSlots } from '../../../../src/host/os/engines/detect.ts'
 import { bootedSlot } from '../../../../src/host/os/engines/kairos/booted-slot.ts'
 import { parseSigningKey } from '../../../../src/host/os/images/minisign.ts'
 import type { ProgramResult, Shell } from '../../../../src/host/os/shell.ts'
 import type { SlotsSettings } from '../../../../src/host/os/slot-settings.ts'
 import { fetchForSystem } from '../../../../src/host/os/sources/fetch-image.ts'
+import { useSharedDirectory } from '../../../directories.ts'
 
-const directory = mkdtempSync(join(tmpdir(), 'muster-detect-'))
-afterAll(() => rm(directory, { recursive: true, force: true }))
+const directory = useSharedDirectory()
 
 const AUTO: SlotsSettings = { slots: 'auto', exec: null, talosNode: null }
 

@@ -1,10 +1,10 @@
-import { chmodSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { chmodSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import type { OsFacts } from '../../../../src/core/plan/os.ts'
 import { type OsUpdater, startOsUpdater } from '../../../../src/host/os/os-updater.ts'
 import type { SlotsSettings } from '../../../../src/host/os/slot-settings.ts'
+import { testDirectory } from '../../../directories.ts'
 import { eventually } from '../../../eventually.ts'
 
 let directory: string
@@ -13,14 +13,11 @@ let facts: (OsFacts | null)[]
 let logged: string[]
 
 beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'muster-search-'))
+  directory = testDirectory()
   facts = []
   logged = []
 })
-afterEach(async () => {
-  await part.stop()
-  rmSync(directory, { recursive: true })
-})
+afterEach(() => part.stop())
 
 async function start(settings: SlotsSettings): Promise<void> {
   part = await startOsUpdater({

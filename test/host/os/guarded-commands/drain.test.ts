@@ -1,13 +1,11 @@
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { DrainError, type NodeDrainer } from '../../../../src/host/distribution/node-drainer.ts'
 import { startGuardedCommandDrain } from '../../../../src/host/os/guarded-commands/drain.ts'
+import { testDirectory } from '../../../directories.ts'
 
 function machine(drain: NodeDrainer['drain'] = async () => true) {
-  const directory = mkdtempSync(join(tmpdir(), 'muster-errand-drain-'))
-  onTestFinished(() => rmSync(directory, { recursive: true }))
+  const directory = testDirectory()
   const node = { act: 7 as number | null, isCordoned: false, looks: 0 }
   const start = () => {
     const part = startGuardedCommandDrain({

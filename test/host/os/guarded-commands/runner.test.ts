@@ -1,5 +1,4 @@
-import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import type { GuardedCommandOrder } from '../../../../src/core/plan/command-rollout.ts'
@@ -10,6 +9,7 @@ import {
   startGuardedCommandRunner,
 } from '../../../../src/host/os/guarded-commands/runner.ts'
 import { startHealthChecks } from '../../../../src/host/os/rollout-step/health-checks.ts'
+import { testDirectory } from '../../../directories.ts'
 import { eventually } from '../../../eventually.ts'
 
 const YES: CommandAnswer = { ok: true, message: 'go', hint: null, later: false }
@@ -18,12 +18,11 @@ const NOT_YET: CommandAnswer = { ok: false, message: 'not yet', hint: null, late
 let directory = ''
 let parts: GuardedCommandRunner[] = []
 beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'muster-errand-order-'))
+  directory = testDirectory()
   parts = []
 })
 afterEach(() => {
   for (const part of parts) part.stop()
-  rmSync(directory, { recursive: true, force: true })
 })
 
 const note = (name = 'note'): string => join(directory, name)

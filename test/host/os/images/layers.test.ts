@@ -4,71 +4,61 @@ import {
   linkSync,
   lstatSync,
   mkdirSync,
-  mkdtempSync,
   readFileSync,
   readlinkSync,
-  rmSync,
   statSync,
   symlinkSync,
   writeFileSync,
 } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { extractLayer } from '../../../../src/host/os/images/layers.ts'
+import { testDirectory } from '../../../directories.ts'
 import { digestOf } from './containers.ts'
 
 it('layer extraction follows a symlink from a lower layer, as `COPY --link` layers require', async () => {
-  const work = mkdtempSync(join(tmpdir(), 'muster-layers-'))
-  try {
-    const tree = join(work, 'tree')
-    mkdirSync(join(tree, 'usr/lib+64'), { recursive: true })
-    writeFileSync(join(tree, 'usr/lib+64/old'), 'old')
-    symlinkSync('/usr/lib+64', join(tree, 'lib.64'))
-    const upper = join(work, 'upper')
-    mkdirSync(join(upper, 'lib.64/deep'), { recursive: true })
-    writeFileSync(join(upper, 'lib.64/deep/new'), 'new')
-    linkSync(join(upper, 'lib.64/deep/new'), join(upper, 'lib.64/same'))
-    writeFileSync(join(upper, 'lib.64/.wh.old'), '')
-    symlinkSync('lib.64/deep', join(upper, 'points'))
-    const layer = join(work, 'layer.tar')
-    // Without directory entries: one for `lib.64` would replace the symlink.
-    const files = ['lib.64/deep/new', 'lib.64/same', 'lib.64/.wh.old', 'points']
-    execFileSync('tar', ['-c', '-f', layer, '-C', upper, ...files])
+  const work = testDirectory()
+  const tree = join(work, 'tree')
+  mkdirSync(join(tree, 'usr/lib+64'), { recursive: true })
+  writeFileSync(join(tree, 'usr/lib+64/old'), 'old')
+  symlinkSync('/usr/lib+64', join(tree, 'lib.64'))
+  const upper = join(work, 'upper')
+  mkdirSync(join(upper, 'lib.64/deep'), { recursive: true })
+  writeFileSync(join(upper, 'lib.64/deep/new'), 'new')
+  linkSync(join(upper, 'lib.64/deep/new'), join(upper, 'lib.64/same'))
+  writeFileSync(join(upper, 'lib.64/.wh.old'), '')
+  symlinkSync('lib.64/deep', join(upper, 'points'))
+  const layer = join(work, 'layer.tar')
+  // Without directory entries: one for `lib.64` would replace the symlink.
+  const files = ['lib.64/deep/new', 'lib.64/same', 'lib.64/.wh.old', 'points']
+  execFileSync('tar', ['-c', '-f', layer, '-C', upper, ...files])
 
-    await extractLayer(layer, `sha256:${digestOf(readFileSync(layer))}`, tree, 'test')
+  await extractLayer(layer, `sha256:${digestOf(readFileSync(layer))}`, tree, 'test')
 
-    expect(readlinkSync(join(tree, 'lib.64'))).toBe('/usr/lib+64')
-    expect(readFileSync(join(tree, 'usr/lib+64/deep/new'), 'utf8')).toBe('new')
-    expect(lstatSync(join(tree, 'usr/lib+64/same')).nlink).toBe(2)
-    expect(existsSync(join(tree, 'usr/lib+64/old'))).toBe(false)
-    expect(readlinkSync(join(tree, 'points'))).toBe('lib.64/deep')
-  } finally {
-    rmSync(work, { recursive: true })
-  }
+  expect(readlinkSync(join(tree, 'lib.64'))).toBe('/usr/lib+64')
+  expect(readFileSync(join(tree, 'usr/lib+64/deep/new'), 'utf8')).toBe('new')
+  expect(lstatSync(join(tree, 'usr/lib+64/same')).nlink).toBe(2)
+  expect(existsSync(join(tree, 'usr/lib+64/old'))).toBe(false)
+  expect(readlinkSync(join(tree, 'points'))).toBe('lib.64/deep')
 })
 
 it('layer extraction accepts dates before 1970 and a missing end-of-archive marker', async () => {
-  const work = mkdtempSync(join(tmpdir(), 'muster-layers-'))
-  try {
-    const [tree, upper] = [join(work, 'tree'), join(work, 'upper')]
-    for (const each of [tree, upper]) mkdirSync(each)
-    writeFileSync(join(upper, 'old'), 'old')
-    const layer = join(work, 'layer.tar')
-    const options = ['--format=gnu', '--mtime=1969-07-20T20:17:00Z', '--blocking-factor=1']
-    execFileSync('tar', ['-c', '-f', layer, ...options, '-C', upper, 'old'])
-    const whole = readFileSync(layer)
-    const ending = whole.length - 2 * 512
-    expect(whole.subarray(ending).some((byte) => byte !== 0)).toBe(false)
-    writeFileSync(layer, whole.subarray(0, ending))
+  const work = testDirectory()
+  const [tree, upper] = [join(work, 'tree'), join(work, 'upper')]
+  for (const each of [tree, upper]) mkdirSync(each)
+  writeFileSync(join(upper, 'old'), 'old')
+  const layer = join(work, 'layer.tar')
+  const options = ['--format=gnu', '--mtime=1969-07-20T20:17:00Z', '--blocking-factor=1']
+  execFileSync('tar', ['-c', '-f', layer, ...options, '-C', upper, 'old'])
+  const whole = readFileSync(layer)
+  const ending = whole.length - 2 * 512
+  expect(whole.subarray(ending).some((byte) => byte !== 0)).toBe(false)
+  writeFileSync(layer, whole.subarray(0, ending))
 
-    await extractLayer(layer, `sha256:${digestOf(readFileSync(layer))}`, tree, 'test')
+  await extractLayer(layer, `sha256:${digestOf(readFileSync(layer))}`, tree, 'test')
 
-    expect(statSync(join(tree, 'old')).mtime.toISOString()).toBe('1969-07-20T20:17:00.000Z')
-    writeFileSync(layer, whole.subarray(0, 700))
-    const cut = extractLayer(layer, `sha256:${digestOf(whole)}`, tree, 'test')
-    await expect(cut).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_IMAGE' })
-  } finally {
-    rmSync(work, { recursive: true })
-  }
+  expect(statSync(join(tree, 'old')).mtime.toISOString()).toBe('1969-07-20T20:17:00.000Z')
+  writeFileSync(layer, whole.subarray(0, 700))
+  const cut = extractLayer(layer, `sha256:${digestOf(whole)}`, tree, 'test')
+  await expect(cut).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_IMAGE' })
 })

@@ -1,9 +1,8 @@
 /** Keys and signatures are from minisign 0.10. */
-import { mkdtemp, rm, writeFile } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import fc from 'fast-check'
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { beforeAll, describe, expect, it } from 'vitest'
 import {
   type MinisignKey,
   parseSignature,
@@ -11,6 +10,7 @@ import {
   verifySignature,
 } from '../../../../src/host/os/images/minisign.ts'
 import { SlotError } from '../../../../src/host/os/slot-engine.ts'
+import { useSharedDirectory } from '../../../directories.ts'
 
 const CONTENT = 'an image of an operating system\n'
 const KEY = 'RWSNFKFKgT/3O9B9V+lUJ4VJAG/kGw5rZkVBrYBdsLrYiae12B8v+qHl'
@@ -26,14 +26,12 @@ trusted comment: timestamp:1795628322\tfile:image
 uL+QZIsMS8usNn2v+bQ5ZUZSBKlEr2H//zoiY7NjkQUJGbd1vcn5IXaSnSy3TRFbuBPOysoywWiAjgFpFflEAw==
 `
 
-let directory: string
+const directory = useSharedDirectory()
 let image: string
 beforeAll(async () => {
-  directory = await mkdtemp(join(tmpdir(), 'muster-minisign-'))
   image = join(directory, 'image')
   await writeFile(image, CONTENT)
 })
-afterAll(() => rm(directory, { recursive: true, force: true }))
 
 function keyOf(text: string): MinisignKey {
   const key = parseSigningKey(text)

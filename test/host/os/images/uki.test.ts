@@ -1,18 +1,14 @@
 import { execFileSync } from 'node:child_process'
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { zstdCompressSync } from 'node:zlib'
-import { afterEach, beforeEach, expect, it } from 'vitest'
+import { expect, it } from 'vitest'
 import { namesInUki } from '../../../../src/host/os/images/uki.ts'
 import { stagedImageError } from '../../../../src/host/os/rollout-step/staged-image-check.ts'
 import { systemShell } from '../../../../src/host/os/shell.ts'
+import { useEmptyDirectory } from '../../../directories.ts'
 
-let directory: string
-beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'muster-uki-'))
-})
-afterEach(() => rmSync(directory, { recursive: true }))
+const directory = useEmptyDirectory()
 
 /** A UEFI program in PE format. */
 function programWith(sections: Readonly<Record<string, Buffer>>): string {

@@ -1,10 +1,8 @@
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import type { OsFacts, OsOrder } from '../../../../src/core/plan/os.ts'
 import { SlotController } from '../../../../src/host/os/slot-controller.ts'
 import { NO_TRAITS } from '../../../../src/host/os/slot-engine.ts'
+import { testDirectory } from '../../../directories.ts'
 import { eventually } from '../../../eventually.ts'
 import { NEW, NO_CHECKS, TwoSlotMachine } from '../two-slots.ts'
 
@@ -44,15 +42,12 @@ const start = (): void => {
 const expectFacts = (wanted: Partial<OsFacts>) => eventually(() => expect(facts).toMatchObject(wanted))
 
 beforeEach(async () => {
-  directory = await mkdtemp(join(tmpdir(), 'slots-'))
+  directory = testDirectory()
   machine = new TwoSlotMachine()
   facts = null
   start()
 })
-afterEach(async () => {
-  await slots.stop()
-  await rm(directory, { recursive: true })
-})
+afterEach(() => slots.stop())
 
 test('an OS image that booted without muster’s order is rejected without another reboot', async () => {
   machine.armed = { attempt: 7, digest: NEW }

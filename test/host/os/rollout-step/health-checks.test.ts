@@ -1,6 +1,4 @@
-import { mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { afterEach, describe, expect, onTestFinished, test, vi } from 'vitest'
 import { until } from '../../../../lab/machines/until.ts'
 import {
@@ -8,6 +6,7 @@ import {
   type HealthChecksOptions,
   startHealthChecks,
 } from '../../../../src/host/os/rollout-step/health-checks.ts'
+import { testDirectory } from '../../../directories.ts'
 import { eventually } from '../../../eventually.ts'
 
 let health: HealthChecks | null = null
@@ -43,17 +42,13 @@ describe('user-defined health checks', () => {
   })
 
   test('run repeatedly', async () => {
-    const directory = await mkdtemp(join(tmpdir(), 'health-'))
-    try {
-      start([`test -e ${directory}/well`])
-      await expectFailure(`test -e ${directory}/well exited with code 1`)
-      await writeFile(`${directory}/well`, '')
-      await expectFailure(null)
-      await rm(`${directory}/well`)
-      await expectFailure(`test -e ${directory}/well exited with code 1`)
-    } finally {
-      await rm(directory, { recursive: true })
-    }
+    const directory = testDirectory()
+    start([`test -e ${directory}/well`])
+    await expectFailure(`test -e ${directory}/well exited with code 1`)
+    await writeFile(`${directory}/well`, '')
+    await expectFailure(null)
+    await rm(`${directory}/well`)
+    await expectFailure(`test -e ${directory}/well exited with code 1`)
   })
 
   test('are killed with their child processes on timeout', async () => {

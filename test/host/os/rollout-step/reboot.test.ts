@@ -1,17 +1,12 @@
-import { mkdirSync, mkdtempSync } from 'node:fs'
-import { rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterEach, beforeEach, expect, it } from 'vitest'
+import { expect, it } from 'vitest'
 import { rebootMachine } from '../../../../src/host/os/rollout-step/reboot.ts'
+import { useEmptyDirectory } from '../../../directories.ts'
 import { failedWith } from '../engines/fake.ts'
 import { RaucFake, TalosFake } from '../engines/fakes.ts'
 
-let root: string
-beforeEach(() => {
-  root = mkdtempSync(join(tmpdir(), 'muster-reboot-'))
-})
-afterEach(() => rm(root, { recursive: true }))
+const root = useEmptyDirectory()
 
 it.each([
   ['systemd', 'run/systemd/system', 'systemctl reboot'],

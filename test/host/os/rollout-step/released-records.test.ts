@@ -1,11 +1,11 @@
 /** Covers a machine that is updated to this muster, or falls back to an earlier release, during its rollout step. */
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import type { OsFacts } from '../../../../src/core/plan/os.ts'
 import { SlotController } from '../../../../src/host/os/slot-controller.ts'
 import type { EngineTraits, SlotStatus } from '../../../../src/host/os/slot-engine.ts'
+import { useEmptyDirectory } from '../../../directories.ts'
 import { eventually } from '../../../eventually.ts'
 import { NO_CHECKS, TwoSlotMachine } from '../two-slots.ts'
 
@@ -28,11 +28,7 @@ const recorded = readdirSync(FIXTURES)
     return { release: name.replace('.json', ''), turns }
   })
 
-let directory: string
-beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'turns-'))
-})
-afterEach(() => rmSync(directory, { recursive: true }))
+const directory = useEmptyDirectory()
 
 /** Starts the current slot controller on the recorded files, and returns its first report. */
 async function openedHere({ declares, status }: Recorded): Promise<OsFacts | null> {

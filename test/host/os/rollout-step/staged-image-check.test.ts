@@ -1,11 +1,10 @@
 import { existsSync, mkdirSync, rmdirSync, statSync } from 'node:fs'
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import type { OsFacts, OsOrder } from '../../../../src/core/plan/os.ts'
 import { SlotController, type SlotControllerOptions } from '../../../../src/host/os/slot-controller.ts'
 import { NO_TRAITS, SlotError } from '../../../../src/host/os/slot-engine.ts'
+import { testDirectory } from '../../../directories.ts'
 import { eventually } from '../../../eventually.ts'
 import { NEW, NO_CHECKS, TwoSlotMachine } from '../two-slots.ts'
 
@@ -45,14 +44,11 @@ async function start(changes: Partial<SlotControllerOptions> = {}): Promise<void
 const expectFacts = (wanted: Partial<OsFacts>) => eventually(() => expect(facts).toMatchObject(wanted))
 
 beforeEach(async () => {
-  directory = await mkdtemp(join(tmpdir(), 'slots-'))
+  directory = testDirectory()
   machine = new TwoSlotMachine()
   facts = null
 })
-afterEach(async () => {
-  await slots.stop()
-  await rm(directory, { recursive: true })
-})
+afterEach(() => slots.stop())
 
 describe('an OS image without muster', () => {
   let why: string | null

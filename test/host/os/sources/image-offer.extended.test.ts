@@ -1,9 +1,8 @@
 // @module-tag e2fsprogs
-import { mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { mkdtemp, readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import fc from 'fast-check'
-import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
+import { beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { PLAIN_REGISTRY, parseReference } from '../../../../src/host/os/images/registry/reference.ts'
 import type { SlotError } from '../../../../src/host/os/slot-engine.ts'
 import type { SlotKind } from '../../../../src/host/os/slot-settings.ts'
@@ -15,6 +14,7 @@ import {
   referenceFor,
 } from '../../../../src/host/os/sources/image-offer.ts'
 import { KeptImages } from '../../../../src/host/os/sources/kept-images.ts'
+import { useSharedDirectory } from '../../../directories.ts'
 import {
   containerOf,
   digestOf,
@@ -29,7 +29,7 @@ import { newSigner } from '../images/signer.ts'
 
 const SIGNER = newSigner()
 
-let shared: string
+const shared = useSharedDirectory()
 let work: string
 let base: Buffer
 let registry: Registry
@@ -37,10 +37,8 @@ let registry: Registry
 let files: Map<string, Buffer>
 
 beforeAll(async () => {
-  shared = await mkdtemp(join(tmpdir(), 'muster-offers-'))
   base = tarOf(rootTree(join(shared, 'root')))
 })
-afterAll(() => rm(shared, { recursive: true, force: true }))
 beforeEach(async () => {
   work = await mkdtemp(join(shared, 'work-'))
   files = new Map()

@@ -1,12 +1,12 @@
 import { createHash, randomBytes } from 'node:crypto'
-import { mkdtemp, readdir, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { zstdCompressSync } from 'node:zlib'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { type Content, startContent } from '../../../../src/host/downloads/content.ts'
 import { UPLOAD_PIECE_BYTES } from '../../../../src/host/os/sources/upload-requests.ts'
 import { Uploads } from '../../../../src/host/os/sources/uploads.ts'
+import { testDirectory } from '../../../directories.ts'
 
 const MIB = 2 ** 20
 const DAY_MS = 24 * 3_600_000
@@ -30,7 +30,7 @@ const open = () =>
   })
 
 beforeEach(async () => {
-  directory = await mkdtemp(join(tmpdir(), 'muster-uploads-'))
+  directory = testDirectory()
   const log = (): void => undefined
   const origin = { caFile: null, env: {} }
   content = await startContent({
@@ -47,7 +47,6 @@ beforeEach(async () => {
 afterEach(async () => {
   await uploads.stop()
   await content.stop()
-  await rm(directory, { recursive: true })
 })
 
 function newFile() {

@@ -1,19 +1,15 @@
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { isOtherMachine, renewedHardwareIds } from '../../../../src/core/membership/hardware-ids.ts'
 import { machineFingerprint, machineHardwareIds } from '../../../../src/host/state/identity/fingerprint.ts'
+import { useEmptyDirectory } from '../../../directories.ts'
 
 const UUID = '4c4c4544-0042-3510-8052-b4c04f4b4d32'
 const MACHINE_ID = '8d2c1f0e9b7a46d5a3c2e1f009876543'
 
 describe('the fingerprint of a machine', () => {
-  let root: string
-  beforeEach(() => {
-    root = mkdtempSync(join(tmpdir(), 'fingerprint-'))
-  })
-  afterEach(() => rmSync(root, { recursive: true }))
+  const root = useEmptyDirectory()
 
   const put = (path: string, text: string): void => {
     mkdirSync(dirname(join(root, path)), { recursive: true })
@@ -67,11 +63,7 @@ describe('the fingerprint of a machine', () => {
 })
 
 describe('the hardware IDs of a machine without DMI', () => {
-  let root: string
-  beforeEach(() => {
-    root = mkdtempSync(join(tmpdir(), 'signs-'))
-  })
-  afterEach(() => rmSync(root, { recursive: true }))
+  const root = useEmptyDirectory()
 
   /** Creates the sysfs files of a single-board computer. */
   function board(parts: { serial?: string; mac?: string; card?: string }) {

@@ -1,7 +1,6 @@
 import { execFileSync } from 'node:child_process'
 import { readFileSync, statSync, writeFileSync } from 'node:fs'
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { inspect } from 'node:util'
 import { privateKeyFromProtobuf } from '@libp2p/crypto/keys'
@@ -10,19 +9,17 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { Identity } from '../../../../src/host/state/identity/crypto.ts'
 import { loadOrCreateIdentity } from '../../../../src/host/state/identity/identity.ts'
 import { openStateStore, type StateStore } from '../../../../src/host/state/store.ts'
+import { testDirectory } from '../../../directories.ts'
 
 const format = { version: 1, parse: (value: unknown) => value }
 let directory: string
 let store: StateStore<unknown>
 
 beforeEach(async () => {
-  directory = await mkdtemp(join(tmpdir(), 'muster-identity-'))
+  directory = testDirectory()
   store = await openStateStore(directory, format)
 })
-afterEach(async () => {
-  await store.close()
-  await rm(directory, { recursive: true, force: true })
-})
+afterEach(() => store.close())
 
 async function restart(): Promise<void> {
   await store.close()

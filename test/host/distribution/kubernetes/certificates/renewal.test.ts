@@ -1,25 +1,23 @@
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { beforeEach, describe, expect, it } from 'vitest'
 import { createAuthority, sign } from '../../../../../lab/kubernetes/pki.ts'
 import type { DistributionOrder } from '../../../../../src/core/plan/orders.ts'
 import { CertificateRenewal } from '../../../../../src/host/distribution/kubernetes/certificates/renewal.ts'
 import { InvalidCertificateWatch } from '../../../../../src/host/distribution/kubernetes/certificates/void-watch.ts'
 import type { ServiceManager } from '../../../../../src/host/distribution/service/service.ts'
+import { useEmptyDirectory } from '../../../../directories.ts'
 import { k3sOrder } from '../../k3s/fixtures.ts'
 
 const DAY_MS = 24 * 60 * 60 * 1_000
 
-let data: string
+const data = useEmptyDirectory()
 let asked: string[]
 let isObeyed: boolean
 beforeEach(() => {
-  data = mkdtempSync(join(tmpdir(), 'muster-renewal-'))
   asked = []
   isObeyed = true
 })
-afterEach(() => rmSync(data, { recursive: true }))
 
 /** Issues a certificate, as k3s does at start-up. */
 async function start(file = 'server/tls/client-admin.crt'): Promise<void> {

@@ -1,17 +1,15 @@
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterEach, beforeEach, expect, it } from 'vitest'
+import { beforeEach, expect, it } from 'vitest'
 import { plainKubernetes } from '../../../../../src/core/kubernetes/settings.ts'
 import { checkCgroups } from '../../../../../src/host/distribution/kubernetes/machine/cgroups.ts'
+import { useEmptyDirectory } from '../../../../directories.ts'
 import { k3sOrder, pathsIn } from '../../k3s/fixtures.ts'
 
-let root: string
+const root = useEmptyDirectory()
 beforeEach(() => {
-  root = mkdtempSync(join(tmpdir(), 'muster-groups-'))
   mkdirSync(join(root, 'groups/memory'), { recursive: true })
 })
-afterEach(() => rmSync(root, { recursive: true }))
 
 const step = (from: string, to: string, args: readonly string[] = []): Promise<void> => {
   const plain = plainKubernetes()

@@ -5,17 +5,14 @@ import {
   copyFileSync,
   existsSync,
   mkdirSync,
-  mkdtempSync,
   readdirSync,
   readFileSync,
-  rmSync,
   symlinkSync,
   utimesSync,
   writeFileSync,
 } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, it, onTestFinished } from 'vitest'
+import { describe, expect, it, onTestFinished } from 'vitest'
 import { createAuthority, sign } from '../../../../../lab/kubernetes/pki.ts'
 import { ensureBackup } from '../../../../../src/host/distribution/k0s/backup.ts'
 import { k0sPaths as k0sPlacesOf } from '../../../../../src/host/distribution/k0s/paths.ts'
@@ -30,15 +27,12 @@ import {
   writeSnapshot,
   writeStarted,
 } from '../../../../../src/host/distribution/kubernetes/start/last-start.ts'
+import { useEmptyDirectory } from '../../../../directories.ts'
 import { pathsIn } from '../../k3s/fixtures.ts'
 
 const DAY_MS = 24 * 60 * 60 * 1_000
 
-let root: string
-beforeEach(() => {
-  root = mkdtempSync(join(tmpdir(), 'muster-notes-'))
-})
-afterEach(() => rmSync(root, { recursive: true }))
+const root = useEmptyDirectory()
 
 /** Records that this version last ran here as a server. */
 async function ran(k3s: string): Promise<string> {

@@ -1,8 +1,7 @@
 import { createHash } from 'node:crypto'
-import { chmodSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { chmodSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { type KubernetesSettings, plainKubernetes } from '../../../../../src/core/kubernetes/settings.ts'
 import {
   artefactsToNote,
@@ -15,6 +14,7 @@ import {
 } from '../../../../../src/host/distribution/kubernetes/program/fetch.ts'
 import { Preparations } from '../../../../../src/host/distribution/kubernetes/program/preparation.ts'
 import type { LastStart } from '../../../../../src/host/distribution/kubernetes/start/last-start.ts'
+import { testDirectory } from '../../../../directories.ts'
 import { eventually } from '../../../../eventually.ts'
 import { pathsIn } from '../../k3s/fixtures.ts'
 
@@ -48,8 +48,7 @@ describe('artefact garbage collection keeps', () => {
 
 describe('a preinstalled k3s binary', () => {
   it('is offered to peers once it is known to match the settings', async () => {
-    const root = mkdtempSync(join(tmpdir(), 'muster-k3s-offer-'))
-    onTestFinished(() => rmSync(root, { recursive: true }))
+    const root = testDirectory()
     const text = "#!/bin/sh\necho 'k3s version v1.33.10+k3s1 (0123)'\n"
     const local = join(root, 'named')
     writeFileSync(local, text)

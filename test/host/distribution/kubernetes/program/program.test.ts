@@ -3,17 +3,14 @@ import {
   chmodSync,
   existsSync,
   mkdirSync,
-  mkdtempSync,
   readdirSync,
   readFileSync,
   readlinkSync,
-  rmSync,
   writeFileSync,
 } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { gzipSync } from 'node:zlib'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { beforeEach, describe, expect, it } from 'vitest'
 import type { HostProblem } from '../../../../../src/core/base/problem.ts'
 import { plainKubernetes } from '../../../../../src/core/kubernetes/settings.ts'
 import type { KubernetesPaths } from '../../../../../src/host/distribution/kubernetes/paths.ts'
@@ -31,19 +28,18 @@ import {
   type ProgramSources,
 } from '../../../../../src/host/distribution/kubernetes/program/program.ts'
 import { ContentError } from '../../../../../src/host/downloads/errors.ts'
+import { useEmptyDirectory } from '../../../../directories.ts'
 import { pathsIn } from '../../k3s/fixtures.ts'
 
-let root: string
+const root = useEmptyDirectory()
 let paths: KubernetesPaths
 const signal = new AbortController().signal
 const arch = ownArchitecture() ?? 'amd64'
 const VERSION = 'v1.33.10+k3s1'
 
 beforeEach(() => {
-  root = mkdtempSync(join(tmpdir(), 'muster-k3s-program-'))
   paths = pathsIn(root)
 })
-afterEach(() => rmSync(root, { recursive: true }))
 
 const script = (version: string): string => `#!/bin/sh\necho 'k3s version ${version} (0123)'\n`
 const sha256 = (text: string): string => createHash('sha256').update(text).digest('hex')

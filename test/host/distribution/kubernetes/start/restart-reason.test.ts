@@ -1,13 +1,11 @@
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it } from 'vitest'
 import {
   type LastStart,
   lastStart,
   noteStart,
 } from '../../../../../src/host/distribution/kubernetes/start/last-start.ts'
 import { restartReason } from '../../../../../src/host/distribution/kubernetes/start/restart-reason.ts'
+import { testDirectory } from '../../../../directories.ts'
 import { CA_HASH, k3sOrder, MACHINE } from '../../k3s/fixtures.ts'
 
 const STARTED: LastStart = {
@@ -22,8 +20,7 @@ const STARTED: LastStart = {
 }
 
 function temporary(): string {
-  const directory = mkdtempSync(join(tmpdir(), 'muster-started-'))
-  onTestFinished(() => rmSync(directory, { recursive: true }))
+  const directory = testDirectory()
   return directory
 }
 

@@ -1,18 +1,14 @@
-import { mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterEach, beforeEach, expect, it } from 'vitest'
+import { expect, it } from 'vitest'
 import {
   type NetworkKey,
   readFormerKeys,
   saveFormerKeys,
 } from '../../../../../src/host/net/p2p/admission/former-keys.ts'
+import { useEmptyDirectory } from '../../../../directories.ts'
 
-let directory: string
-beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'muster-keys-'))
-})
-afterEach(() => rmSync(directory, { recursive: true }))
+const directory = useEmptyDirectory()
 
 const key = (n: number): NetworkKey => ({
   psk: Buffer.alloc(32, n),

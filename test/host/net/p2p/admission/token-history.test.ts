@@ -1,13 +1,11 @@
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
-import { afterEach, beforeEach, expect, it, vi } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { digest } from '../../../../../src/core/base/ids.ts'
 import { Secret } from '../../../../../src/core/base/secret.ts'
 import { deriveKeys, encodeToken, makeToken, rotatedToken } from '../../../../../src/core/base/token.ts'
 import { readFormerKeys } from '../../../../../src/host/net/p2p/admission/former-keys.ts'
 import { FORMER_TOKEN } from '../../../../../src/host/net/p2p/admission/former-token.ts'
 import { TokenHistory } from '../../../../../src/host/net/p2p/admission/token-history.ts'
+import { useEmptyDirectory } from '../../../../directories.ts'
 import { eventually } from '../../../../eventually.ts'
 
 const genesis = digest('a'.repeat(64))
@@ -16,11 +14,7 @@ const secret = new Uint8Array(32).fill(2)
 const first = makeToken(new Uint8Array(32).fill(1), 3, 'shop-12', null)
 const second = rotatedToken(first, secret, genesis, networkId)
 
-let directory: string
-beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'muster-token-'))
-})
-afterEach(() => rmSync(directory, { recursive: true }))
+const directory = useEmptyDirectory()
 
 const joined = async () => {
   const token = new TokenHistory(first, networkId, directory)

@@ -1,18 +1,14 @@
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import {
   keepPeersFile,
   readRememberedPeers,
 } from '../../../../../src/host/net/p2p/discovery/remembered-peers.ts'
+import { useEmptyDirectory } from '../../../../directories.ts'
 
 describe('remembered peers', () => {
-  let directory: string
-  beforeEach(() => {
-    directory = mkdtempSync(join(tmpdir(), 'remembered-'))
-  })
-  afterEach(() => rmSync(directory, { recursive: true }))
+  const directory = useEmptyDirectory()
 
   it('are saved when the daemon stops', async () => {
     const known = [{ id: 'peer', addresses: ['/ip4/192.0.2.1/tcp/7946'] }]

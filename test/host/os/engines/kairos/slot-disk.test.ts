@@ -1,16 +1,14 @@
 // @module-tag e2fsprogs
 import { execFileSync } from 'node:child_process'
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { expect, onTestFinished, test } from 'vitest'
+import { expect, test } from 'vitest'
 import { slotDisk } from '../../../../../src/host/os/engines/kairos/slot-disk.ts'
+import { testDirectory } from '../../../../directories.ts'
 
 const SEAL = { label: 'COS_ACTIVE', uuid: '01234567-89ab-cdef-0123-456789abcdef' }
 
 test('an ext4 image that was mounted after its last fsck can still be relabelled', async () => {
-  const directory = mkdtempSync(join(tmpdir(), 'muster-disk-'))
-  onTestFinished(() => rmSync(directory, { recursive: true }))
+  const directory = testDirectory()
   const at = (name: string): string => join(directory, name)
   const image = at('image.img')
   execFileSync('mke2fs', ['-q', '-t', 'ext4', '-O', 'metadata_csum', image, '8M'])

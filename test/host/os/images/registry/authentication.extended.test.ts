@@ -1,6 +1,4 @@
-import { mkdtempSync, readFileSync, writeFileSync } from 'node:fs'
-import { rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
 import { Secret } from '../../../../../src/core/base/secret.ts'
@@ -11,9 +9,10 @@ import {
   type RegistrySettings,
 } from '../../../../../src/host/os/images/registry/reference.ts'
 import { registryBlobs } from '../../../../../src/host/os/images/registry/registry.ts'
+import { useSharedDirectory } from '../../../../directories.ts'
 import { type Registry, startRegistry } from '../containers.ts'
 
-const directory = mkdtempSync(join(tmpdir(), 'muster-logins-'))
+const directory = useSharedDirectory()
 let registry: Registry
 let mirror: Registry
 let caFile: string
@@ -34,7 +33,6 @@ beforeEach(() => {
 afterAll(async () => {
   await registry[Symbol.asyncDispose]()
   await mirror[Symbol.asyncDispose]()
-  await rm(directory, { recursive: true })
 })
 
 const ROBOT = { username: 'robot', password: 'sesame' }

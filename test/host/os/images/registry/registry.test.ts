@@ -1,22 +1,16 @@
-import { mkdtempSync } from 'node:fs'
-import { rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { PLAIN_REGISTRY, parseReference } from '../../../../../src/host/os/images/registry/reference.ts'
 import { registryBlobs } from '../../../../../src/host/os/images/registry/registry.ts'
+import { useSharedDirectory } from '../../../../directories.ts'
 import { type Registry, startRegistry } from '../containers.ts'
 
-const directory = mkdtempSync(join(tmpdir(), 'muster-registry-'))
+const directory = useSharedDirectory()
 let registry: Registry
 beforeAll(async () => {
   registry = await startRegistry(directory, 'registry')
   registry.manifests.set('v1', Buffer.from('{}'))
 })
-afterAll(async () => {
-  await registry[Symbol.asyncDispose]()
-  await rm(directory, { recursive: true })
-})
+afterAll(() => registry[Symbol.asyncDispose]())
 
 function ask(image = `${registry.host}/os/test:v1`, mirror: string | null = null): Promise<Uint8Array> {
   const reference = parseReference(image)
