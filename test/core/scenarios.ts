@@ -5,6 +5,8 @@ import { DEFAULT_POLICY } from '../../src/core/plan/os.ts'
 export interface TranscriptScenario {
   readonly name: string
   readonly about: string
+  /** The transcript omits its first lines for as long as they equal those of this scenario, apart from hashes. */
+  readonly startsLike?: string
   readonly scenario: Scenario
 }
 
@@ -58,6 +60,7 @@ export const scenarios: readonly TranscriptScenario[] = [
   },
   {
     name: 'expect-values-differ',
+    startsLike: 'a-fourth-node-joins',
     about:
       'Three machines have formed a cluster. A fourth is told to expect four: it refuses their genesis and says why.',
     scenario: {
@@ -69,6 +72,7 @@ export const scenarios: readonly TranscriptScenario[] = [
   },
   {
     name: 'a-dead-server-is-replaced',
+    startsLike: 'the-leader-dies',
     about:
       'Three servers and an agent that may serve. One server dies for good; after its grace it is taken out of the' +
       '\nvoters and of the plan, and the agent takes its place.',
@@ -83,6 +87,7 @@ export const scenarios: readonly TranscriptScenario[] = [
   },
   {
     name: 'an-operator-recovers-the-quorum',
+    startsLike: 'three-nodes-form',
     about:
       'Three servers, two of which are lost for good. The third does nothing by itself. An operator is shown what is left,' +
       '\nand begins a new generation: it votes alone, and its datastore forgets the others and goes on with its own data.',
@@ -100,6 +105,7 @@ export const scenarios: readonly TranscriptScenario[] = [
   },
   {
     name: 'a-revoked-node-stays-out',
+    startsLike: 'the-leader-dies',
     about:
       'Three servers and an agent. An operator revokes one server on another: it is out at once, then votes no more, and' +
       '\nthe agent takes its place. With a new disk and a new key it comes back, and waits for approval.',
@@ -131,6 +137,7 @@ export const scenarios: readonly TranscriptScenario[] = [
   },
   {
     name: 'an-upgrade-halts',
+    startsLike: 'an-upgrade-completes',
     about:
       'The same with an image that dies in its first boot: the first server falls back by itself, its result releases the' +
       '\nlock, the rollout halts and says why, and nobody else reboots.',

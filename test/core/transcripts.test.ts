@@ -1,17 +1,28 @@
 /** A changed transcript means a changed protocol. Review it, update it with `-u`, and give the reason in the commit. */
 import { describe, expect, test } from 'vitest'
-import { scheduleOf } from '../../sim/engine/scenario.ts'
+import { type Scenario, scheduleOf } from '../../sim/engine/scenario.ts'
 import { createTrace } from '../../sim/engine/trace.ts'
 import { runSchedule } from '../../sim/engine/world.ts'
 import { scenarios } from './scenarios.ts'
 
+async function transcriptOf(scenario: Scenario): Promise<string[]> {
+  const lines: string[] = []
+  const trace = createTrace((line) => lines.push(line), { everything: false, hears: false })
+  expect((await runSchedule(scheduleOf(scenario), trace)).violation).toBeNull()
+  return lines
+}
+
+const withoutHashes = (line = ''): string => line.replace(/\b[\da-f]{8}\b/g, '')
+
 describe('the protocol’s messages match the golden transcript', () => {
-  test.each(scenarios)('in the scenario $name', async ({ name, about, scenario }) => {
-    const lines: string[] = []
-    const trace = createTrace((line) => lines.push(line), { everything: false, hears: false })
-    const result = await runSchedule(scheduleOf(scenario), trace)
-    expect(result.violation).toBeNull()
-    const text = `${about}\n\n${lines.join('\n')}\n`
-    await expect(text).toMatchFileSnapshot(`../transcripts/${name}.txt`)
+  test.each(scenarios)('in the scenario $name', async ({ name, about, startsLike, scenario }) => {
+    const lines = await transcriptOf(scenario)
+    const base = scenarios.find((other) => other.name === startsLike)
+    if (base !== undefined) {
+      const known = await transcriptOf(base.scenario)
+      const count = lines.findIndex((line, at) => withoutHashes(line) !== withoutHashes(known[at]))
+      lines.splice(0, count, `(The first ${count} lines are those of ${base.name}.txt.)`)
+    }
+    await expect(`${about}\n\n${lines.join('\n')}\n`).toMatchFileSnapshot(`../transcripts/${name}.txt`)
   })
 })
