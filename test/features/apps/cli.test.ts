@@ -159,7 +159,7 @@ describe('muster app apply', () => {
   it.for([
     [false, 'this machine cannot reapply it'],
     [true, 'is still missing ConfigMap shop/hours'],
-  ] as const)('fails if a deleted object is not re-created (on a server: %s)', async ([isServer, words]) => {
+  ] as const)('fails with "$1" if a deleted object is not re-created', async ([isServer, words]) => {
     const strays = [{ object: hours, fate: 'deleted' }] as const
     lab().daemon.appsNow = [{ ...appWith('shop', [hours]), sha256: sumOf(HOURS), strays }]
     lab().daemon.applyAgain = async () => isServer

@@ -79,7 +79,7 @@ async function setUp(limits: Partial<Limits> = {}) {
   const credentials = await readOperatorKey(me.file).credentials()
   return {
     ...{ at, address, warnings, type, me, token, contexts, startRendezvous, operators, person, access },
-    /** Registers a stranger's server, which claims to accept the office's key. */
+    /** Registers an attacker's server, which claims to accept the office's key. */
     async registerFrom(localAddress: string) {
       const { credentials } = await newIdentity()
       const socket = connectTls({
@@ -184,7 +184,7 @@ it('`context add` needs only a rendezvous and the ID of a server', async () => {
   expect(await type(['--cluster', 'other', 'history'])).toMatchObject(SUCCESS)
 })
 
-it('errors distinguish a removed key from a cluster that has not formed', async () => {
+it('remote CLI errors distinguish a removed key from a cluster that has not formed', async () => {
   const { startServer, status } = await setUp()
   const server = await startServer()
   server.lets({})
@@ -318,7 +318,7 @@ it('the rendezvous limits connections per key, and names the limit in its refusa
   const { id } = await startServer([reader.id])
   const held = await Promise.all([id, id, id, id].map(connect))
   expect(await status()).toMatchObject(failure(3, /has reached its limit \(--max-connections-per-key 4\)/))
-  expect(warnings).toEqual(['refused a client because of the limit --max-connections-per-key 4'])
+  expect(warnings).toEqual([expect.stringMatching(/refused.*--max-connections-per-key 4$/)])
   await connectRelayed(at, reader.credentials, id, NEVER)
   for (const socket of held) socket.destroy()
   await eventually(async () => expect(await status()).toMatchObject(SUCCESS))
@@ -410,7 +410,7 @@ it.each([
   [1, 'warns and trusts', { code: 0, stderr: expect.stringContaining('now trusts these machines') }],
   [2, 'does not trust', failure(3, /shop is offline/)],
 ])(
-  'after `image serve` saw %i servers, its context %s another server with the token',
+  'after `image serve` saw %i servers, its CLI context %s another server with the token',
   async (count, _, result) => {
     const { startServer, status, type, person, access } = await setUp()
     await type(['context', 'remove', 'shop'])

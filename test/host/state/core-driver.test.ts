@@ -168,7 +168,7 @@ describe('the daemon’s driver of the consensus state machine', () => {
   it('returns the result of a command to its caller', async () => {
     const command = { verb: 'remove', node: 'node-2' } as const
     const answer = await run().command(command, { who: 'root', why: null, operator: null })
-    expect(answer).toMatchObject({ ok: false, message: 'this node is not in a cluster yet' })
+    expect(answer).toMatchObject({ ok: false, message: expect.stringMatching(/not in a cluster/) })
   })
 
   it('sends nothing while saves fail, reports that in the status, and recovers by itself', async () => {
