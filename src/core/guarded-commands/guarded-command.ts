@@ -127,6 +127,7 @@ export function tickGuardedCommand(step: Step): void {
   if (!holds) {
     errand.wanted = null
     errand.waitsSince = null
+    errand.ordered = null
     errand.wellSince = null
     return
   }
@@ -136,6 +137,9 @@ export function tickGuardedCommand(step: Step): void {
   // daemon runs the command itself and no client polls, so keep marking the lock as in use.
   const isOrdered = commandRolloutStep(plan) !== null
   if (errand.wanted?.attempt !== attempt || isOrdered) errand.wanted = { attempt, at: now }
+  if (isOrdered) errand.ordered = attempt
+  // After `muster rollout abort`, a command that still waits for permits must not start.
+  else if (errand.ordered === attempt) cancelGuardedCommand(step, { kind: 'errand.cancel', attempt })
   const begun = guardedCommandDecision(state, plan, attempt) ?? decide(step, plan, attempt)
   if (begun === null) return
   if (!begun.began) signResult(step, plan, begun)

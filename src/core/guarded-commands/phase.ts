@@ -8,6 +8,7 @@ export const startGuardedCommand = (): GuardedCommandState => ({
   asking: null,
   wanted: null,
   waitsSince: null,
+  ordered: null,
   over: null,
   ended: null,
   wellSince: null,

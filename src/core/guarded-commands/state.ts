@@ -9,6 +9,8 @@ export interface GuardedCommandState {
   /** When a command last asked to use this node's disruption lock. A lock that stays unused is released. */
   wanted: { readonly attempt: number; readonly at: Millis } | null
   waitsSince: { readonly attempt: number; readonly at: Millis } | null
+  /** The last disruption lock that this node held as a rollout step of `muster run --all`. */
+  ordered: number | null
   over: number | null
   /** When the `muster run` command exited, if it should reboot the machine and the reboot has not happened yet. */
   ended: { readonly attempt: number; readonly at: Millis } | null

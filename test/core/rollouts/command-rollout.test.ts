@@ -311,6 +311,19 @@ describe('a command rollout (`muster run --all`)', () => {
     expectHidden()
   })
 
+  test('does not start a command whose request arrives after the abort, and releases its lock', async () => {
+    const world = await ready()
+    give(world, leaderOf(world), RUN_ALL)
+    world.until(() => world.actors.some((actor) => orderOf(actor) !== null))
+    const holder = world.actor(world.actors.findIndex((actor) => orderOf(actor) !== null))
+    const attempt = orderOf(holder)?.attempt ?? 0
+    give(world, leaderOf(world), { verb: 'rollout', to: 'abort' })
+    world.until(() => orderOf(holder) === null)
+    world.tell(holder, { kind: 'errand.begin', request: 'late', attempt, process: '7 7', reboots: false })
+    world.until(() => planIn(leaderOf(world)).plan.act === null)
+    expect(holder.disk?.errand).toMatchObject({ attempt, began: false })
+  })
+
   test('is removed from the plan on abort, while a running command is allowed to finish', async () => {
     const world = await ready()
     give(world, leaderOf(world), RUN_ALL)
