@@ -13,7 +13,6 @@ import { quorumsOf } from './datastore-quorums.ts'
 import { createK3s, type K3s, type K3sCopy, k3sSummary } from './k3s.ts'
 import type { Machine } from './machine.ts'
 import type { Part } from './parts.ts'
-import { STRANGER } from './parts.ts'
 
 export interface Datastore {
   readonly id: string
@@ -310,7 +309,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
     }
   }
 
-  /** Joins as a learner through any responsive member that has a quorum. */
+  /** Joins as a learner through any responsive member that has a quorum. With `vpn.mode: none`, any machine can. */
   const enter = (given: KeptOrder, into: Data): void => {
     const through = world.datastores
       .flatMap((store) => store.members.map((member) => ({ store, member })))
@@ -320,8 +319,6 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
           member.machine.keys.id === given.members.find((known) => known.name === member.name)?.id &&
           answers(member) &&
           world.network.passes(machine.index, member.machine.index) &&
-          // etcd listens on the mesh, where WireGuard drops the packets of a machine that is not a peer.
-          member.machine.mesh.knows(machine.index) !== STRANGER &&
           hasQuorum(store, member.machine) &&
           (given.clusterId === null || store.id === given.clusterId),
       )

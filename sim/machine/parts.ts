@@ -31,7 +31,7 @@ export interface MeshPart extends Part {
 
 /** What this machine knows about a peer. A peer with an outdated endpoint can still initiate the connection. */
 type Known = typeof STRANGER | typeof PEER | typeof FOUND
-export const STRANGER = 0
+const STRANGER = 0
 const PEER = 1
 const FOUND = 2
 

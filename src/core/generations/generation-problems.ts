@@ -6,7 +6,7 @@ import { generationOf, isGenerationFull, isOwnOrEarlierGeneration, planOf } from
 import { recordOf } from '../gossip/gossip.ts'
 import { departedOf, memberOf, nameOf } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
-import type { NextGeneration } from './state.ts'
+import { isDroppedByRecovery } from './generations.ts'
 
 export function generationProblems(state: NodeState, now: Millis): HostProblem[] {
   if (planOf(state) === null) return []
@@ -42,20 +42,13 @@ function conflict(state: NodeState, now: Millis): HostProblem[] {
       code: 'era.conflict',
       severity: 'error',
       message: `this cluster was recovered more than once, and has split into two generations (independent copies): this machine’s is ${own.slice(0, 12)}, the other ${list.sort().join(', ')}${who === '' ? '' : `: ${who}`}`,
-      hint: isDropped(state, begun)
+      hint: isDroppedByRecovery(state)
         ? 'both generations keep running, but the other one continues without this server: after `muster reset` here, this machine can join it as a new node'
         : begun === undefined
           ? 'both generations keep running, so choose one to keep. `muster recover` moves a machine from a replaced generation to the new one; after `muster reset`, any machine can join as a new node'
           : 'the other generation replaced this one, and both keep running: run `muster recover` here to follow it, or `muster reset` to join it as a new node',
     },
   ]
-}
-
-/** Whether a `muster recover` on other servers removed this server from the cluster. */
-const isDropped = ({ id }: NodeState, begun: NextGeneration | undefined): boolean => {
-  if (begun === undefined) return false
-  const { base, survivors } = begun.era.start
-  return memberOf(base.plan, id)?.role === 'server' && !survivors.includes(id)
 }
 
 function proposed(state: NodeState): HostProblem[] {

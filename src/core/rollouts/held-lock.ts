@@ -8,6 +8,7 @@ import { isKubernetes } from '../base/settings.ts'
 import { type Deadline, log, type Step } from '../base/step.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { planOf } from '../consensus/voters.ts'
+import { isDroppedByRecovery } from '../generations/generations.ts'
 import { wantsGuardedCommandPermit } from '../guarded-commands/phase.ts'
 import { askForPermits, hasDeclined, ownLock } from '../locks/permits.ts'
 import type { LockStep } from '../locks/state.ts'
@@ -29,7 +30,7 @@ export function tickHeldLock(step: Step): void {
   const isIdle = plan === null || state.blocked !== null || isRecalling(state)
   const rolloutStep = isIdle ? null : (act ?? osRolloutStepOf(plan, state.id))
   if (acts.result !== null && signedResult(acts.result).attempt !== rolloutStep?.attempt) acts.result = null
-  if (isIdle || act === null) {
+  if (isIdle || act === null || isObsoleteJoin(state, act)) {
     acts.asking = null
     acts.permitted = null
     return
@@ -43,6 +44,17 @@ export function tickHeldLock(step: Step): void {
   }
   askForPermits(step, plan, act, stepWanted(state, plan, act, now))
 }
+
+/**
+ * Whether the cluster was recovered without this server while it was joining etcd. Without a mesh, the server still
+ * reaches etcd, and would take its only learner slot again after each removal. An etcd voter keeps running, because etcd
+ * may need its vote to remove it. A server with a leader continues too, because any one server can claim a recovery.
+ */
+const isObsoleteJoin = (state: NodeState, { kind }: OwnLock): boolean =>
+  kind === 'join' &&
+  !state.distribution.voter &&
+  state.replication.leader === null &&
+  isDroppedByRecovery(state)
 
 function stepWanted(state: NodeState, plan: Plan, act: OwnLock, now: Millis): LockStep | null {
   // During a cluster shutdown, do not ask the servers to approve a disruptive operation. An approved reboot could
@@ -91,7 +103,7 @@ function report(step: Step, plan: Plan, act: OwnLock, kind: LockOutcome['act']):
 
 export function heldLockDeadlines(state: NodeState, now: Millis): Deadline[] {
   const act = ownLock(state)
-  if (act === null || state.blocked !== null || isRecalling(state)) return []
+  if (act === null || state.blocked !== null || isRecalling(state) || isObsoleteJoin(state, act)) return []
   const plan = planOf(state)
   if (state.acts.permitted === act.attempt || plan === null || stepWanted(state, plan, act, now) === null)
     return []
