@@ -5,6 +5,7 @@
 
 import { COMMAND_WAIT_MS, GUARDED_COMMAND_ASK_MS } from '../../src/core/base/timing.ts'
 import type { Effect } from '../../src/core/events.ts'
+import { REBOOT_MS } from '../engine/defaults.ts'
 import { randomFrom } from '../engine/random.ts'
 import type { World } from '../engine/world.ts'
 import type { Fault } from '../faults/list.ts'
@@ -29,7 +30,6 @@ export interface GuardedCommandPart {
 const RETRY_MS = 1_000
 const LOOK_MS = 500
 const LATE_MS = 45_000
-const REBOOT_MS = [3_000, 10_000, 30_000] as const
 
 interface GuardedCommand {
   readonly fault: GuardedCommandFault

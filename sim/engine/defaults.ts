@@ -33,3 +33,6 @@ export const NO_DATASTORE: DistributionFacts = {
   logIndex: null,
   problems: [],
 }
+
+/** How long a reboot may take. */
+export const REBOOT_MS = [3_000, 10_000, 30_000] as const

@@ -17,6 +17,7 @@ import { expectable, lacks, owes, told } from '../oracles/liveness.ts'
 import type { OwnFile } from '../seeds/differing-files.ts'
 import { type Counters, createCounters } from './counters.ts'
 import { type Keys, realKeymaker, sha256, symbolicKeymaker } from './crypto.ts'
+import { REBOOT_MS } from './defaults.ts'
 import { createQueue } from './queue.ts'
 import { type Random, randomFrom } from './random.ts'
 import type { Schedule } from './schedule.ts'
@@ -229,7 +230,12 @@ export async function runSchedule(
   const readyLast = new Map<Machine, number>()
   let isOver = false
   const lookWhetherReady = (): void => {
-    const { machines: wanted, excuse } = expectable(world)
+    // A rollout may reboot machines after the last fault. They are not lost, so the run is neither over nor exempt.
+    const rebooting = machines.filter(
+      ({ state, isDead, leftAt }) => state === null && !isDead && now - leftAt <= Math.max(...REBOOT_MS),
+    )
+    const { machines: wanted, excuse } =
+      rebooting.length > 0 ? { machines: rebooting, excuse: null } : expectable(world)
     lateExcuse = excuse
     const missing = world.neverQuiet
       ? longMissing(world, wanted, readyLast)

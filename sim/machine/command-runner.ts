@@ -6,6 +6,7 @@
 import { GUARDED_COMMAND_ASK_MS } from '../../src/core/base/timing.ts'
 import type { Effect } from '../../src/core/events.ts'
 import type { GuardedCommandOrder } from '../../src/core/plan/command-rollout.ts'
+import { REBOOT_MS } from '../engine/defaults.ts'
 import { randomFrom } from '../engine/random.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from './machine.ts'
@@ -21,7 +22,6 @@ export interface GuardedCommandRunnerPart {
 
 const RETRY_MS = 1_000
 const LATE_MS = 45_000
-const REBOOT_MS = [3_000, 10_000, 30_000] as const
 const CUT_SHORT = 'it did not come to its end'
 
 interface Turn {
@@ -60,6 +60,7 @@ export function createGuardedCommandRunnerPart(world: World, machine: Machine): 
   }
 
   const run = (one: Turn): void => {
+    if (one.isCancelled) world.oracles.violate(23, `${machine.name} starts a command of an aborted rollout`)
     one.isRunning = true
     const [how, ms = '0'] = one.order.words
     counters.add('ordered commands begun')

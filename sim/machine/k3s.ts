@@ -6,6 +6,7 @@
 import type { HostProblem } from '../../src/core/base/problem.ts'
 import { k3sVersion } from '../../src/core/kubernetes/settings.ts'
 import type { DistributionFacts, KubernetesOrder } from '../../src/core/plan/orders.ts'
+import { memoize } from '../engine/memoize.ts'
 import { randomFrom } from '../engine/random.ts'
 import type { World } from '../engine/world.ts'
 import type { Datastore } from './datastore.ts'
@@ -345,7 +346,8 @@ export function createK3s(world: World, machine: Machine): K3s {
   }
 }
 
-const textOf = (secret: Uint8Array | null): string => [...(secret ?? [])].join()
+const joined = memoize((bytes: Uint8Array): string => bytes.join())
+const textOf = (secret: Uint8Array | null): string => (secret === null ? '' : joined(secret))
 
 const isBad = ({ artefacts }: K3sOrder['settings']): boolean =>
   artefacts.some(({ sha256 }) => sha256 === BAD_CHECKSUM)

@@ -10,6 +10,7 @@ import type { OsFacts, OsOrder, OsRollout } from '../../src/core/plan/os.ts'
 import { majorityOf } from '../../src/core/plan/quorum.ts'
 import type { ServingOrder } from '../../src/core/serving/types.ts'
 import { recordedImageOf } from '../../src/host/os/rollout-step/facts.ts'
+import { REBOOT_MS } from '../engine/defaults.ts'
 import { randomFrom } from '../engine/random.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from './machine.ts'
@@ -38,7 +39,6 @@ const CHECK_MS = [500, 3_000, 15_000] as const
 const DRAIN_MS = [200, 3_000] as const
 /** Drain times for rollouts with a maintenance window, so that the window often closes mid-drain. */
 const SLOW_DRAIN_MS = [3_000, 30_000] as const
-const REBOOT_MS = [3_000, 10_000, 30_000] as const
 /** The simulated day. The time outside the window is long enough for a machine to decline its rollout step. */
 const DAY_MS = 150_000
 const NIGHT_MS = 60_000

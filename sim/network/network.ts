@@ -12,6 +12,7 @@ import { decodeMessage, encodeMessage, type Message, ProtocolError } from '../..
 import { limitsOfPeer, type PeerLimits } from '../../src/host/base/rate-limit.ts'
 import { NON_MEMBER_CONNECTIONS_MAX } from '../../src/host/net/p2p/connections/connection-limit.ts'
 import { AGE_MAX_MS, FRAMES_MAX } from '../../src/host/net/p2p/streams/send-queue.ts'
+import { memoize } from '../engine/memoize.ts'
 import { type Random, randomFrom } from '../engine/random.ts'
 import type { World } from '../engine/world.ts'
 import { createRelays } from './relays.ts'
@@ -115,6 +116,9 @@ interface Link {
   generation: number
   tryAt: number
 }
+
+const encodeOnce = memoize(encodeMessage)
+const decodeOnce = memoize(decodeMessage)
 
 export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean, size: number): Network {
   const endpoints: Endpoint[] = []
@@ -297,7 +301,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
       }
     }
     counters.add('messages')
-    lane.to.receive(lane.told, content instanceof Uint8Array ? decodeMessage(content) : content)
+    lane.to.receive(lane.told, content instanceof Uint8Array ? decodeOnce(content) : content)
   }
 
   const pump = (lane: Lane, epoch: number): void => {
@@ -383,7 +387,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
       corrupt(link, encodeMessage(message))
       return
     }
-    const content = encoded ? encodeMessage(message) : message
+    const content = encoded ? encodeOnce(message) : message
     const machine = world.machines[from]
     if (content instanceof Uint8Array && machine !== undefined) {
       world.oracles.bounds.carried(machine, content.length)

@@ -1,15 +1,8 @@
 /** Content hashes that are computed independently of the core. */
-import { hexOf, contentOf as saidBy } from '../engine/content-hash.ts'
+import { contentOf as hashOf, hexOf } from '../engine/content-hash.ts'
+import { memoize } from '../engine/memoize.ts'
 
-const known = new WeakMap<object, string>()
-
-export function contentOf(value: object): string {
-  const cached = known.get(value)
-  if (cached !== undefined) return cached
-  const name = hexOf(saidBy(value))
-  known.set(value, name)
-  return name
-}
+export const contentOf = memoize((value: object): string => hexOf(hashOf(value)))
 
 /** Shortens a hash for messages. */
 export const short = (text: string): string => text.slice(0, 8)

@@ -129,7 +129,8 @@ export function expectable(world: World): {
   if (plan.voters.length === 1 && on.some(isAlone))
     return { machines: [], excuse: 'the only server keeps an image that cuts it off' }
   const voters = plan.voters.filter((id) => alive.has(id))
-  if (voters.length * 2 <= plan.voters.length) return { machines: [], excuse: 'the servers were wiped' }
+  if (voters.length * 2 <= plan.voters.length)
+    return { machines: [], excuse: 'too many servers are lost or need an operator' }
   // A signed voter change cannot be withdrawn, even if the new voters can no longer certify it.
   const next = able
     .flatMap(({ disk }) => disk.durable?.voting.accepted ?? [])

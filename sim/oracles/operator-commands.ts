@@ -102,7 +102,10 @@ export function createCommandLog(violate: Violate, world: () => World): CommandL
       const { now } = world()
       const of = heard.get(index) ?? new Map<NodeId, number[]>()
       heard.set(index, of)
-      of.set(from, [...(of.get(from) ?? []).filter((at) => now - at < REMEMBERED_MS), now])
+      const times = of.get(from) ?? []
+      of.set(from, times)
+      times.push(now)
+      while (now - (times[0] ?? now) >= REMEMBERED_MS) times.shift()
     },
     approved: new Set(),
     approvedAsServers: new Set(),
