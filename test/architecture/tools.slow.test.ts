@@ -57,7 +57,7 @@ const plants: readonly PlantedViolation[] = [
     'a module of Node without node:': ["import 'fs'", /useNodejsImportProtocol/],
     'half a cycle': ["import { b } from './its-other-half.ts'\nexport const a = b", /noImportCycles/],
     'its other half': ["import { a } from './half-a-cycle.ts'\nexport const b = a", /noImportCycles/],
-    'a format': ['export const a = "b";', /format/],
+    'bad formatting': ['export const a = "b";', /format/],
   } as const).map(([what, [text, expected]]) => plant(LINT, what, 'src/host', text, expected)),
   plant(
     UNUSED,
@@ -122,7 +122,7 @@ describe('npm run check', () => {
     expect(stages).toEqual(expect.arrayContaining([TYPES, CORE, LINT, UNUSED, tests]))
   })
 
-  it.for(plants)('fails in $tool for the violation planted in $path', ({ tool, path, expected }) => {
+  it.for(plants)('fails in `$tool` for the faulty file $path', ({ tool, path, expected }) => {
     const lines = (output.get(tool) ?? '').split('\n').filter((line) => line.includes(path))
     expect(lines.join('\n')).toMatch(expected)
   })

@@ -110,7 +110,7 @@ itIfLong('a trial boot tolerates one power cut, and falls back after a second', 
   expect(twice).toMatchObject({ version: 'v1', status: { fallback: { reason: 'died' } } })
 })
 
-itIfLong('a rollback persists across reboots', async () => {
+itIfLong('an OS rollback persists across reboots', async () => {
   await using on = await machine()
   await armed(on, v2)
   await on.reboot()

@@ -121,11 +121,11 @@ it(
     const holder = holderIn(formed)
     poller.begin()
     await holder?.cutPower()
-    await until('the client notices', () => poller.answers.failed > 0, waitOptions)
+    await until('a request fails', () => poller.answers.failed > 0, waitOptions)
     await answered()
     expectShortGaps('power cut of its holder')
     await operator.until(
-      'another machine has it',
+      'the shared address moves',
       (status) => ![holder, undefined].includes(holderIn(status)),
     )
     await holder?.powerOn()

@@ -21,7 +21,7 @@ export const SPARE_GIB = 8
 export const SLOW_MS = 3 * 3_600_000
 /** The guest's clock counts instructions, so that no timeout of systemd or immucore depends on this computer's load. */
 const OWN_TIME = ['-icount', 'shift=2']
-/** Where the machine has a second disk with the images. */
+/** The mount point of the second disk, which contains the images. */
 const STICK = '/run/stick'
 
 /** The token comes from `kairosctl generate-token`. k3s is disabled, because it is too slow under emulation. */

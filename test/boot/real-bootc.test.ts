@@ -40,7 +40,7 @@ const OWN_TIME = ['-icount', 'shift=1']
 const ORDER = '--accept-downtime --yes'
 
 const base = fileIn(process.env, 'BOOTC_ROOT', constants.R_OK)
-if (base === null) leaveOut('the real bootc', 'BOOTC_ROOT')
+if (base === null) leaveOut('a machine with the real bootc', 'BOOTC_ROOT')
 else describe('the real bootc', { timeout: SLOW_MS }, () => runScenario(base))
 
 function put(tree: string, path: string, text: string, mode = 0o644): void {

@@ -6,7 +6,7 @@ import { describe, expect, it } from 'vitest'
 import { HELP_GROUPS } from '../../src/cli/framework/help-groups.ts'
 import { documentOf, run, Screen, VERSION } from './run.ts'
 
-describe('an unknown command', () => {
+describe('the CLI with an unknown command', () => {
   it.each([
     ['statsu', 'did you mean status?'],
     ['Status', 'did you mean status?'],
@@ -20,7 +20,7 @@ describe('an unknown command', () => {
       'the commands are up, status, top, doctor, token, config, node, run, lock, rollout, upgrade',
     ],
     ['weather', 'the commands are'],
-  ])('%s exits with 2 and suggests valid commands', async (command, words) => {
+  ])('exits with 2 for `muster %s`, and suggests valid commands', async (command, words) => {
     for (const argv of [[command], [command, '--image', 'x'], [command, 'list']]) {
       const { code, stdout, stderr } = await run(argv)
       expect([code, stdout]).toEqual([2, ''])
@@ -39,7 +39,7 @@ describe('an unknown command', () => {
     [['node', 'aprove'], 'unknown command node aprove', 'did you mean approve?'],
     [['lock', 'start'], 'unknown command lock start', 'list, break'],
     [['rollout', 'stop'], 'unknown command rollout stop', 'status, pause, resume, abort, rollback'],
-  ])('%j exits with 2 and suggests valid subcommands', async (argv, message, hint) => {
+  ])('exits with 2 for the arguments %j, and suggests valid subcommands', async (argv, message, hint) => {
     const { code, stderr } = await run(argv)
     expect(code).toBe(2)
     expect(stderr).toContain(message)
@@ -55,7 +55,7 @@ describe('an unknown command', () => {
   })
 })
 
-describe('a misplaced or missing option', () => {
+describe('a misplaced or missing CLI option', () => {
   it.each([
     [['--json', 'status'], '--json must come after the command name', '`muster status --json`'],
     [

@@ -212,7 +212,7 @@ describe('the shared address of a remote cluster', () => {
     }
   }
 
-  it('is learned from the cluster, and reaches whichever member holds it', async () => {
+  it('is saved in the CLI context, and reaches whichever member holds it', async () => {
     const { type, key, member, contexts } = await met()
     expect(addressesIn(contexts)).toEqual([member.address])
     const holder = await startMember(portOf(member), SHARED)

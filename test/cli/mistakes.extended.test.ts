@@ -77,7 +77,7 @@ it('`config set address --dry-run` does not save the new shared address in the C
   expect(readFileSync(contexts, 'utf8')).not.toContain('192.0.2.77')
 })
 
-it('a configuration file without a token or a distribution is valid, and applies to a cluster without Kubernetes', async () => {
+it('for `config apply`, a configuration file without a token or a distribution is valid, and applies to a cluster without Kubernetes', async () => {
   const { muster, daemon } = await shop()
   const file = join(lab().directory, 'common.yaml')
   writeFileSync(file, 'muster: {replace_after: 15m}\n')

@@ -187,7 +187,7 @@ describe('muster lock', () => {
   })
 })
 
-describe('config apply', () => {
+describe('muster config apply', () => {
   const own = makeToken(new Uint8Array(32).fill(7), 3, 'shop-12', null)
   const text = encodeToken(own)
   const file = (more: string, token = `token: ${text}`): string => {

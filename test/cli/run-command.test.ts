@@ -216,18 +216,21 @@ describe('muster run', () => {
   it.each([
     [0, 123],
     [7, 7],
-  ])('turns exit code %i into %i if a serving check fails after the command', async (exitCode, expected) => {
-    await giving()
-    const { daemon } = lab()
-    const failed = 'the dns check fails: timeout'
-    const nodes = readyStatus().nodes.map((node) => ({ ...node, serving: { failed } }))
-    daemon.onGuardedCommand = (report) => {
-      if ('code' in report) daemon.current = { ...readyStatus(), nodes }
-    }
-    const ran = await lockRun(script(`exit ${exitCode}`), {}, '--json')
-    expect(ran).toMatchObject({ code: expected, stderr: expect.stringContaining(failed) })
-    expect(documentOf(ran)).toEqual({ act: 7, exitCode, returned: true, failedCheck: failed })
-  })
+  ])(
+    'exits with $1 if the command exits with $0 and a health check then fails',
+    async (exitCode, expected) => {
+      await giving()
+      const { daemon } = lab()
+      const failed = 'the dns check fails: timeout'
+      const nodes = readyStatus().nodes.map((node) => ({ ...node, serving: { failed } }))
+      daemon.onGuardedCommand = (report) => {
+        if ('code' in report) daemon.current = { ...readyStatus(), nodes }
+      }
+      const ran = await lockRun(script(`exit ${exitCode}`), {}, '--json')
+      expect(ran).toMatchObject({ code: expected, stderr: expect.stringContaining(failed) })
+      expect(documentOf(ran)).toEqual({ act: 7, exitCode, returned: true, failedCheck: failed })
+    },
+  )
 
   it('times out and reports the held lock if the node stays unhealthy after the command', async () => {
     await giving()
@@ -274,7 +277,7 @@ describe('muster run', () => {
     [[], ['x'.repeat(5_000)], 'more than 4096 characters'],
     [[], [''], 'the command is empty'],
   ])(
-    'with --all and %j rejects a command or timeout that exceeds the limits',
+    'with --all rejects an invalid command or timeout with the error "$2"',
     async (options, words, message) => {
       await lab().start()
       const { code, stderr } = await lockRun(words, {}, '--all', ...options)

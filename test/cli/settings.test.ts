@@ -373,7 +373,7 @@ describe('muster config apply', () => {
     })
   })
 
-  it('mentions a k3s restart only for the choice that causes one', async () => {
+  it('warns about a k3s restart only for the prompt option that causes one', async () => {
     const images = `, images: [{name: shop.tar, checksum: ${OTHER}}]`
     const kept = await config(['apply', '--keep', file(images)], { isInteractive: true, stdin: 'n\n' })
     expect(kept.stderr).toContain('distribution.images')

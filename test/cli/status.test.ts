@@ -122,7 +122,7 @@ describe('muster status --wait', () => {
     ['ready', 'blocked'],
     ['blocked', 'ready'],
     ['blocked', 'leaving'],
-  ] as const)('does not accept a node that is %s when waiting for %s', async (stage, wanted) => {
+  ] as const)('does not return for a node in the stage "%s" when waiting for "%s"', async (stage, wanted) => {
     await lab().start()
     const ready = readyStatus()
     lab().daemon.current = { ...ready, self: { ...ready.self, stage } }

@@ -200,7 +200,7 @@ describe('muster --cluster NAME upgrade FILE', () => {
   })
 
   it.each([
-    ['a text', () => written('shop.yaml', `token: ${TOKEN}`), /shop.yaml is a text/],
+    ['a text file', () => written('shop.yaml', `token: ${TOKEN}`), /shop.yaml is a text/],
     ['an empty file', () => written('empty.img', ''), /is empty/],
     ['a missing file', () => join(work, 'shop-13.img'), /shop-13.img does not exist/],
     ['a directory', () => work, /is not a file/],
@@ -211,7 +211,7 @@ describe('muster --cluster NAME upgrade FILE', () => {
       /unpack it first/,
     ],
     [
-      'other bytes',
+      'random binary data',
       () => written('noise', Buffer.concat([Buffer.alloc(2_048), randomBytes(99)])),
       /cannot use an image from a file of this type/,
     ],
@@ -311,7 +311,7 @@ describe('muster upgrade --with-config', () => {
 
   it.each([
     [
-      'another cluster’s file',
+      'another cluster’s cloud-config',
       () => diskWith('', 'other'),
       'network settings of other, but this cluster’s network is',
     ],
@@ -321,7 +321,7 @@ describe('muster upgrade --with-config', () => {
       'must not be uploaded',
     ],
     ['a disk image built by 0.2.0', async () => at('shop-12.img'), 'of this release'],
-    ['a container', async () => 'docker://registry.example.org/os:2', 'requires a disk image'],
+    ['a container image', async () => 'docker://registry.example.org/os:2', 'requires a disk image'],
   ])('refuses %s before it sends anything', async (_, image, words) => {
     expect((await upgrade(await image(), '--with-config', '--yes')).stderr).toContain(words)
     expect([offsets, targets()]).toEqual([[], []])

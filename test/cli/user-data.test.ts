@@ -91,7 +91,7 @@ write_files:
     ['only partly checked', 'muster:\n  token: {{ token }}\n'],
     ['covers only the installation', `#cloud-config\napt: {proxy: "http://proxy.example"}\n${BLOCK}`],
     ['no-break spaces', BLOCK.replaceAll(' ', '\u00a0')],
-  ])('succeeds for questionable input, with the warning "%s"', async (warning, text) => {
+  ])('succeeds for questionable input, with a warning that contains "%s"', async (warning, text) => {
     expect(await userData(text)).toMatchObject({ code: 0, stderr: expect.stringContaining(warning) })
   })
 

@@ -203,7 +203,7 @@ describe('distribution.kind', () => {
   })
 
   it.each(['etcd', 'none'])(
-    '%s rejects k3s keys, and still reserves the Kubernetes address ranges',
+    '"%s" rejects k3s keys, and still reserves the Kubernetes address ranges',
     (kind) => {
       const text = (line: string): string => `${without}  distribution: {kind: ${kind}${line}}\n`
       expect(errorsIn(text(', version: v1.33.10+k3s1, args: []'))).toEqual([

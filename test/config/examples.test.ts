@@ -82,7 +82,7 @@ const EXPECTED: Readonly<Record<string, unknown>> = {
 }
 
 describe('the example configurations', () => {
-  it('each have an expected result in this test', () => {
+  it('are all covered by this test file', () => {
     expect(EXAMPLES.sort()).toEqual(Object.keys(EXPECTED).sort())
   })
 

@@ -169,7 +169,7 @@ describe('translating a Kairos cloud-config', () => {
     expect(effect(key, value)).toEqual(what)
   })
 
-  it('has a test case for every key', () => {
+  it('has a test case for every Kairos key', () => {
     expect([...new Set(CASES.map(([key]) => key))].sort()).toEqual(KAIROS_TABLE.map(({ key }) => key).sort())
   })
 
@@ -297,7 +297,7 @@ describe('Kairos’ p2p block', () => {
   })
 })
 
-describe('current Kairos key names', () => {
+describe('Kairos’ current cloud-config keys', () => {
   const p2p = (rest: string): NodeConfig => readText(`p2p: {network_token: ${EDGEVPN}, ${rest}}`)
 
   it('are equivalent to their older spellings', () => {

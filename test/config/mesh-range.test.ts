@@ -10,7 +10,7 @@ describe('the mesh CIDR', () => {
     '192.168.77.0/24',
     '100.64.0.0/10',
     '10.44.0.0/14',
-  ])('may be %s', (cidr) => {
+  ])('is accepted if it is %s', (cidr) => {
     expect(cidrError(cidr)).toBeNull()
     expect(isPrivate(cidr)).toBe(true)
   })
@@ -27,7 +27,7 @@ describe('the mesh CIDR', () => {
     ['127.0.0.0/8', /^overlaps with 127\.0\.0\.0\/8/],
     ['169.254.7.0/24', /^overlaps with 169\.254\.0\.0\/16/],
     ['224.1.0.0/16', /^overlaps with 224\.0\.0\.0\/4/],
-  ])('must not be %s', (cidr, error) => {
+  ])('is rejected if it is %s', (cidr, error) => {
     expect(cidrError(cidr)).toMatch(error)
   })
 

@@ -159,7 +159,7 @@ describe('reading a configuration file', () => {
 })
 
 describe('any settings that pass validation', () => {
-  it('are within the bounds that the core relies on', () => {
+  it('are within the limits that the consensus code assumes', () => {
     fc.assert(
       fc.property(document, (data) => {
         const block = typeof data.muster === 'object' ? data.muster : {}

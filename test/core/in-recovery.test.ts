@@ -60,7 +60,7 @@ describe('for a machine in the recovery system', async () => {
   const leader = leaderOf(world)
   const heartbeat = sent(leader, 'lead').at(-1) ?? expect.fail('it leads')
 
-  test('incoming messages are ignored, and a new connection triggers a recovery report', () => {
+  test('incoming peer messages are ignored, and each new peer is told that the machine is in recovery', () => {
     const steps = [machine, other].map((actor) => copyOf(actor, world.now).step())
     expect(steps.map((step) => isAboutRecovery(step, leader.id, heartbeat))).toEqual([true, false])
     expect(steps.map(announceRecovery)).toEqual([true, false])

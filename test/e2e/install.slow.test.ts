@@ -115,7 +115,7 @@ it(
 )
 
 it.each(['reading the disk', IS_SERVING])(
-  '`image serve` cleans up when it is stopped at "%s"',
+  '`image serve` deletes its temporary files if it is stopped after it prints "%s"',
   async (moment) => {
     const files = () => [
       ...readdirSync(directory),

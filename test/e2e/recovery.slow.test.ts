@@ -102,7 +102,7 @@ it('repeating `snapshot recover` does not restore again', async () => {
   expect((await historyOf(cluster.host(3))).filter(({ cause }) => cause === 'restore')).toHaveLength(1)
 })
 
-it('`snapshot recover --dry-run` with another backup does not change the report of a finished recovery', async () => {
+it('`snapshot recover --dry-run` with another backup does not change the saved report of a finished recovery', async () => {
   const host = cluster.host(3)
   expect(await muster(host, 'snapshot recover empty --keep-settings --dry-run --json')).toContain(
     '--keep-settings was given',

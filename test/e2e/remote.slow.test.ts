@@ -79,13 +79,13 @@ it('remote access works through the life of an operator key, from creation to re
   expect((await type('--cluster', 'looks', 'node', 'remove', second.name, '--yes')).exitCode).toBe(1)
 
   await cluster.lab.powerOff(first)
-  await untilSeen(members.slice(1), 'the others miss it', async () =>
+  await untilSeen(members.slice(1), 'the machine is unreachable', async () =>
     (await done(type('--cluster', 'shop', 'status'))).includes('2 of 3 machines') ? true : undefined,
   )
   expect(await done(type('sites'))).toMatch(/shop .*2 of 3/)
 
   await done(second.muster(['operator', 'remove', operator, '--yes']))
-  await untilSeen(members.slice(1), 'no member heeds the key any more', async () => {
+  await untilSeen(members.slice(1), 'every member rejects the key', async () => {
     const { stderr } = await type('--cluster', 'shop', 'status')
     return stderr.includes('was removed') ? true : undefined
   })

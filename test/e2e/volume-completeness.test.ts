@@ -58,7 +58,7 @@ it('a volume backup counts hard links once, and restores a sparse file or warns 
   expect(await rig.sh('stat -c "%s %b" index', await rig.restore(saved.snapshot))).toBe(`${33 * 2 ** 20} 0`)
 })
 
-it('a volume backup reports an empty dump, and a snapshot that restic cannot read', async () => {
+it('a volume backup reports an error for an empty database dump, and a snapshot that restic cannot read', async () => {
   await using rig = await createRig({ size: '64M' })
   const { path, repository } = rig
   const method = { kind: 'dump', command: '' } as const

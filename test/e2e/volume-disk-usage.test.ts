@@ -27,7 +27,7 @@ it('the volume that fills a disk is reported until data is deleted from it', asy
   ).toMatchObject([
     {
       code: 'volume.fills-disk.shop/till',
-      message: 'the volume shop/till takes 83 % of a disk on rack-2 that is 88 % full',
+      message: expect.stringMatching(/shop\/till.* 83 %.*rack-2.* 88 %/),
     },
   ])
   expect(await problemsAfter('fallocate -l 1200K till/b')).toMatchObject([

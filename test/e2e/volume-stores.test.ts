@@ -96,7 +96,7 @@ it('the S3 client and restic both use the proxy in ALL_PROXY', async () => {
   await expect(refused).rejects.toThrow('Access violation')
 })
 
-it('a recovery preview reads the lost cluster’s repositories with the key from its datastore backup', async () => {
+it('a disaster recovery preview reads the lost cluster’s restic repositories with the key from its datastore backup', async () => {
   const [volume, folder] = [testDirectory(), directoryStore('folder', testDirectory(), () => 'usb')]
   await execa('touch', ['books'], { cwd: volume })
   const repository = await folder.findOrCreate('lost key', 'shop/till', PACE)

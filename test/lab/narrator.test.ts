@@ -70,7 +70,7 @@ const quiet = [
   [one, status('id-one')],
 ] as const
 
-it('the demo narrator prints each change once, and uses lab host names for nodes with the same name', () => {
+it('the demo’s progress log prints each change once, and uses lab host names for nodes with the same name', () => {
   const lines = narrate(...quiet, [one, status('id-one')])
   expect(lines).toHaveLength(2)
   expect(lines[1]).toBe(
@@ -79,7 +79,7 @@ it('the demo narrator prints each change once, and uses lab host names for nodes
   )
 })
 
-it('the demo narrator hides transient problems, and prints the start and end of lasting ones', () => {
+it('the demo’s progress log hides transient problems, and prints the start and end of lasting ones', () => {
   const unhealthy = status('id-one', { problems: [unresponsive] })
   expect(narrate(...quiet, [one, unhealthy], [one, status('id-one')]).slice(2)).toEqual([])
   expect(
@@ -97,7 +97,7 @@ it('the demo narrator hides transient problems, and prints the start and end of 
   ])
 })
 
-it('the demo narrator prints a wait reason only once if several hosts share it', () => {
+it('the demo’s progress log prints a wait reason only once if several hosts share it', () => {
   const waits = (id: string) => status(id, { waitingFor: ['a third machine (since yesterday)'] })
   const polls = Array.from(
     { length: 5 },
@@ -112,7 +112,7 @@ it('the demo narrator prints a wait reason only once if several hosts share it',
   ])
 })
 
-it('the demo narrator reports that a host responds again, followed only by what changed', () => {
+it('the demo’s progress log reports that a host responds again, followed only by what changed', () => {
   const moved = status('id-one', { self: { ...status('id-one').self, stage: 'meshing' } })
   expect(narrate(...quiet, [one, null], [one, moved]).slice(2)).toEqual([
     '   2.00 s  node-1    does not answer',

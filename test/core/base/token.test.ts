@@ -224,7 +224,7 @@ describe('keys derived from a token', () => {
     expect(key.slice(0, 12)).not.toBe(mdnsTag.slice(2, 14))
   })
 
-  test('depend on every part of a Kairos token', () => {
+  test('depend on every secret field of a Kairos (EdgeVPN) token', () => {
     const one = deriveKeys(foreignToken(['a', 'b'], null, 'kairos')).networkId
     expect(deriveKeys(foreignToken(['a', 'c'], null, 'kairos')).networkId).not.toBe(one)
     expect(deriveKeys(foreignToken(['ab', ''], null, 'kairos')).networkId).not.toBe(one)

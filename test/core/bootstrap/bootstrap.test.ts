@@ -161,7 +161,7 @@ describe('bootstrap', () => {
     expect(lastOf(a, 'promise').promise.candidate).toBe(b.id)
   })
 
-  test('gets no promise from a machine with a pinned token', async () => {
+  test('gets no promise from a machine whose token is pinned to a cluster', async () => {
     const pin = (await createWorld({ count: 1 })).actor(0).settings.networkId
     const world = await createWorld({ count: 3, settings: (i) => (i === 2 ? { pin } : {}) })
     world.pass(60_000)
@@ -307,7 +307,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     expect(geneses(world).size).toBe(1)
   })
 
-  test('lists the earlier terms in which it was proposed, once another candidate adopts it', async () => {
+  test('records the earlier terms in which it was proposed, once another candidate adopts it', async () => {
     const { world } = await halfAccepted(1)
     world.until(() => geneses(world).size > 0)
     const adopter = world.actors.find((actor) => logged(actor, 'founding.adopt').length > 0)

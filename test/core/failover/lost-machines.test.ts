@@ -77,7 +77,7 @@ test('the leader checks for failed machines only every four seconds while all ar
 })
 
 describe('an unreachable machine', () => {
-  test('is marked as failed after failover_after, and the request is renewed twice a second until it returns', () => {
+  test('is marked as failed after failover_after, and the mark is refreshed twice a second until it returns', () => {
     const own = without(agent)
     own.after(19_900)
     expect(own.effects).toEqual([])
@@ -161,7 +161,7 @@ describe('servers’ reports that a machine is unreachable', () => {
     expect(own.after(100)).toBe(0)
   })
 
-  test('do not count for a machine that became suspect after the probe request', () => {
+  test('do not count for a machine that stopped responding only after the leader asked for the probe', () => {
     const own = without(agent)
     own.after(1_000)
     own.unanswered.add(agents[1].id)
@@ -182,7 +182,7 @@ describe('failover requires half of the machines to be reachable', () => {
     expect(own.after(21_000)).toBe(3)
   })
 
-  test('and checks this again if the suspect briefly returned while the leader was busy', () => {
+  test('and checks this again if the unreachable machine briefly returned while the leader was busy', () => {
     const own = without(agent)
     expect(own.after(21_000)).toBe(1)
     own.unanswered.clear()
@@ -193,7 +193,7 @@ describe('failover requires half of the machines to be reachable', () => {
   })
 })
 
-test('a new leader counts downtime from before the election only for the previous leader', () => {
+test('for failover, a new leader counts downtime from before its election only for the previous leader', () => {
   const own = without(third, agent)
   const { replication } = own.state
   const leadership = replication.leadership ?? expect.fail('it leads')

@@ -30,7 +30,7 @@ function show(world: TestWorld, to: Actor, from: NodeId, era: Digest | null): vo
 
 const wait = (world: TestWorld, ms: number): void => world.pass(ms + 1_000)
 
-describe('a different cluster generation advertised by a member', () => {
+describe('a different cluster generation that another member advertises', () => {
   test('is reported as era.conflict until shortly after that member disconnects', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
@@ -49,7 +49,7 @@ describe('a different cluster generation advertised by a member', () => {
     expect(isTold()).toBe(false)
   })
 
-  test('is requested periodically until it is received', async () => {
+  test('makes the node request that generation’s proof periodically until it arrives', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     const start = startOf(left, { survivors: [left.id, other.id].sort() })
@@ -169,7 +169,7 @@ describe('a server that has confirmed a quorum recovery', () => {
     expect(told()).toEqual(before)
   })
 
-  test('stays blocked throughout if its disk was moved to another machine', async () => {
+  test('stays blocked during the recovery if its disk was moved to another machine', async () => {
     const { world, left, gone, id, confirm } = await leaving()
     const [other, third] = gone
     world.switchOff(left)

@@ -104,7 +104,7 @@ describe('the survey of members before a quorum recovery', () => {
     expect(proposed(found({ blocked: 'node.cloned' })).survivors).toEqual(['host-0'])
   })
 
-  test('takes the next mesh address from servers’ replies, and ignores non-members', async () => {
+  test('takes the next free mesh address from servers’ replies, and ignores non-members', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     const { nextAddress } = planIn(left).plan
@@ -228,7 +228,7 @@ describe('in a quorum recovery, the datastore', () => {
     expect(sources).toEqual([left.id, third.id, second.id])
   })
 
-  test('causes a warning if its initialisation was never recorded, unless it is external', async () => {
+  test('causes a warning in the preview if its initialisation was never recorded, unless it is external', async () => {
     const { world, left, datastore, settings } = await etcdWithoutQuorum()
     const unknown = 'no datastore is known'
     datastore({ clusterId: null, made: 0, members: [], initialiser: left.id })
@@ -287,7 +287,7 @@ describe('the preview of a quorum recovery', () => {
 })
 
 describe('confirming a quorum recovery', () => {
-  test('works only for the last eight proposals', async () => {
+  test('is accepted only for one of the last eight recovery proposals', async () => {
     const { world, left } = await lostQuorum()
     const ids = Array.from({ length: 9 }, () => proposed(survey(world, left)).id)
     const [first = ELSEWHERE, second = ELSEWHERE] = ids

@@ -16,7 +16,7 @@ async function lacking(more: Partial<WorldOptions> = {}) {
   return { world, agent, server, other, era }
 }
 
-test('an agent accepts its secret only from a server, for the current generation, and encrypted for itself', async () => {
+test('an agent accepts its join secret only from a server, for the current generation, and encrypted for itself', async () => {
   const { world, agent, server, other, era } = await lacking()
   world.drop = () => true
   agent.state.durable = { ...agent.state.durable, agentSecret: null }

@@ -113,7 +113,7 @@ describe('replacing', () => {
 })
 
 describe('a cluster command', () => {
-  test('is refused if the leader’s resolved target does not match the given name or ID', async () => {
+  test('is refused if the node that the leader selected does not match the name or ID in the command', async () => {
     const { plan, agent, server, causeOf, result } = await setUp()
     for (const word of [agent.name, agent.id.slice(0, 6)]) {
       expect(result(plan, causeOf({ verb: 'remove', node: word }, [agent.id]))).toHaveProperty('departed')

@@ -46,7 +46,7 @@ describe('a joint-consensus vote', () => {
     expect(outcome(joint, 'ad', 'be')).toBe('open')
   })
 
-  test('includes each voter once', () => {
+  test('lists a voter only once even if it is in both voter sets', () => {
     expect(everyVoter(joint)).toEqual(ids('abcde'))
   })
 })

@@ -111,7 +111,7 @@ describe('servers accept a cluster command', () => {
     expect(beside(others(AT - COMMAND_WINDOW - 1))).toMatchObject({ commands: [{ id: NUMBER, index: AT }] })
   })
 
-  test('only if its target matches the named node among the attached records', () => {
+  test('only if the node that it affects is the node that the operator named', () => {
     const { plan, agent, spare, recordOf } = here
     const records = [recordOf(spare), recordOf(agent)]
     const approve: Command = { verb: 'approve', node: agent, as: 'agent' }
@@ -261,7 +261,7 @@ describe('servers’ validation of settings and rollout commands', () => {
     })
   })
 
-  test('accepts only rollout commands that the rollout in progress supports', () => {
+  test('accepts only the rollout subcommands that apply to the kind of rollout in progress', () => {
     const { plan, settings } = here
     const steered = (on: Plan, to: 'pause' | 'resume' | 'rollback' | 'limit', limits = {}) =>
       execute(on, asked({ verb: 'rollout', to, limits }))

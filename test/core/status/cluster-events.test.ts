@@ -317,7 +317,7 @@ describe('cluster events', () => {
     expect(watcher.events()).toEqual(['problem.gone'])
   })
 
-  it('report a blocked machine from that machine only', () => {
+  it('about a fatal problem on one machine are emitted only by that machine', () => {
     const watcher = new Watcher()
     watcher.look()
     const cloned = problem({
@@ -406,7 +406,7 @@ it('a cluster-wide problem is one shared event, even if members notice it at sli
   expect(idsOfSame(over[0]?.id ?? '')).toContain(`${second[0]?.id}:over`)
 })
 
-it('each stale volume copy that was moved aside produces exactly one event', () => {
+it('each outdated copy of a volume that muster moved aside produces exactly one cluster event', () => {
   const watcher = new Watcher()
   watcher.look()
   watcher.change({

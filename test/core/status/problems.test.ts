@@ -56,7 +56,7 @@ describe('the status field waitingFor', () => {
     expect(statusIn(quiet, quiet.actor(0)).self.stage).toBe('ready')
   })
 
-  test('names the operator if the node is blocked', async () => {
+  test('says that the node waits for an operator if a fatal problem blocks it', async () => {
     const world = await createWorld({ count: 1, ephemeral: () => 'it is a tmpfs' })
     expect(waits(world, world.actor(0))).toContain('an operator (see problems)')
     expect(problem(world, world.actor(0), 'state.ephemeral').message).toContain('it is a tmpfs')

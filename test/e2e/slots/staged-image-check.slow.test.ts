@@ -159,7 +159,7 @@ it('an OS image is rejected if it lacks the update tool that muster needs to con
   expect(await check(root, { tool: 'cat' })).toBeNull()
 })
 
-it('a check that also fails on the running system does not reject the new image', async () => {
+it('an OS image check that also fails on the running system does not reject the new image', async () => {
   const root = rootWith('exit 1', false)
   expect(await check(root, { here: 'idle\n' })).toMatch(/does not start/)
   expect(await check(root, { here: 'idle\nends\n' })).toBeNull()

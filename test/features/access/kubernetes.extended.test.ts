@@ -58,7 +58,7 @@ it.each([
   },
 )
 
-it('a reader may read pod logs only outside kube-system, and nowhere once the binding has no subjects', async () => {
+it('a reader key may read pod logs only outside kube-system, and nowhere once the binding has no subjects', async () => {
   const site = await startSite()
   const items = ['kube-system', 'shop'].map((name) => ({ metadata: { name } }))
   site.objects.set('/api/v1/namespaces?fieldSelector=status.phase=Active', { items })
@@ -78,7 +78,7 @@ it('a reader may read pod logs only outside kube-system, and nowhere once the bi
   })
 })
 
-it('the credential plugin keeps an edited role binding, works while the API server is down, and refuses a removed key', async () => {
+it('the kubectl credential plugin keeps an edited role binding, works while the API server is down, and refuses a removed key', async () => {
   const site = await startSite()
   site.objects.set(`${BINDINGS}/muster:readers`, { subjects: [] })
   await credentialOf(site, 'reader')
@@ -103,7 +103,7 @@ it('a client-supplied user name is sanitised so that it cannot contain a group o
   expect(nameFor(`12D3KooW${'a'.repeat(44)}`)).toHaveLength(40)
 })
 
-it('certificate requests are rate-limited per key', async () => {
+it('requests for Kubernetes client certificates are rate-limited per operator key', async () => {
   const site = await startSite()
   const route = site.member.daemon.featureRoutes().find(({ path }) => path.endsWith('/credential'))
   const reader = { id: site.keys.reader.id, role: 'reader' } as const

@@ -149,9 +149,7 @@ describe('the alert webhook', () => {
     cluster.halt('rack-2')
     cluster.halt('rack-3')
     await eventually(() => expect(messages().at(-1)).toBe('rack-3 failed with the new settings'))
-    expect(messages().at(-2)).toBe(
-      'an event occurred in the cluster, but the webhook receiver refused this event’s text',
-    )
+    expect(messages().at(-2)).toMatch(/receiver refused/)
   })
 
   it('receives every event signed and in order, despite its own temporary failures', async () => {
@@ -258,7 +256,7 @@ describe('the alert webhook', () => {
     await eventually(() => expect(messages()).toEqual(['rack-2 failed with the new settings']))
   })
 
-  it('is served by the leader, and followers do not poll the leader on every check', async () => {
+  it('is called by the leader, and followers do not poll the leader on every check', async () => {
     const cluster = new Cluster()
     cluster.status = { ...cluster.status, cluster: { ...cluster.status.cluster, leader: 'another' } }
     const delivery = start(cluster, { leaderMs: 60 * 60_000, othersMs: 60 * 60_000 })

@@ -73,7 +73,7 @@ describe('`muster app apply` of a chart, without the Helm CLI,', () => {
     await lab().start()
   })
 
-  it('names the app after the chart, and sends the manifest that a cloud-config gives', async () => {
+  it('names the app after the chart, and sends the same HelmChart as a cloud-config entry would', async () => {
     const { stdout } = await apply(
       file('download.tgz', ARCHIVE),
       '--values',
@@ -92,7 +92,7 @@ describe('`muster app apply` of a chart, without the Helm CLI,', () => {
     expect(valuesOf(text)[1]).toHaveProperty('spec.timeout', '1800000ms')
   })
 
-  it('shares its checks with `muster config`', async () => {
+  it('validates the chart in the same way as `muster config`', async () => {
     const entry = file('till-1.5.0.tgz', ARCHIVE)
     const { stderr } = await run([
       'config',

@@ -78,7 +78,7 @@ describe('an uploaded container image', () => {
     expect(unusedArchives(recordVersions(SIX, seen), seen, [])).toEqual([])
   })
 
-  it('stays with its version when its tag is uploaded again, and applying the new build adds a version', () => {
+  it('stays with its app version when its tag is uploaded again, and applying the new build adds a version', () => {
     const [first, second] = [upload('a'), upload('a', 'rebuilt')]
     const uploaded = recorded(plan(1, 'a', [first]), plan(2, 'a', [first, second], { index: 1 }))
     expect(sumsOf(uploaded)).toEqual([first.sha256])

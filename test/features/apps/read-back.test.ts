@@ -80,8 +80,8 @@ describe('when reading an app’s state from k3s', () => {
   })
 
   it.for([
-    ['from before', tried('02:59:50', '02:59:51')],
-    ['that began before', tried('02:59:59', '03:00:04')],
+    ['that predates the manifest', tried('02:59:50', '02:59:51')],
+    ['of an earlier attempt', tried('02:59:59', '03:00:04')],
     ['of another server', tried('03:00:01', '03:00:01', 'rack-2')],
   ] as const)('a failure %s is ignored, because it may concern the previous manifest', async ([, events]) => {
     expect(await serverWith('k3s', MAP, events).at(0)).toEqual(['pending', null])
@@ -96,17 +96,20 @@ describe('when reading an app’s state from k3s', () => {
     ],
     [`failed to list shop.example/v1, Kind=Scale ${NO_KIND}`, 'pending', /^the kind Scale of/],
     [`failed to list shop.example/v1, Kind=Till ${NO_KIND}`, 'refused', /^the kind Till of/],
-  ] as const)('the error "%s" leaves an app with a custom resource %s', async ([message, state, reason]) => {
-    const items = [
-      event('ApplyingManifest', '03:00:01'),
-      { ...event('ApplyManifestFailed', '03:00:01'), message },
-    ]
-    const till = 'apiVersion: shop.example/v1\nkind: Till\nmetadata: {name: one}\n'
-    expect(await serverWith('k3s', till, { [EVENTS]: { items } }).at(0)).toEqual([
-      state,
-      expect.stringMatching(reason),
-    ])
-  })
+  ] as const)(
+    'the error "%s" gives an app with a custom resource the state "%s"',
+    async ([message, state, reason]) => {
+      const items = [
+        event('ApplyingManifest', '03:00:01'),
+        { ...event('ApplyManifestFailed', '03:00:01'), message },
+      ]
+      const till = 'apiVersion: shop.example/v1\nkind: Till\nmetadata: {name: one}\n'
+      expect(await serverWith('k3s', till, { [EVENTS]: { items } }).at(0)).toEqual([
+        state,
+        expect.stringMatching(reason),
+      ])
+    },
+  )
 
   it('a dry run supplies the error if k3s emits no event', async () => {
     const server = serverWith('k3s', MAP, { [CREATE]: 'namespaces "shop" not found' })
@@ -114,7 +117,7 @@ describe('when reading an app’s state from k3s', () => {
     expect(await server.at(41)).toEqual(['refused', 'ConfigMap shop/hours: namespaces "shop" not found'])
   })
 
-  it('a follower never triggers reapplying its own manifest over a different version', async () => {
+  it('a non-leader never makes k3s reapply its manifest over a different version', async () => {
     const addon = { metadata: { resourceVersion: '7' }, spec: { checksum: 'of a newer text' } }
     const server = serverWith('k3s', MAP, { [ADDON]: addon, [CREATE]: {} })
     await server.at(0)
@@ -166,7 +169,7 @@ describe('an app’s error message hides Secret values', () => {
     [SECRET, 'an answer that is cut: "sesa'],
     ['stringData: {a: sesame}', `Object 'Kind' is missing in '{"stringData":{"a":"sesame"}}'`],
     ['kind: Secret\nstringData: {a: *sesame}', "yaml: unknown anchor 'sesame' referenced"],
-  ])('in case %#', async ([text = '', reason = '']) => {
+  ])('in the Kubernetes error "$1"', async ([text = '', reason = '']) => {
     const shown = shownReason(reason, await contentOf(Buffer.from(text), manifestObjects))
     expect(shown).not.toMatch(/sesa|c2Vz|simsim/)
     expect(shown).toContain(reason.slice(0, 6))
@@ -187,7 +190,7 @@ it.for([
   ['k0s', { labels: { 'k0s.k0sproject.io/stack': 'till' } }, ['taken']],
   ['k3s', { deletionTimestamp: '2026-01-02T03:00:00Z' }, ['deleted']],
 ] as const)(
-  'with %s, an app’s object with the ownership metadata %j is classified as %j',
+  'with %s, the drift check of the app "shop" reports an object with the metadata %j as %j',
   async ([kind, marks, outcomes]) => {
     const stored = {
       'GET /api/v1/namespaces/shop/configmaps/hours': { metadata: { name: 'hours', ...marks } },

@@ -11,7 +11,7 @@ import { backupIn, SECRETS, token } from './fixtures.ts'
 
 const RECORDED = join(import.meta.dirname, '../../fixtures/backups')
 
-describe('a backup from an earlier release', () => {
+describe('a datastore backup from an earlier release', () => {
   const opened = async (file: string) => {
     const found = await openBackup(join(RECORDED, file), [token()], testDirectory(), file)
     expect(readFileSync(found.path, 'utf8')).toBe('stands for a snapshot of etcd\n')
@@ -19,7 +19,7 @@ describe('a backup from an earlier release', () => {
     return found.settings
   }
 
-  it('opens without settings', async () => {
+  it('can be read although it contains no cluster settings', async () => {
     expect(await opened('3613af61.backup')).toBeNull()
   })
 

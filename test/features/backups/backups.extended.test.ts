@@ -174,7 +174,7 @@ describe('a server’s datastore backups', () => {
     await eventually(() => expect(existsSync(join(folder, 'first.backup.verified'))).toBe(true))
   })
 
-  it('cannot be restored once the unpacked copy is gone', async () => {
+  it('cannot be restored if the copy that was unpacked for the restore is gone', async () => {
     const { backups, directory } = setUp()
     await backups.save('first')
     const { id } = await backups.open('first', null)
@@ -291,7 +291,7 @@ describe('backups of uploaded container images', () => {
     return { folder, images, backups }
   }
 
-  it('are stored once, for as long as a datastore backup needs them', async () => {
+  it('are deduplicated, and kept, for as long as a datastore backup needs them', async () => {
     const { folder, images, backups } = await savedWithImage()
     const stored = storedIn(folder)
     await backups.save('b')

@@ -297,7 +297,7 @@ it('muster dashboard exits with 3 and prints no URL if no daemon responds', asyn
   expect(await run(['page', '--socket', lab().socket])).toMatchObject({ code: 3, stdout: '' })
 })
 
-it('the dashboard asks again if another machine has taken the name since the form was opened', async () => {
+it('the dashboard asks again if another machine has taken the target machine’s name since the form was opened', async () => {
   const { home, fill } = await open()
   const submit = await fill(`${home}do/node-remove?node=rack-4`)
   lab().daemon.current = { ...readyStatus(), nodes: [node(0), node(3, { id: 'successor', role: 'agent' })] }

@@ -77,7 +77,7 @@ async function tokenOfNewMachine(configured = CONFIGURED): Promise<string | null
 
 describe('a machine that was prepared for a factory reset', () => {
   it.each([null, MARK_FORGOTTEN, '12345678'])(
-    'erases nothing if its removal has the non-matching marker %j',
+    'erases nothing if it is removed with another reset ID (%j)',
     async (why) => {
       const reset = await start(OWN)
       await reset.prepare(MARK)
@@ -87,7 +87,7 @@ describe('a machine that was prepared for a factory reset', () => {
     },
   )
 
-  it('reports reset.failed if the plan no longer records its reset marker', async () => {
+  it('reports reset.failed if the plan no longer records its reset ID', async () => {
     const reset = await start(OWN)
     await reset.prepare(MARK)
     removedWith = MARK_FORGOTTEN

@@ -49,7 +49,7 @@ function kubernetes(objects: Record<string, object>) {
   return { request, deletions }
 }
 
-it('a rollout waits for a degraded Longhorn volume that is in use, but not for replicas that are not being rebuilt', async () => {
+it('a rollout waits for a degraded Longhorn volume that is in use, but not for replicas that Longhorn is not rebuilding', async () => {
   expect(
     await lackingIn(kubernetes(longhorn('degraded', ['good', 'failed', 'rebuilding'])), readLonghornVolumes),
   ).toEqual({

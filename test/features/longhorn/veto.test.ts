@@ -85,7 +85,7 @@ it.each(['remove rack-2', 'replace rack-2 rack-4', 'reset rack-2'])(
   },
 )
 
-it('without Kubernetes, a machine that never ran Longhorn can be removed but not erased', async () => {
+it('while Kubernetes does not answer, a machine that never ran Longhorn can be removed but not erased', async () => {
   await post(REMOVE)
   answers.longhorn = [false]
   await post(ERASE)

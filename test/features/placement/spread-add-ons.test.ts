@@ -53,7 +53,7 @@ describe('Traefik', () => {
     expect(api.objects.get(CONFIG)).toMatchObject({ spec: { valuesContent: '' } })
   })
 
-  it('gets a readiness delay, but keeps the values of 0.3.0 until the replica count changes', async () => {
+  it('gets a readiness delay, but keeps the values of muster 0.3.0 until the replica count changes', async () => {
     const api = withChart()
     const values = () => (api.objects.get(CONFIG) as { spec: { valuesContent: string } }).spec.valuesContent
     await spreadIngress(api, nodes(3))

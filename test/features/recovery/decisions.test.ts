@@ -118,7 +118,7 @@ it.each([
   expect(lastRestore({ history, settings: CLUSTER })?.state).toBe(state)
 })
 
-it('disaster recovery distrusts a backup that is dated in the future, unless all backups of its cluster are', () => {
+it('disaster recovery does not prefer a backup that is dated in the future, unless all backups of its cluster are', () => {
   const dated = (minutes: number, cluster = 'lost') => ({
     id: '',
     about: { at: minutes * 60_000, cluster, isScheduled: true },

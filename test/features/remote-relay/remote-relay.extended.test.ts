@@ -127,7 +127,7 @@ async function setUp(limits: Partial<Limits> = {}) {
 const failure = (code: number, text: RegExp) => ({ code, stderr: expect.stringMatching(text) })
 const SUCCESS = { code: 0, stderr: '' }
 
-it('a context from `image build` reaches its site after a token rotation, and then trusts only members', async () => {
+it('a CLI context from `image build` reaches its site after a token rotation, and then trusts only members', async () => {
   const { startServer, status, context, token } = await setUp()
   expect(await status()).toMatchObject(
     failure(3, /shop is offline or was reinstalled: its known servers are not connected/),

@@ -100,7 +100,7 @@ const lineOf = (world: Fixture, index: number): HistoryEntry => ({
 })
 
 describe('a new Rollout resource', () => {
-  it('records the plan index first, and then requests the upgrade with its own idempotency key', () => {
+  it('saves the current plan revision in its status, and then requests the upgrade with its own idempotency key', () => {
     const world = new Fixture({ version: 'v2', canary: 1, healthDeadline: '90s', why: 'a new kernel' })
     expect(world.step()).toMatchObject({
       status: { phase: 'Pending', order: { generation: 1, index: 40 } },

@@ -18,7 +18,7 @@ test('only a server in the plan may order a shutdown', () => {
   expect(mayOrder(null, 'server' as NodeId)).toBe(false)
 })
 
-test('a shutdown first requests a member’s clock, then immediately sends the deadline in that member’s time', () => {
+test('a cluster shutdown reads a member’s clock first, and then sends the deadline in that member’s own time', () => {
   expect(orderFor(UNCALLED, GOING)).toBeNull()
   const { callee, againMs } = afterCall(UNCALLED, REPORT, 2_000)
   expect([callee.answer, againMs]).toEqual(['awaited', 0])

@@ -82,7 +82,7 @@ it('a deleted claim stays until its own final backup has succeeded, even while i
   ])
 })
 
-it('a restore skips the backups of a re-created claim only in its first hour, and until a manual backup', () => {
+it('a volume restore ignores the backups that a re-created claim got in its first hour, until a manual backup', () => {
   const backup = (volume: string, minute: number): Snapshot => ({
     id: '',
     at: minute * 60_000,

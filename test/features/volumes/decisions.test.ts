@@ -263,7 +263,7 @@ describe('among a volume’s backups', () => {
     expect(alternativesTo(good, [odd, good]).doubts).toEqual([expect.stringContaining(doubt)])
   })
 
-  it('a restore names the last backup of an earlier claim, and warns about an empty backup from 0.3.0', () => {
+  it('a restore names the last backup of an earlier claim of the same name, and warns about an empty backup from 0.3.0', () => {
     const [former, fresh] = [made(1, large), made(0, { volume: 'pvc-2' })]
     expect(alternativesTo(fresh, [former, fresh])).toEqual({
       doubts: ['there is a much larger backup, which --at 2026-12-20T11:00:00Z restores'],
@@ -306,7 +306,7 @@ it('volume problems are reported by code, and disappear once their cause is fixe
   expect(volumeProblems([], view('a', '', { everyMs: null }))).toEqual([])
 })
 
-it('a volume counts as backed up off site only if one location has an intact copy and its app, and an overdue copy is reported', () => {
+it('a volume counts as backed up off site only if one location has an intact copy and a backup of its app, and an overdue copy is reported', () => {
   const copy = (place: string, damage: string | null = null) => ({
     place,
     fault: null,
@@ -328,7 +328,7 @@ it('a volume counts as backed up off site only if one location has an intact cop
   expect(state({ cluster: 'lost' }, 's3')).toEqual([null, undefined, false])
 })
 
-it('a backup on the volume’s own machine is a problem until another server has repeated it', () => {
+it('a volume backup that is stored on the volume’s own machine is a problem until another server has repeated it', () => {
   const storedOn = (place: string, minutes: number) =>
     on('a', {
       ...savedAgo(minutes / 60),

@@ -75,7 +75,7 @@ describe('a pod on a failed machine', () => {
     [{ key: UNREACHABLE, effect: 'NoExecute', tolerationSeconds: 300 }, true],
     [{ operator: 'Exists', effect: 'NoSchedule' }, true],
     [{ key: 'CriticalAddonsOnly', operator: 'Exists' }, true],
-  ])('with the toleration %j is movable: %s', (toleration, may) => {
+  ])('with the toleration %j is rescheduled early: %s', (toleration, may) => {
     expect(moves({ tolerations: [toleration] })).toBe(may)
   })
 })
@@ -92,11 +92,14 @@ describe('marking a machine as failed', () => {
     ['rack-10_5c2f', 'rack-1', false],
     ['rack-1_b_5c2f', 'rack-1', false],
     ['rack-1_5c2f', null, false],
-  ])('releases a lease held by %s if the host name is %s: %s', async (holder, hostName, isFreed) => {
-    const api = kubernetes(heldBy(holder))
-    await markAsFailed(api, { ...machine, hostName }, false, noVolumes)
-    expect(api.changes).toEqual(isFreed ? ['PATCH kube-scheduler'] : [])
-  })
+  ])(
+    'releases only its own Leases (holder %s, host name %s, released: %s)',
+    async (holder, hostName, isFreed) => {
+      const api = kubernetes(heldBy(holder))
+      await markAsFailed(api, { ...machine, hostName }, false, noVolumes)
+      expect(api.changes).toEqual(isFreed ? ['PATCH kube-scheduler'] : [])
+    },
+  )
 
   const TAINTED = {
     metadata: metadata('rack-1'),
@@ -198,18 +201,21 @@ describe('marking a machine as failed', () => {
   it.each([
     [UNREACHABLE, ['DELETE pod']],
     ['gpu', []],
-  ])('moves a pod with a replicated volume only from an unreachable Node: taint %s', async (key, changes) => {
-    const volumes = [{ name: 'data', persistentVolumeClaim: { claimName: 'till' } }]
-    const api = kubernetes({
-      ...serving({ ...podOf('StatefulSet'), spec: { nodeName: 'rack-1', volumes } }, { db: ALONE }),
-      'rack-1': { metadata: metadata('rack-1'), spec: { taints: [{ key }] } },
-    })
-    const volume = { name: 'pvc-1', claim: 'default/till', isInUse: true, isHealthy: true }
-    await markAsFailed(api, machine, false, async () => [
-      { ...volume, good: BOTH, rebuilding: [], failed: [] },
-    ])
-    expect(api.changes.filter((change) => change.includes('pod'))).toEqual(changes)
-  })
+  ])(
+    'moves a pod with a replicated volume only if the Node is unreachable (taint: %s)',
+    async (key, changes) => {
+      const volumes = [{ name: 'data', persistentVolumeClaim: { claimName: 'till' } }]
+      const api = kubernetes({
+        ...serving({ ...podOf('StatefulSet'), spec: { nodeName: 'rack-1', volumes } }, { db: ALONE }),
+        'rack-1': { metadata: metadata('rack-1'), spec: { taints: [{ key }] } },
+      })
+      const volume = { name: 'pvc-1', claim: 'default/till', isInUse: true, isHealthy: true }
+      await markAsFailed(api, machine, false, async () => [
+        { ...volume, good: BOTH, rebuilding: [], failed: [] },
+      ])
+      expect(api.changes.filter((change) => change.includes('pod'))).toEqual(changes)
+    },
+  )
 
   it.each([
     ['leaves a database that has no second pod as it is', 'StatefulSet', { db: ALONE }, []],
@@ -300,7 +306,7 @@ it.each([
   ['120\n', false, '120\n'],
   ['30\n', true, '30\n'],
 ])(
-  'the conntrack timeout %j for unanswered connections, with failover %s, becomes %j',
+  'the conntrack SYN timeout is shortened only from its default, and only for failover (was %j, failover %s, now %j)',
   async (before, isOn, after) => {
     const directory = testDirectory()
     const knob = join(directory, 'timeout')

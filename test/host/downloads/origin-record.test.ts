@@ -56,7 +56,7 @@ describe('a peer’s report of a checksum mismatch at a download’s origin URL'
     expect(setUp({ ...ADA, found: ARTEFACT.sha256 }).record.isReported).toBe(false)
   })
 
-  it('clears peers that relayed the wrong file of blame, even if it arrives slightly later', async () => {
+  it('keeps the node from blaming peers that relayed the wrong file, even if it arrives slightly later', async () => {
     const { record, reports } = setUp()
     const { signal } = new AbortController()
     const asked = record.gave(WRONG, signal)

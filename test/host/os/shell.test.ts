@@ -5,7 +5,7 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { runOrThrow, systemShell } from '../../../src/host/os/shell.ts'
 import { testDirectory } from '../../directories.ts'
 
-it('the system shell kills a program and its children as soon as the timeout expires', async () => {
+it('the runner of OS update tools kills a program and its children as soon as the timeout expires', async () => {
   const directory = testDirectory()
   const shell = systemShell({ env: process.env, notes: directory })
   const fifo = join(directory, 'fifo')
@@ -22,7 +22,7 @@ it('the system shell kills a program and its children as soon as the timeout exp
   expect(await childOutput.readFile('utf8')).toBe('')
 })
 
-it('the system shell accepts unlimited stderr output and keeps its last part', async () => {
+it('the runner of OS update tools accepts unlimited stderr output and keeps its last part', async () => {
   const shell = systemShell({ env: process.env, notes: tmpdir() })
   const script = 'head -c 5000000 /dev/zero | tr "\\0" . >&2; echo the disk is full >&2; echo {}; exit 1'
   const { exitCode, stdout, stderr } = await shell.run('sh', ['-c', script])
@@ -30,7 +30,7 @@ it('the system shell accepts unlimited stderr output and keeps its last part', a
   expect(stderr).toMatch(/\.the disk is full\n$/)
 })
 
-it('the system shell lets scripts reopen their standard streams, as flatcar-update does', async () => {
+it('the runner of OS update tools lets scripts reopen their standard streams, as flatcar-update does', async () => {
   const shell = systemShell({ env: process.env, notes: tmpdir() })
   const script =
     'set -e; cat /dev/stdin >/dev/stdout; echo before >&2; echo sorry >/dev/stderr; echo after >&2; exit 4'

@@ -149,7 +149,7 @@ test('a recovered cluster that reuses a rollout number does not boot the earlier
 })
 
 describe('a machine’s step in an OS rollout', () => {
-  test('stages, drains, arms, reboots once, confirms and uncordons, in that order', async () => {
+  test('stages, drains, sets the next boot, reboots once, confirms and uncordons, in that order', async () => {
     let slots = start()
     // Its maintenance window is not known yet.
     await expectFacts({ isOpen: false })
@@ -257,15 +257,15 @@ describe('a requested rollback to the previous OS image', () => {
   })
 
   test.each([
-    ['continues on a broken machine whose pods remain', true, PodsRemainError, { drained: 9 }],
+    ['continues on a broken machine if the drain fails', true, PodsRemainError, { drained: 9 }],
     [
-      'stops on a working machine whose pods remain',
+      'stops on a working machine if the drain fails',
       false,
       PodsRemainError,
       { fallback: { attempt: 9, reason: 'did not reboot: x' } },
     ],
     [
-      'stops on a broken machine that must not reboot',
+      'stops on a broken machine if its reboot is vetoed',
       true,
       DrainError,
       { fallback: { attempt: 9, reason: 'did not reboot: x' } },
@@ -276,7 +276,7 @@ describe('a requested rollback to the previous OS image', () => {
     await expectFacts(expected)
   })
 
-  test('leaves the reboot to an engine whose rollback reboots by itself', async () => {
+  test('leaves the reboot to an update tool whose rollback reboots by itself', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true, rollbackReboots: true }
     const slots = start()
     slots.apply(wayBack({ kind: 'drain', attempt: 9 }))
@@ -286,7 +286,7 @@ describe('a requested rollback to the previous OS image', () => {
     await eventually(() => expect(machine.calls).toEqual(['empty', 'rollback 7']))
   })
 
-  test('fails the attempt and uncordons the machine if the engine refuses', async () => {
+  test('fails the attempt and uncordons the machine if the update tool refuses', async () => {
     machine.rollback = () => Promise.reject(new SlotError('MUSTER_E_SLOT_LAYOUT', 'passive is empty', 'x'))
     const slots = start()
     slots.apply(wayBack({ kind: 'drain', attempt: 9 }))
@@ -313,7 +313,7 @@ describe('a requested rollback to the previous OS image', () => {
   })
 })
 
-describe('a reboot that does not happen', () => {
+describe('in an OS upgrade, a reboot that does not happen', () => {
   const REFUSAL = 'systemctl reboot exited with code 1: Access denied'
   let isRefused: boolean
   const reboot = async (): Promise<void> => {
@@ -451,7 +451,7 @@ describe('with an update tool that sets an image to boot next as soon as it is s
 })
 
 describe('a drain in a rollout step', () => {
-  test('that fails arms nothing, and ends the attempt with the reason', async () => {
+  test('that fails leaves the next boot unchanged, and ends the attempt with the reason', async () => {
     let stays = true
     const slots = start({
       drainer: {

@@ -100,7 +100,7 @@ it('the Kairos EFI partition is remounted read-only after staging runs out of sp
   }
 })
 
-describe('the exec engine reports an error if the user’s program', () => {
+describe('the `exec` OS upgrade backend reports an error if the user’s program', () => {
   const directory = useSharedDirectory()
   const start = async (script: string): Promise<ExecTool> => {
     const program = join(directory, 'program')

@@ -188,7 +188,7 @@ describe('the daemon’s driver of the consensus state machine', () => {
     expect(node.status().problems.map(({ code }) => code)).not.toContain('store.failed')
   })
 
-  it('reports a stable start time for a save failure', async () => {
+  it('keeps the start time of a state save failure constant in the status', async () => {
     machine.disk = async () => {
       throw new StoreError('MUSTER_E_STATE_FULL', 'no space left', 'free some')
     }
@@ -200,7 +200,7 @@ describe('the daemon’s driver of the consensus state machine', () => {
     expect(since()).toBe(first)
   })
 
-  it('rejects commands while saves fail, instead of queueing them', async () => {
+  it('rejects commands while the state cannot be saved, instead of queueing them', async () => {
     machine.disk = async () => {
       throw new StoreError('MUSTER_E_STATE_FULL', 'no space left', 'free some')
     }
@@ -224,7 +224,7 @@ describe('the daemon’s driver of the consensus state machine', () => {
     expect(answer).toMatchObject({ ok: false, message: expect.stringMatching(/not finished.*no space left/) })
   })
 
-  it('keeps only the latest host report while saves fail', async () => {
+  it('queues only the latest status report from the host while the state cannot be saved', async () => {
     machine.disk = async () => {
       throw new Error('no space left')
     }
@@ -247,7 +247,7 @@ describe('the daemon’s driver of the consensus state machine', () => {
     expect(asked).toBeLessThan(20)
   })
 
-  it('rolls back a trial image even while saves fail, without sending messages', async () => {
+  it('rolls back a trial boot even while the state cannot be saved, without sending messages', async () => {
     const world = await slotted({ count: 3 })
     upgrade(world, leaderOf(world), 'good-1')
     world.workUntil(() => world.boots.length === 1)

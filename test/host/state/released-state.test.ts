@@ -176,7 +176,7 @@ describe.each([
   })
 })
 
-describe('the auxiliary files of release b34da5e0', () => {
+describe('the auxiliary state files that release b34da5e0 wrote', () => {
   const written = join(FIXTURES, 'b34da5e0')
   const [server, agent] = [join(written, 'node-1'), join(written, 'node-4')]
   const image = '69bda83b1c623632d9ea37a7cb51fadfd36585cf81db24a59181e21433ec9cb6'
@@ -218,7 +218,7 @@ describe('the auxiliary files of release b34da5e0', () => {
   })
 })
 
-describe('the auxiliary files of release 3613af61', () => {
+describe('the auxiliary state files that release 3613af61 wrote', () => {
   const server = join(FIXTURES, '3613af61/node-1')
   const first = 'fe760fdfa31192bc8a7f2ffc96c0faa0fd8d01867ad5855fb72822972cd8fc93'
 

@@ -19,7 +19,7 @@ const judge = (content: Readonly<Record<string, string>>): string[] =>
 
 describe('the chaos test’s record of client writes', () => {
   it.for(['2', '3'])(
-    'accepts the final value %s, which was either acknowledged last or unanswered',
+    'accepts the final value %s if write 2 was acknowledged and write 3 got no answer',
     (value) => {
       expect(judge({ 'nemesis/a/1': value, 'nemesis/a/2': '1' })).toEqual([])
     },

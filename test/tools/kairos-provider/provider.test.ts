@@ -47,9 +47,9 @@ const ask = (name: string, data: unknown = null): Promise<PluginResponse> =>
 const bootstrap = (config: string): Promise<PluginResponse> =>
   ask('agent.bootstrap', { api: 'http://127.0.0.1:8080', config, logfile: '/tmp/log' })
 
-describe('the Kairos provider’s agent.bootstrap', () => {
+describe('the Kairos provider’s handler of the agent.bootstrap event', () => {
   it.each([WITH_TOKEN, 'muster: {token: muster1abc}', 'muster: {token_file: /oem/token}'])(
-    'starts the image’s systemd unit for %j',
+    'starts the image’s systemd unit for the config %j',
     async (config) => {
       make('run/systemd/system/x')
       make('usr/lib/systemd/system/muster.service')
@@ -132,7 +132,7 @@ describe('the Kairos provider’s agent.bootstrap', () => {
     },
   )
 
-  it('conflict with Kairos’ own provider is also detected when the image starts muster directly', () => {
+  it('detects a conflict with Kairos’ own provider even if the image starts muster directly', () => {
     const read = () => readConfig({ files: [], env: {}, flags: {}, root })
     make('system/providers/agent-provider-kairos')
     make('oem/90_custom.yaml', `#cloud-config\n${muster()}`)
@@ -141,7 +141,7 @@ describe('the Kairos provider’s agent.bootstrap', () => {
     expect(read).toThrow(/agent-provider-kairos.*use a \*core\* image/s)
   })
 
-  it('conflict with Kairos’ own provider also stops a new node with a pinned token', () => {
+  it('stops a new node with a pinned token if it conflicts with Kairos’ own provider', () => {
     const pinned = encodeToken(pinToken(parseToken(TOKEN), 'ab'.repeat(32)))
     make('system/providers/agent-provider-kairos')
     make('oem/90_custom.yaml', `#cloud-config\nmuster: {token: ${pinned}}\nk3s: {enabled: true}\n`)
@@ -213,7 +213,7 @@ describe('the Kairos provider’s agent.bootstrap', () => {
     },
   )
 
-  it('is replaced by a boot stage in the recovery system under systemd', () => {
+  it('leaves starting muster in the recovery system to a boot stage under systemd', () => {
     const dockerfile = readFileSync('config/kairos/Dockerfile', 'utf8').replaceAll('\\\n', '')
     const command = /^RUN (.*91_muster\.yaml)$/m.exec(dockerfile)?.[1] ?? ''
     execFileSync('sh', ['-c', command.replaceAll('/system/', `${root}/system/`)])

@@ -137,7 +137,7 @@ describe('in a network installation', () => {
     [['nobody', 'nobody'], 'asks'],
     [['wait', ''], 'waits'],
     [['wait', 'yes, all of them'], 'waits'],
-  ])('a machine boots its existing OS after the answers %j', (answers, report) => {
+  ])('a machine boots its existing OS if the install server answers %j', (answers, report) => {
     addWindows('sda')
     const said = askServer(...answers).filter((line) => line !== WINDOWS)
     expect(said.slice(-2)).toEqual([report, 'boots what it has'])

@@ -152,7 +152,7 @@ it('the rendezvous relays UDP datagrams only for machines with an established co
   expect(await a.network.relayTicket(a.id)).toBeNull()
 })
 
-it('one rendezvous room cannot use up the relay capacity of other rooms', () => {
+it('one cluster on a rendezvous cannot use up the relay capacity of other clusters', () => {
   const quotas = new RelayQuotas(DEFAULT_LIMITS)
   const now = performance.now()
   const takeAll = (names: readonly string[]): number => {

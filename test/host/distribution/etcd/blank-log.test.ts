@@ -12,7 +12,7 @@ const hardState = (commit: number) =>
 it.each([
   ['is blank if the member has only learned the leader’s term', [0], true],
   ['is not blank once an entry is committed', [0, 1], false],
-])('an etcd log %s', (_, commits, isBlank) => {
+])('an etcd WAL %s', (_, commits, isBlank) => {
   const directory = testDirectory()
   const wal = join(directory, 'member/wal')
   mkdirSync(wal, { recursive: true })

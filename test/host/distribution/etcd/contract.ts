@@ -395,7 +395,7 @@ export function machineContract(
       expect(node.facts).toMatchObject({ dataEpoch: 1, problems: [] })
     })
 
-    it('is not assumed once the plan has recorded the datastore, so the data stays in place', async () => {
+    it('does not restart the initialisation once the plan lists the datastore, so the data stays in place', async () => {
       const node = await cutOff(blankLog)
       node.apply('run')
       await node.until('it runs', ({ running }) => running)

@@ -29,7 +29,7 @@ describe('the exit reason of etcd', () => {
     ['unwritable', logLine('fatal', 'failed to open WAL', 'open 0.wal: read-only file system')],
     ['other', logLine('error', 'x', 'open /proc/sys/net/core/somaxconn: read-only file system')],
     ['removed', logLine('warn', 'server error', 'the member has been permanently removed from the cluster')],
-  ])('is recognised as %s from its log', (cause, output) => {
+  ])('is classified as "%s" if the log has a matching error (case %$)', (cause, output) => {
     expect(
       exitReason(logLine('warn', 'before') + output + logLine('info', 'closing etcd server')).cause,
     ).toBe(cause)

@@ -80,7 +80,7 @@ describe('the command line of k0s', () => {
     ['--disable-components=metrics-server,control-api', 'disable-components=control-api'],
     // Running clusters may have this flag.
     ['--disable-components=system-rbac', null],
-  ])('with %s uses this reserved flag: %s', (word, flag) => {
+  ])('is checked for flags that muster reserves: in `%s` the check finds %s', (word, flag) => {
     expect(reservedFlag('k0s', [word])?.name ?? null).toBe(flag)
   })
 
@@ -192,7 +192,7 @@ describe('the k0s network configuration', () => {
 describe('k0s join tokens', () => {
   const secret = new Uint8Array(32).fill(7)
 
-  it('are Kubernetes bootstrap tokens that differ by role, epoch and secret', () => {
+  it('are Kubernetes bootstrap tokens that differ by role, datastore instance and secret', () => {
     const all = [
       bootstrapToken('server', secret, 1),
       bootstrapToken('agent', secret, 1),

@@ -36,17 +36,14 @@ const put = (path: string, text: string): void => {
 }
 
 describe('the configuration of k3s', () => {
-  it.each(['initialise', 'join', 'run'] as const)(
-    'never contains cluster-init for the action %s',
-    (action) => {
-      const target = action === 'initialise' ? null : bob.address
-      const order = k3sOrder({ action, members: action === 'initialise' ? [] : [bob] })
-      const configuration = k3sConfig(order, { ...around, target })
-      expect(Object.keys(configuration)).not.toContain('cluster-init')
-      expect(k3sArguments(order, paths, [])).toEqual(['server', '--config', paths.config])
-      expect(configuration.server).toBe(target === null ? undefined : 'https://10.86.0.2:6443')
-    },
-  )
+  it.each(['initialise', 'join', 'run'] as const)('never contains cluster-init when told to %s', (action) => {
+    const target = action === 'initialise' ? null : bob.address
+    const order = k3sOrder({ action, members: action === 'initialise' ? [] : [bob] })
+    const configuration = k3sConfig(order, { ...around, target })
+    expect(Object.keys(configuration)).not.toContain('cluster-init')
+    expect(k3sArguments(order, paths, [])).toEqual(['server', '--config', paths.config])
+    expect(configuration.server).toBe(target === null ? undefined : 'https://10.86.0.2:6443')
+  })
 
   it('gives a server its node name, addresses, SANs and paths', () => {
     const order = k3sOrder({ members: [bob], servers: [k3sOrder().self, bob] })
@@ -241,14 +238,14 @@ describe('the check before k3s starts', () => {
   })
 })
 
-describe('the state of the k3s data directory', () => {
+describe('inspecting the k3s data directory', () => {
   it.each([
     ['db/etcd/member/wal/0.wal', { isPresent: true, hasLog: true }],
     ['db/state.db', { isPresent: true, hasLog: false }],
     ['tls/server-ca.key', { isPresent: true, hasLog: false }],
     ['manifests/own.yaml', { isPresent: false, hasLog: false }],
     ['db/etcd/tombstone', { isPresent: false, isTombstone: true }],
-  ])('is detected when it contains only %s', (file, state) => {
+  ])('with only the file %s returns %j', (file, state) => {
     put(join(paths.server, file), 'x')
     expect(readData(paths)).toMatchObject({ marker: null, ...state })
   })

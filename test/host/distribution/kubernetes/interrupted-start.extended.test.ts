@@ -94,7 +94,7 @@ const order = (more: Partial<KubernetesOrder<'k3s'>>): KubernetesOrder<'k3s'> =>
 it('an interrupted k3s bootstrap starts over, and its partial data is moved aside', async () => {
   const { distribution, starts, data } = cutOff('founding')
   distribution.apply(order({ action: 'initialise' }))
-  await until('it makes the datastore anew', () => starts().at(-1)?.includes('--cluster-init'))
+  await until('the bootstrap restarts', () => starts().at(-1)?.includes('--cluster-init'))
   expect(starts()[0]).not.toContain('--cluster-init')
   expect(existsSync(join(data, 'server.aside-1-1/db/etcd/member/wal'))).toBe(true)
   await distribution.stop()
@@ -144,7 +144,7 @@ it('a k3s that keeps crashing during bootstrap reports its first error, and does
   )
   distribution.apply(order({ action: 'initialise' }))
   // The problem is visible only during the back-off. Otherwise muster starts over immediately.
-  const { message, hint } = await until('it says why', () =>
+  const { message, hint } = await until('a problem is reported', () =>
     distribution.facts().problems.find(({ code }) => code === 'k3s.never-began'),
   )
   await distribution.stop()
@@ -159,19 +159,19 @@ it('k3s is not started while the clock is in the year 2000, because its CAs woul
   const { distribution, starts, data } = cutOff('clock')
   rmSync(data, { recursive: true })
   distribution.apply(order({ action: 'initialise' }))
-  await until('it says why', () =>
+  await until('a problem is reported', () =>
     distribution.facts().problems.some(({ code }) => code === 'k3s.clock-past'),
   )
   expect(starts()).toEqual([])
   vi.useRealTimers()
-  await until('it makes the datastore', () => starts().at(-1)?.includes('--cluster-init'))
+  await until('the bootstrap starts', () => starts().at(-1)?.includes('--cluster-init'))
   await distribution.stop()
 })
 
 it('the data of an established cluster is never moved aside because of a k3s error', async () => {
   const { distribution, starts, data } = cutOff('later')
   distribution.apply(order({ action: 'run', clusterId: 'c4'.repeat(32) }))
-  await until('it says why', () =>
+  await until('a problem is reported', () =>
     distribution.facts().problems.some(({ code }) => code === 'k3s.never-began'),
   )
   await until('it was started again', () => starts().length > 2)
@@ -188,7 +188,7 @@ it('unpinning the k3s version does not downgrade to an older preinstalled minor 
   const settings = plainKubernetes()
   const unnamed = { action: 'run', clusterId: 'c4'.repeat(32), version: null, settings } as const
   distribution.apply(order({ ...unnamed, revision: 2, prepare: { revision: 2, settings } }))
-  await until('it says why', () =>
+  await until('a problem is reported', () =>
     distribution.facts().problems.some(({ message }) => message.includes('older minor version than v1.36.4')),
   )
   expect([starts(), distribution.facts().prepared]).toEqual([[], null])
@@ -208,7 +208,7 @@ it('a fallback OS with an older k3s minor version waits for the k3s version that
   const refusing = async (isStandIn: boolean) => {
     const machine = cutOff('stand-in', isStandIn)
     machine.distribution.apply(order({ action: 'run', clusterId: 'c4'.repeat(32), version: null, ...same }))
-    await until('it says why', () =>
+    await until('a problem is reported', () =>
       machine.distribution
         .facts()
         .problems.some(({ message }) => message.includes('fell back to an OS image')),
@@ -216,7 +216,7 @@ it('a fallback OS with an older k3s minor version waits for the k3s version that
     return machine
   }
   const first = await refusing(true)
-  await until('it has noted that', () => existsSync(join(state, 'refused-v1.35.1+k3s1')))
+  await until('the version is recorded', () => existsSync(join(state, 'refused-v1.35.1+k3s1')))
   await first.distribution.stop()
   // An upgrade has failed and rolled back to the same system.
   const { distribution, starts } = await refusing(false)

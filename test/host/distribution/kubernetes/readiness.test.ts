@@ -21,8 +21,8 @@ const VOTES: ClusterObservation = {
 }
 const SERVES: ClusterObservation = { ...VOTES, apiReady: true, nodes: [NODE], self: NODE }
 
-describe('an agent', () => {
-  it('that reaches no server reports a warning, which does not halt a rollout', () => {
+describe('the Kubernetes health of an agent', () => {
+  it('is only a warning if it reaches no server, so that no rollout halts', () => {
     const servers = [member('bob', '10.86.0.2'), member('cy', '10.86.0.3')]
     const order = k3sOrder({ role: 'agent', clusterId: CA_HASH, members: servers, servers })
     const problemsWith = (unreachable: readonly string[]) =>
@@ -40,7 +40,7 @@ describe('an agent', () => {
   })
 })
 
-describe('a server', () => {
+describe('in the Kubernetes health check, a server', () => {
   it('reports a full datastore first, regardless of readiness and other problems', () => {
     const order = k3sOrder({ clusterId: CA_HASH })
     const other = { code: 'k3s.certificates', severity: 'warning', message: '', hint: '' } as const

@@ -56,9 +56,9 @@ async function meets(
   }
 }
 
-describe('datastore data from another cluster or a later epoch', () => {
+describe('datastore data from another cluster or a later initialisation', () => {
   it.each(['initialise', 'join', 'run'] as const)(
-    'is reported and left untouched for the action %s',
+    'is reported and left untouched when told to %s',
     async (action) => {
       for (const found of [{ genesis: OTHERS }, { epoch: 3 }])
         expect(await meets(action, found)).toEqual(['end', 'datastore.foreign-data'])
@@ -78,7 +78,7 @@ describe('datastore data from another cluster or a later epoch', () => {
   })
 })
 
-it('datastore data from an earlier epoch is moved aside to initialise or join, but never for an existing member', async () => {
+it('datastore data from an earlier initialisation is moved aside to initialise or join, but never for an existing member', async () => {
   expect(await meets('initialise', { epoch: 1 })).toEqual(['aside', 'epoch 2'])
   expect(await meets('join', { epoch: 1 })).toEqual(['aside', 'epoch 2'])
   expect(await meets('run', { epoch: 1 })).toEqual(['end', 'datastore.foreign-data'])

@@ -56,7 +56,7 @@ describe('the systemd unit of k3s', () => {
     },
   )
 
-  it('waits for the permit file, reads one-time flags from /run, and never contains cluster-init', () => {
+  it('waits for muster’s permission to start, reads one-time flags from /run, and never contains cluster-init', () => {
     const unit = systemdUnit(place)
     expect(unit).toContain(`until [ -e ${permitPath(place.run)} ]`)
     expect(unit).toContain(`EnvironmentFile=-${startPath(place.run)}`)
@@ -117,7 +117,7 @@ describe('the OpenRC script of k3s', () => {
     ])
   })
 
-  it('does not start k3s before the permit file exists', async () => {
+  it('does not start k3s before muster allows it', async () => {
     // The permit file appears at the second `sleep`.
     const waits = `n=0; sleep() { n=$((n+1)); [ $n -lt 2 ] || : >${permitPath(place.run)}; }`
     await asOpenrc(`${waits}; MUSTER_K3S_START=; start_pre; echo $n >${root}/waited`)

@@ -120,7 +120,7 @@ describe('a WireGuard path without a handshake', () => {
     expect(poll(250, [B, C], seen(A)).endpoint).toBe(B)
   })
 
-  it('keeps trying the endpoint that stays while others come and go', () => {
+  it('keeps trying an endpoint that stays announced while other endpoints are added and withdrawn', () => {
     const poll = watch()
     poll(0, [A, B], null)
     expect(poll(250, [C, A], seen(A)).endpoint).toBeNull()

@@ -45,7 +45,7 @@ describe('the announced addresses of a machine', () => {
     })
   })
 
-  it('include the public ones among the few that hole punching tries', () => {
+  it('have their public addresses among the few endpoints that hole punching tries', () => {
     const addresses = Array.from({ length: 20 }, (_, i) => multiaddr(`/ip6/2001:db8::${i + 1}/tcp/7946`))
     const made = addressesEvent(addresses, 51_871, ['203.0.113.9:40000'])
     const endpoints = made.kind === 'addresses' ? made.endpoints : []

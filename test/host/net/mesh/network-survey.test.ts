@@ -72,7 +72,7 @@ describe('the check for routes that overlap the mesh CIDR 10.86.0.0/16', () => {
   })
 })
 
-describe('an existing member', () => {
+describe('an existing cluster member', () => {
   const lan = (address: string) => ({
     links: [link('eth0', 1_500, [address, 8])],
     routes: [route('10.0.0.0/8')],

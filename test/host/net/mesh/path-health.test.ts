@@ -67,7 +67,7 @@ describe('a direct mesh path', () => {
 })
 
 describe('a relayed mesh path', () => {
-  it('flags its connection once per period without responses', () => {
+  it('asks for a check of its relay connection once per period without responses', () => {
     const peer = watch('relayed')
     const doubted = [1, 0, 0, 0, 0, 1, 1, 0, 0, 0].map((received, i, all) => {
       const before = i === 0 ? null : peer.last()

@@ -78,7 +78,7 @@ describe('the interval between rendezvous lookups', () => {
     expect(visits(10, isGoing).length).toBeLessThan(10 * 6 + 5)
   })
 
-  it('stays short while no server has stored the record', () => {
+  it('stays short while no rendezvous has stored the machine’s addresses', () => {
     const schedule = new VisitSchedule()
     schedule.sees(true, 0)
     schedule.visited(false, true, 0)

@@ -66,7 +66,7 @@ it.each([
   '`muster token pin` prints the current token: write it into the configuration',
   'once all servers have the new token: see `muster rollout status`',
   'make a new token: `muster token new`',
-])('ordinary words after "token:" are kept in a hint but redacted in a message: %s', (text) => {
+])('secret redaction keeps ordinary words after "token:" in a hint, but not in a message: %s', (text) => {
   expect(shown(text)).toMatchObject({ hint: text, message: expect.stringContaining('token: [secret] ') })
 })
 

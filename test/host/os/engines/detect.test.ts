@@ -42,7 +42,7 @@ it('the booted slot is detected from the kernel command line of every entry in m
     expect(await detectSlots(machine(shellOf({ '/proc/cmdline': line }, [])), AUTO)).toBe('kairos')
 })
 
-describe('slot engine detection', () => {
+describe('detecting the OS update mechanism', () => {
   const ostree = { '/run/ostree-booted': '' }
   it.each([
     [
@@ -76,7 +76,7 @@ describe('slot engine detection', () => {
     ['k3OS', { '/etc/os-release': 'ID=k3os' }, ['k3os'], 'k3os'],
     ['RancherOS', {}, ['ros'], 'ros'],
     ['Debian', { '/proc/cmdline': 'root=UUID=1' }, ['apt-get'], 'none'],
-  ] as const)('selects the right engine for %s', async (_, files, programs, kind) => {
+  ] as const)('selects the matching backend for %s', async (_, files, programs, kind) => {
     expect(await detectSlots(machine(shellOf(files, programs)), AUTO)).toBe(kind)
   })
 
@@ -95,7 +95,7 @@ describe('slot engine detection', () => {
     expect(await detectSlots(machine(shellOf({}, programs, { stdout })), AUTO)).toBe('bootc')
   })
 
-  it('keeps the engine that armed the current image, even if the host now matches another', async () => {
+  it('keeps the backend that installed the current image, even if the host now matches another', async () => {
     const [commit, image] = ['c'.repeat(64), 'd'.repeat(64)]
     const entry = { image: { image: {}, imageDigest: `sha256:${image}` } }
     const stdout = JSON.stringify({
@@ -117,7 +117,7 @@ describe('slot engine detection', () => {
     }
   })
 
-  it('lets the configuration override the detected engine', async () => {
+  it('lets the configuration override the detected backend', async () => {
     const shell = shellOf({ '/etc/kairos-release': '' }, ['rauc'])
     expect(await detectSlots(machine(shell), { ...AUTO, slots: 'rauc' })).toBe('rauc')
     expect(await detectSlots(machine(shell), { ...AUTO, slots: 'none' })).toBe('none')

@@ -121,21 +121,18 @@ it.each([
   ['failed before the boot', '100', true, 'the command exited with code 100'],
   ['was declared to reboot, and did', null, true, null],
   ['was interrupted by a power cut', null, false, 'the command did not finish'],
-])(
-  'after a reboot, the right result is reported for a guarded command that %s',
-  async (_, code, reboots, fault) => {
-    const { part, verdicts } = start()
-    part.apply(order('true'))
-    await expect.poll(() => verdicts).toHaveLength(1)
-    const path = join(directory, 'errand/7.code')
-    if (code === null) rmSync(path)
-    else writeFileSync(path, `${code}\n`)
-    const next = start()
-    next.part.apply(order('', { process: '1 1', hasBooted: true, reboots }))
-    await expect.poll(() => next.verdicts).toHaveLength(1)
-    expect(next.verdicts[0]?.[1]).toEqual(fault === null ? null : expect.stringContaining(fault))
-  },
-)
+])('after a reboot, a guarded command that %s reports the error: $3', async (_, code, reboots, fault) => {
+  const { part, verdicts } = start()
+  part.apply(order('true'))
+  await expect.poll(() => verdicts).toHaveLength(1)
+  const path = join(directory, 'errand/7.code')
+  if (code === null) rmSync(path)
+  else writeFileSync(path, `${code}\n`)
+  const next = start()
+  next.part.apply(order('', { process: '1 1', hasBooted: true, reboots }))
+  await expect.poll(() => next.verdicts).toHaveLength(1)
+  expect(next.verdicts[0]?.[1]).toEqual(fault === null ? null : expect.stringContaining(fault))
+})
 
 it('a guarded command succeeds only once the health checks pass, and a failing check is named', async () => {
   const watch = () =>

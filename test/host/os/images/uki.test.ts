@@ -51,7 +51,7 @@ function imageOf(files: readonly string[]): string {
   return programWith({ '.linux': Buffer.from('a kernel'), '.initrd': zstdCompressSync(archive) })
 }
 
-it('namesInUki finds files at any position in the initrd of a unified kernel image', {
+it('the UKI reader finds files at any position in the initrd of a unified kernel image', {
   tags: ['busybox-static'],
 }, async () => {
   const path = imageOf(['etc/os-release', 'usr/bin/muster', 'usr/bin/sh', 'usr/lib/x'])
@@ -79,7 +79,7 @@ it('a unified kernel image is rejected if it lacks muster while the running imag
   expect(await check(imageOf(['usr/bin/agent-provider-muster']), both)).toBeUndefined()
 })
 
-it('namesInUki rejects files that are not unified kernel images', async () => {
+it('the UKI reader rejects files that are not unified kernel images', async () => {
   const path = join(directory, 'x.efi')
   writeFileSync(path, 'no program')
   await expect(namesInUki(path, ['x'])).rejects.toThrow(/not a unified kernel image/)

@@ -57,10 +57,10 @@ const keysOf = (value: unknown, path = ''): string[] =>
     ? []
     : Object.entries(value).flatMap(([key, inner]) => [`${path}.${key}`, ...keysOf(inner, `${path}.${key}`)])
 
-describe.each(recorded)('the rollout progress file of release $release', ({ turns }) => {
+describe.each(recorded)('the OS rollout progress file of release $release', ({ turns }) => {
   const known = new Set(turns.flatMap(({ files }) => keysOf(files)))
 
-  it.each(turns)('is read without loss and stays backward compatible: $state', async (turn) => {
+  it.each(turns)('is read without loss and stays backward compatible (state: "$state")', async (turn) => {
     for (const [name, content] of Object.entries(turn.files))
       writeFileSync(join(directory, name), JSON.stringify(content))
     expect(await openedHere(turn)).toMatchObject(turn.told)

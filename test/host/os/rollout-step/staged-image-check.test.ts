@@ -65,7 +65,7 @@ describe('an OS image without muster', () => {
     await expectFacts({ staged: 1, problem: null })
   })
 
-  test('is unstaged without a reboot if staging also arms it', async () => {
+  test('is unstaged without a reboot if staging also sets it to boot next', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true }
     machine.unstage = async () => void machine.calls.push('unstage')
     await start({ stagedImageError })

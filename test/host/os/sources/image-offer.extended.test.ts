@@ -70,7 +70,7 @@ const options = (more: Partial<OfferOptions> = {}): OfferOptions => ({
   ...more,
 })
 
-describe('a container image in a registry', () => {
+describe('an OS container image in a registry', () => {
   const amd = () => containerOf([base])
   const arm = () => containerOf([base], { architecture: 'arm64' })
   const both = (tag = 'v1') =>

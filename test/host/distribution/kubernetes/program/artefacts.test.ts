@@ -34,7 +34,7 @@ const started = (digit: string, before: LastStart | null): LastStart => ({
   ...artefactsToNote(naming(digit), before),
 })
 
-describe('artefact garbage collection keeps', () => {
+describe('garbage collection of downloads keeps', () => {
   it('the planned, running and previous k3s binaries', () => {
     const runs = started('c', started('b', started('a', null)))
     expect(keptArtefacts([naming('c'), naming('d')], runs)).toEqual([sum('b'), sum('c'), sum('d')])

@@ -279,7 +279,7 @@ describe('image archives', () => {
     await place(null)
   })
 
-  it('are renamed if release 0536c11 gave them the wrong extension', async () => {
+  it('are renamed if an earlier release gave them the wrong extension', async () => {
     const bytes = gzipSync('images')
     put(join(paths.images, 'airgap.tar'), bytes)
     const images = [{ name: 'airgap', url: null, sha256: createHash('sha256').update(bytes).digest('hex') }]

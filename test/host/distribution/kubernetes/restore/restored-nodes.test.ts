@@ -39,20 +39,20 @@ it('after a restore, pods are deleted only from restored Nodes that match no mac
   ])
 })
 
-it('after a restore, only the leader releases the pods of obsolete Nodes', async () => {
+it('after a restore, only the leader deletes the pods of obsolete Nodes', async () => {
   const { calls, api, nodes } = setUp()
   expect(await nodes.release(k3sOrder({ epoch: 2 }), [ADA, BOB, OLD], api, 0)).toEqual([])
   expect(calls).toEqual([])
 })
 
-it('releasing restored pods waits up to three minutes until every machine can run pods', async () => {
+it('rescheduling pods after a datastore restore waits up to three minutes until every machine can run pods', async () => {
   const { api, nodes } = setUp()
   expect(await nodes.release(LEADER, [ADA, OLD], api, 0)).toEqual([])
   expect(await nodes.release(LEADER, [ADA, { ...BOB, ready: false }, OLD], api, 179_000)).toEqual([])
   expect(await nodes.release(LEADER, [ADA, OLD], api, 180_000)).toEqual(['old'])
 })
 
-it('releasing restored pods does not wait for a server without a kubelet', async () => {
+it('rescheduling pods after a datastore restore does not wait for a server without a kubelet', async () => {
   const { api, nodes } = setUp(false)
   expect(await nodes.release(LEADER, [BOB, OLD], api, 0)).toEqual(['old'])
 })

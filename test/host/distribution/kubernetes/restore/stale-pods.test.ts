@@ -69,7 +69,7 @@ it('a restore stops no pods on a machine where muster never started Kubernetes',
   expect(await stops(k3sOrder({ action: 'join', epoch: 2 }))).toEqual([false])
 })
 
-it('an interrupted clean-up of stale pods is repeated', async () => {
+it('an interrupted clean-up of stale pods after a datastore restore is repeated', async () => {
   await stops(agent(1))
   await expect(
     new StalePods(state).clear(agent(2), () => Promise.reject(new Error('crash'))),

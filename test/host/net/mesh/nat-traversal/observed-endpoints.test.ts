@@ -79,7 +79,7 @@ describe('when peers are polled in rotation for a machine’s public endpoint,',
     )
   })
 
-  it('one member that changes its report does not change the result', () => {
+  it('one member that changes its report does not change the announced endpoint', () => {
     const observations = new ObservedEndpoints()
     const honest = '203.0.113.7:51871'
     rounds(observations, () => honest, 0)

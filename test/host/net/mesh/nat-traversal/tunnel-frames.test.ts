@@ -55,7 +55,7 @@ it('tunnel control messages round-trip, and are never mistaken for WireGuard dat
   )
 })
 
-it('an unknown tunnel message from a later release is ignored', () => {
+it('an unknown TCP tunnel message from a later release is ignored', () => {
   expect(decodeTunnelMessage(Uint8Array.of(0, 99, 1, 2, 3))).toBeNull()
 })
 

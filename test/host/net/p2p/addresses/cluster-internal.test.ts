@@ -67,7 +67,7 @@ describe('cluster-internal addresses', () => {
     ['of a Service, without a mesh', '10.43.0.1', { vpnMode: 'none' }],
     ['of pods of k0s', '10.244.1.1', { distribution: 'k0s' }],
     ['of a Service of k0s', '10.111.0.1', { distribution: 'k0s' }],
-  ] as const)('include an address %s: %s', (_what, ip, changes) => {
+  ] as const)('include the address %s (%s)', (_what, ip, changes) => {
     expect(inside(changes)(ip)).toBe(true)
   })
 

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { BLOCKED_MS, BlockedPeers } from '../../../../../src/host/net/p2p/admission/blocked-peers.ts'
 
-it('a blocked peer may connect again after ten seconds', () => {
+it('a temporarily blocked libp2p peer may connect again after ten seconds', () => {
   const blocked = new BlockedPeers()
   blocked.add('a', 0)
   expect(blocked.has('a', BLOCKED_MS - 1)).toBe(true)
@@ -9,7 +9,7 @@ it('a blocked peer may connect again after ten seconds', () => {
   expect(blocked.has('b', 0)).toBe(false)
 })
 
-it('a revoked peer stays blocked until it is removed from the revocation list', () => {
+it('a revoked libp2p peer stays blocked until it is removed from the revocation list', () => {
   const blocked = new BlockedPeers()
   blocked.setRevoked(['a', 'b'])
   blocked.setRevoked(['b'])

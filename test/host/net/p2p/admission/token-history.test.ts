@@ -52,7 +52,7 @@ it('a machine that knows of a rotation but lacks the new token marks its token a
   expect(network.markTokenOutdated).toHaveBeenCalledOnce()
 })
 
-it('the network starts with the new token if the rotation came before its start', () => {
+it('the p2p network starts with the new token if the token was rotated before the start', () => {
   const token = new TokenHistory(first, networkId, directory)
   token.rotate({ generation: 1, genesis, secret: new Secret(secret) })
   expect(token.keys().mdnsTag).toBe(deriveKeys(second).mdnsTag)

@@ -8,7 +8,7 @@ afterEach(() => {
   vi.useRealTimers()
 })
 
-it('adaptive polling is frequent while there is work, rare when idle, and resumes when woken', () => {
+it('the peer dialler’s polling is frequent while there is work, rare when idle, and resumes when woken', () => {
   let hasWork = true
   let count = 0
   const during = (ms: number): number => {

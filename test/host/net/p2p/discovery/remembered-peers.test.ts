@@ -7,7 +7,7 @@ import {
 } from '../../../../../src/host/net/p2p/discovery/remembered-peers.ts'
 import { useEmptyDirectory } from '../../../../directories.ts'
 
-describe('remembered peers', () => {
+describe('the cached peer addresses', () => {
   const directory = useEmptyDirectory()
 
   it('are saved when the daemon stops', async () => {

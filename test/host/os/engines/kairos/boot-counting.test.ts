@@ -39,6 +39,6 @@ it.each([
   expect(triesLeft(new Map([['muster_tries', count]]), isBooted)).toBe(left)
 })
 
-it('an old GRUB’s "unreadable" flag is not reported as the cause of a recovery boot', () => {
+it('an old GRUB’s "unreadable" flag is not reported as the reason for booting the recovery system', () => {
   expect(fallbackTriggerOf({ slot: 'recovery' }, new Map([['muster_why', 'unreadable']]))).toBeUndefined()
 })

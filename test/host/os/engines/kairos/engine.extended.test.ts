@@ -97,7 +97,7 @@ describe.each<Grub>(['muster', 'kairos'])('a Kairos OS upgrade with the GRUB con
     expect(slots.map(({ version }) => version)).toEqual(['v2', 'v1', null])
   })
 
-  it('writes only the active slot when booted from passive', async () => {
+  it('overwrites only the active slot if the machine booted the passive slot', async () => {
     const machine = await machineOn(grub)
     await upgrade(machine, panics)
     expect(machine.running.slot).toBe('passive')
@@ -107,7 +107,7 @@ describe.each<Grub>(['muster', 'kairos'])('a Kairos OS upgrade with the GRUB con
     expect((await machine.boot()).version).toBe('v1')
   })
 
-  it('does not overwrite passive with active when booted from recovery', async () => {
+  it('does not copy the active slot over the passive slot if the machine booted the recovery system', async () => {
     const machine = await machineOn(grub)
     writeFileSync(machine.layout.active, 'broken')
     writeFileSync(machine.layout.passive, 'broken too')
