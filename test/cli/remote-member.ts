@@ -10,6 +10,7 @@ import type { KeyCredentials } from '../../src/host/api/remote/certificate.ts'
 import { credentialsOf } from '../../src/host/api/remote/certificate.ts'
 import { type RemoteApi, type RemoteOptions, startRemoteApi } from '../../src/host/api/remote/https-server.ts'
 import { peerIdOf } from '../../src/host/state/identity/peer-id.ts'
+import { defined } from '../defined.ts'
 import { eventually } from '../eventually.ts'
 import { FakeDaemon, readyStatus } from '../host/api/fixtures.ts'
 import { type CliRunOptions, type CommandResult, documentOf, run } from './run.ts'
@@ -54,11 +55,9 @@ export async function startMember(
   limits: Pick<RemoteOptions, keyof typeof PATIENT> = {},
 ): Promise<RemoteMember> {
   const { privateKey } = generateKeyPairSync('ed25519')
-  const id = peerIdOf(privateKey)
-  if (id === null) throw new Error('a key has an ID')
+  const id = defined(peerIdOf(privateKey))
   const daemon = new FakeDaemon()
-  const [first] = readyStatus().nodes
-  if (first === undefined) throw new Error('the cluster has machines')
+  const first = defined(readyStatus().nodes[0])
   const status = readyStatus()
   daemon.current = { ...status, self: { ...status.self, id }, nodes: [{ ...first, id }] }
   daemon.planSettings = { index: 14, settings: SETTINGS }

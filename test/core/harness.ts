@@ -13,11 +13,13 @@ import type { BootstrapLevels } from '../../src/core/consensus/state.ts'
 import type { Effect, Event } from '../../src/core/events.ts'
 import type { SavedDowntime } from '../../src/core/membership/state.ts'
 import { start } from '../../src/core/node.ts'
+import type { Command } from '../../src/core/plan/commands.ts'
 import type { DistributionFacts, DistributionOrder } from '../../src/core/plan/orders.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Message, MessageOf } from '../../src/core/protocol.ts'
 import type { Durable, NodeState, StandIn } from '../../src/core/state.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
+import { defined } from '../defined.ts'
 
 export interface Actor {
   readonly name: string
@@ -331,11 +333,8 @@ export const isFormed = ({ actors }: TestWorld): boolean =>
     .filter((actor) => actor.isOn)
     .every(({ state }) => state.durable.certified !== null && state.replication.leader !== null)
 
-export const leaderOf = ({ actors }: TestWorld): Actor => {
-  const leader = actors.find((actor) => actor.isOn && actor.state.replication.leadership !== null)
-  if (leader === undefined) throw new Error('nobody leads')
-  return leader
-}
+export const leaderOf = ({ actors }: TestWorld): Actor =>
+  defined(actors.find((actor) => actor.isOn && actor.state.replication.leadership !== null))
 
 /** Returns the voters other than the leader. */
 export const followersOf = (world: TestWorld): Actor[] => {
@@ -373,3 +372,26 @@ export const logged = (actor: Actor, event: string): Extract<Effect, { kind: 'lo
 
 export const statusIn = (world: TestWorld, actor: Actor): StatusDocument =>
   actor.core.statusOf(actor.state, world.now)
+
+export type Answer = Extract<Effect, { kind: 'answer' }>
+type CommandOptions = Partial<Extract<Event, { kind: 'command' }>>
+
+/** Sends a command to a node's local socket. The returned function gets the answer, once there is one. */
+export function sendCommand(
+  world: TestWorld,
+  at: Actor,
+  command: Command,
+  options: CommandOptions = {},
+): () => Answer | undefined {
+  const { request = `${world.now} ${at.effects.length} ${at.outbox.length}` } = options
+  world.tell(at, { kind: 'command', request, command, who: 'root', why: null, operator: null, ...options })
+  return () =>
+    at.effects.find((effect): effect is Answer => effect.kind === 'answer' && effect.request === request)
+}
+
+/** Sends a command, and advances time until it is answered. */
+export function runCommand(world: TestWorld, at: Actor, command: Command, options?: CommandOptions): Answer {
+  const answer = sendCommand(world, at, command, options)
+  world.until(() => answer() !== undefined)
+  return defined(answer())
+}

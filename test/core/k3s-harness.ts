@@ -3,7 +3,7 @@ import { NO_DATASTORE } from '../../sim/engine/defaults.ts'
 import type { KubernetesSettings } from '../../src/core/kubernetes/settings.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import type { DistributionFacts, KubernetesOrder } from '../../src/core/plan/orders.ts'
-import { type Actor, formed, planIn, type TestWorld, type WorldOptions } from './harness.ts'
+import { type Actor, formed, planIn, sendCommand, type TestWorld, type WorldOptions } from './harness.ts'
 
 export type K3sOrder = KubernetesOrder
 export const CLUSTER_ID = 'c'.repeat(64)
@@ -106,13 +106,6 @@ export function configure(world: TestWorld, k3s: Partial<KubernetesSettings>, ac
   const [server] = serversOf(world).filter(({ isOn }) => isOn)
   const settings = server === undefined ? null : planIn(server).plan.settings.k3s
   if (server === undefined || settings === null) throw new Error('no server of k3s')
-  world.tell(server, {
-    kind: 'command',
-    request: `configure ${world.now}`,
-    command: { verb: 'config', settings: { k3s: { ...settings, ...k3s } }, acceptDowntime },
-    who: 'root',
-    why: null,
-    operator: null,
-  })
+  sendCommand(world, server, { verb: 'config', settings: { k3s: { ...settings, ...k3s } }, acceptDowntime })
   world.pass(2_000)
 }

@@ -4,6 +4,7 @@ import { K3S_DEADLINE_MS, UPGRADE_ERROR_MS } from '../../src/core/base/timing.ts
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { agentSecretFrom } from '../../src/core/membership/secrets.ts'
 import type { DistributionFacts } from '../../src/core/plan/orders.ts'
+import { defined } from '../defined.ts'
 import { type Actor, formed, leaderOf, logged, planIn, sent, statusIn } from './harness.ts'
 import { agentsOf, CLUSTER_ID, factsOf, orderOf, running, serversOf, work, workUntil } from './k3s-harness.ts'
 
@@ -140,8 +141,7 @@ describe('k3s servers', () => {
     workUntil(world, () => joiner() !== undefined, late)
     work(world, late)
     world.pass(10_000)
-    const found = joiner()
-    if (found === undefined) throw new Error('nobody joins')
+    const found = defined(joiner())
     expect(statusIn(world, found).problems.map(({ code }) => code)).not.toContain('datastore-lost')
   })
 
@@ -169,8 +169,7 @@ describe('k3s servers', () => {
 
   test('are ready only when the API server and Node are ready, not just the datastore', async () => {
     const world = await running({ count: 3 })
-    const [server] = serversOf(world)
-    if (server === undefined) throw new Error('no server')
+    const server = defined(serversOf(world)[0])
     expect(statusIn(world, server).self.stage).toBe('ready')
     world.tell(server, { kind: 'distribution', facts: factsOf(world, server, { ready: false }) })
     expect(statusIn(world, server).self.stage).toBe('distributing')
@@ -196,8 +195,7 @@ describe('k3s agents', () => {
 
   test('store their secret encrypted, and do not request it again after a restart', async () => {
     const world = await running({ count: 4 })
-    const [agent] = agentsOf(world)
-    if (agent === undefined) throw new Error('no agent')
+    const agent = defined(agentsOf(world)[0])
     const { agentSecret } = orderOf(agent)
     const kept = agent.disk?.agentSecret?.sealed ?? new Uint8Array()
     expect([...kept].join()).not.toBe([...(agentSecret ?? [])].join())
@@ -276,8 +274,7 @@ describe('k3s agents', () => {
 
   test('report distribution.no-server if they cannot reach any server', async () => {
     const world = await running({ count: 4 })
-    const [agent] = agentsOf(world)
-    if (agent === undefined) throw new Error('no agent')
+    const agent = defined(agentsOf(world)[0])
     for (const server of serversOf(world)) world.switchOff(server)
     world.tell(agent, { kind: 'distribution', facts: factsOf(world, agent, { ready: false }) })
     world.pass(10_000)

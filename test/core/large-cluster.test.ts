@@ -2,6 +2,7 @@
 import { describe, expect, test } from 'vitest'
 import { ADMIT_PAUSE_MS, LARGE_CLUSTER_FROM } from '../../src/core/base/timing.ts'
 import type { MessageOf } from '../../src/core/protocol.ts'
+import { defined } from '../defined.ts'
 import { formed, leaderOf, logged, planIn, sent } from './harness.ts'
 
 const count = LARGE_CLUSTER_FROM + 4
@@ -38,11 +39,9 @@ describe('a large cluster', () => {
   })
 
   test('has agents apply a plan patch only if it builds on their current plan', () => {
-    const patch = sent(leader, 'plan.patch').at(-1)
-    if (patch === undefined) throw new Error('nothing changed')
+    const patch = defined(sent(leader, 'plan.patch').at(-1))
     const { certified } = agent.state.durable
-    const former = agent.state.formerPlans.find(({ index }) => index === patch.patch.baseIndex)
-    if (former === undefined) throw new Error('the plan before is forgotten')
+    const former = defined(agent.state.formerPlans.find(({ index }) => index === patch.patch.baseIndex))
     world.drop = () => true
     /** Delivers the patch to an agent that has the plan `own`, and returns the agent's reaction. */
     const hears = (changes: Partial<MessageOf<'plan.patch'>>, own = former) => {

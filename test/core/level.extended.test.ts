@@ -24,6 +24,7 @@ import {
   leaderOf,
   logged,
   planIn,
+  runCommand,
   sent,
   statusIn,
   type TestWorld,
@@ -37,12 +38,8 @@ const HIDDEN = { failoverAfterMs: 20_000, operators: [nodeId('boss')], readers: 
 const planOf = (world: TestWorld) => planIn(leaderOf(world)).plan
 
 function give(world: TestWorld, command: Command, why: string | null = null, at = leaderOf(world)): string {
-  const request = String(at.effects.length)
-  const answer = () =>
-    at.effects.filter((effect) => effect.kind === 'answer').find((one) => one.request === request)
-  world.tell(at, { kind: 'command', request, command, who: 'root', why, operator: null })
-  world.until(() => answer() !== undefined)
-  return answer()?.ok ? 'ok' : String(answer()?.message)
+  const { ok, message } = runCommand(world, at, command, { why })
+  return ok ? 'ok' : message
 }
 
 function install(world: TestWorld, actors: readonly Actor[], core: Core = PRESENT): void {

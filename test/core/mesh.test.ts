@@ -1,13 +1,12 @@
 import { describe, expect, test } from 'vitest'
 import { meshNames, meshOrder, meshOrderText } from '../../src/core/mesh-order.ts'
 import type { MeshOrder } from '../../src/core/plan/orders.ts'
+import { defined } from '../defined.ts'
 import { formed } from './harness.ts'
 
 async function order(): Promise<MeshOrder> {
   const world = await formed({ count: 3 })
-  const made = meshOrder(world.actor(0).state)
-  if (made === null) throw new Error('a member has a mesh')
-  return made
+  return defined(meshOrder(world.actor(0).state))
 }
 
 test('a member’s restart updates its session in the other members’ mesh configuration', async () => {

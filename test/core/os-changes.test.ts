@@ -9,6 +9,7 @@ import { applyCause } from '../../src/core/plan/changes.ts'
 import { DEFAULT_POLICY, type RolloutPolicy } from '../../src/core/plan/os.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import { withoutNode } from '../../src/core/plan/rollout.ts'
+import { defined } from '../defined.ts'
 import { type Actor, leaderOf, planIn } from './harness.ts'
 import { slotted, slottedK3s, steered, target } from './os-harness.ts'
 
@@ -140,8 +141,7 @@ describe('in an OS rollout,', () => {
   test('no machine starts its step while Kubernetes settings are being rolled out', async () => {
     const world = await slottedK3s(5)
     const { plan } = planIn(leaderOf(world))
-    const [agent] = plan.members.filter(({ role }) => role === 'agent')
-    if (agent === undefined) throw new Error('there is no agent')
+    const agent = defined(plan.members.filter(({ role }) => role === 'agent')[0])
     const os = beginOs(plan, { target: target('good-1'), policy: DEFAULT_POLICY }, null)
     const change = { settings: { ...plainKubernetes(), version: 'v1.31.0+k3s1' }, acceptDowntime: false }
     const turn = (to: Plan): Plan | null => {
@@ -224,8 +224,7 @@ describe('in an OS rollout,', () => {
     expect(upgradeError(must(apply(begun, { kind: 'reboot', node: first.id })), given)).toMatch(
       /changing to another image/,
     )
-    const [image] = given.target.images
-    if (image === undefined) throw new Error('no image')
+    const image = defined(given.target.images[0])
     expect(upgradeError(plan, { ...given, target: { version: null, images: [image, image] } })).toMatch(
       /the same digest/,
     )

@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { OS_ROLLOUT_STEP_MS, UPGRADE_ERROR_MS } from '../../src/core/base/timing.ts'
 import { DEFAULT_POLICY } from '../../src/core/plan/os.ts'
+import { defined } from '../defined.ts'
 import { type Actor, followersOf, leaderOf, planIn, statusIn } from './harness.ts'
 import { configure } from './k3s-harness.ts'
 import { answerTo, command, OLD, type SlotWorld, slotted, slottedK3s, upgrade } from './os-harness.ts'
@@ -11,11 +12,8 @@ const LOST_MS = OS_ROLLOUT_STEP_MS + DEFAULT_POLICY.healthDeadlineMs + 60_000
 const steer = (world: SlotWorld, to: 'pause' | 'resume' | 'rollback'): string =>
   command(world, leaderOf(world), { verb: 'rollout', to })
 
-function actorOf(world: SlotWorld, id: string | undefined): Actor {
-  const actor = world.actors.find((one) => one.id === id)
-  if (actor === undefined) throw new Error('nobody is mid-step')
-  return actor
-}
+const actorOf = (world: SlotWorld, id: string | undefined): Actor =>
+  defined(world.actors.find((one) => one.id === id))
 
 function back(world: SlotWorld, actor: Actor): void {
   world.switchOn(actor)
@@ -111,8 +109,7 @@ async function endedOnTrial(role: 'server' | 'agent') {
   const { act, os } = planIn(leaderOf(world)).plan
   const { node, attempt = 0 } = (role === 'server' ? act : os?.under[0]) ?? {}
   const unhealthy = actorOf(world, node)
-  const slot = world.slots.get(unhealthy)
-  if (slot === undefined) throw new Error('no slots')
+  const slot = defined(world.slots.get(unhealthy))
   slot.facts = { ...slot.facts, failedCheck: 'a check fails' }
   world.tell(unhealthy, { kind: 'os', facts: slot.facts })
   expect(command(world, leaderOf(world), { verb: 'act-break', attempt })).toBe('ok')
@@ -261,8 +258,7 @@ describe('removing the lost last machine of a halted OS rollout', () => {
 describe('in an OS rollout, a server without A/B slots', () => {
   test('is not counted among the nodes that are left to upgrade', async () => {
     const world = await slotted({ count: 5 })
-    const [without] = followersOf(world)
-    if (without === undefined) throw new Error('too few servers')
+    const without = defined(followersOf(world)[0])
     world.tell(without, { kind: 'os', facts: null })
     upgrade(world, leaderOf(world), 'good-1', { canary: 1 })
     world.workUntil(() => osIn(world)?.state === 'paused')
@@ -274,8 +270,7 @@ describe('in an OS rollout, a server without A/B slots', () => {
 
   test('is not shown as blocking an agent’s upgrade', async () => {
     const world = await slotted({ count: 5 })
-    const [without] = followersOf(world)
-    if (without === undefined) throw new Error('too few servers')
+    const without = defined(followersOf(world)[0])
     world.tell(without, { kind: 'os', facts: null })
     upgrade(world, leaderOf(world), 'good-1')
     world.workUntil(() => osIn(world)?.under.length === 1)
@@ -291,8 +286,7 @@ describe('agents that upgrade in parallel', () => {
     const world = await slotted({ count: 9, cluster: { servers: 3 } })
     upgrade(world, leaderOf(world), 'good-1', { maxUnavailable: 2 })
     world.workUntil(() => osIn(world)?.under.length === 2)
-    const [server] = followersOf(world)
-    if (server === undefined) throw new Error('too few servers')
+    const server = defined(followersOf(world)[0])
     const guarded = { verb: 'act-run', node: server.id, acceptDowntime: false } as const
     world.workUntil(() => command(world, server, guarded) === 'ok')
     expect(osIn(world)?.moved.length).toBeLessThan(9)
@@ -325,8 +319,7 @@ describe('an agent with a long-running rollout step', () => {
     for (const actor of world.actors) if (!voters().includes(actor.id)) world.deaf.add(actor)
     world.workUntil(() => osIn(world)?.under.length === 1)
     const leader = leaderOf(world)
-    const dead = world.actors.find((actor) => actor !== leader && voters().includes(actor.id))
-    if (dead === undefined) throw new Error('too few servers')
+    const dead = defined(world.actors.find((actor) => actor !== leader && voters().includes(actor.id)))
     world.switchOff(dead)
     world.workUntil(() => voters().length === 3 && !voters().includes(dead.id))
     expect(osIn(world)?.under).toHaveLength(1)
@@ -360,8 +353,7 @@ describe('a rollout that is left with too few servers', () => {
     upgrade(world, leaderOf(world), 'good-1', { canary: 1 })
     world.workUntil(() => osIn(world)?.state === 'paused')
     const leader = leaderOf(world)
-    const gone = world.actors.find((actor) => actor !== leader && !world.boots.includes(actor))
-    if (gone === undefined) throw new Error('everybody rebooted')
+    const gone = defined(world.actors.find((actor) => actor !== leader && !world.boots.includes(actor)))
     expect(command(world, leader, { verb: 'remove', node: gone.id })).toBe('ok')
     world.workUntil(() => planIn(leaderOf(world)).plan.voters.length === 2)
     expect(steer(world, 'resume')).toBe('ok')

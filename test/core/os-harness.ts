@@ -4,6 +4,7 @@ import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { isRefusal } from '../../src/core/plan/changes/refusal.ts'
 import { type SteeringCommand, steer } from '../../src/core/plan/changes/steer.ts'
 import type { CommandAnswer } from '../../src/core/plan/commands.ts'
+import { type Command } from '../../src/core/plan/commands.ts'
 import {
   DEFAULT_POLICY,
   type OsFacts,
@@ -13,7 +14,8 @@ import {
   type RolloutPolicy,
 } from '../../src/core/plan/os.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
-import { type Actor, formed, planIn, type TestWorld, type WorldOptions } from './harness.ts'
+import { defined } from '../defined.ts'
+import { type Actor, formed, planIn, sendCommand, type TestWorld, type WorldOptions } from './harness.ts'
 import { work as workK3s } from './k3s-harness.ts'
 
 export const OLD = 'good-0'
@@ -220,36 +222,16 @@ export async function slotted(options: WorldOptions, first: string | null = OLD)
 }
 
 /** Runs a command, and returns 'ok' or the reason for the refusal. */
-export function command(world: TestWorld, server: Actor, given: Parameters<typeof asEvent>[1]): string {
+export function command(world: TestWorld, server: Actor, given: Command): string {
   const { ok, message } = answerTo(world, server, given)
   return ok ? 'ok' : message
 }
 
-export function answerTo(
-  world: TestWorld,
-  server: Actor,
-  given: Parameters<typeof asEvent>[1],
-): CommandAnswer {
-  const before = server.effects.length
-  world.tell(server, asEvent(world, given))
+export function answerTo(world: TestWorld, server: Actor, given: Command): CommandAnswer {
+  const answer = sendCommand(world, server, given)
   world.pass(3_000)
-  const answer = server.effects.slice(before).find((effect) => effect.kind === 'answer')
-  if (answer?.kind !== 'answer') throw new Error('no answer')
-  return answer
+  return defined(answer())
 }
-
-const asEvent = (
-  world: TestWorld,
-  given: Extract<Parameters<TestWorld['tell']>[1], { kind: 'command' }>['command'],
-) =>
-  ({
-    kind: 'command',
-    request: `at ${world.now}`,
-    command: given,
-    who: 'root',
-    why: null,
-    operator: null,
-  }) as const
 
 export const upgrade = (
   world: TestWorld,
@@ -300,4 +282,11 @@ export function steered(
   if (isRefusal(changes)) return changes.refused
   if (changes.os == null) throw new Error('it changes no rollout of an image')
   return changes.os
+}
+
+/** Changes what a machine's host reports about its slots. */
+export function reportSlots(world: SlotWorld, actor: Actor, changes: Partial<OsFacts>): void {
+  const slot = defined(world.slots.get(actor))
+  slot.facts = { ...slot.facts, ...changes }
+  world.tell(actor, { kind: 'os', facts: slot.facts })
 }

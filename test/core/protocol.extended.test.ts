@@ -14,6 +14,7 @@ import {
   messageSchema,
   ProtocolError,
 } from '../../src/core/protocol.ts'
+import { defined } from '../defined.ts'
 import { formed, planIn } from './harness.ts'
 
 let heard: Message[] = []
@@ -30,8 +31,7 @@ beforeAll(async () => {
   world.pass(10_000)
   heard = world.actors.flatMap((actor) => actor.outbox.map(({ message }) => message))
   plan = planIn(world.actor(0))
-  const signed = world.actor(0).state.gossip.records.get(world.actor(0).id)?.signed
-  if (signed === undefined) throw new Error('no record')
+  const signed = defined(world.actor(0).state.gossip.records.get(world.actor(0).id)?.signed)
   record = signed
 })
 
@@ -158,8 +158,7 @@ describe('the message size limits', () => {
 
   test('allow a plan with the maximum number of members', () => {
     const { maxNodes } = planSettingsMost()
-    const [member] = plan.plan.members
-    if (member === undefined) throw new Error('no member')
+    const member = defined(plan.plan.members[0])
     const members = Array.from({ length: maxNodes }, (_, i) => ({
       ...member,
       id: idOf(i),

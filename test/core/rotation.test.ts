@@ -2,28 +2,15 @@ import { describe, expect, test } from 'vitest'
 import { digest } from '../../src/core/base/ids.ts'
 import { agentSecretFrom } from '../../src/core/membership/secrets.ts'
 import type { Command, CommandAnswer } from '../../src/core/plan/commands.ts'
-import { type Actor, formed, planIn, statusIn, type TestWorld } from './harness.ts'
+import { defined } from '../defined.ts'
+import { type Actor, formed, planIn, runCommand, statusIn, type TestWorld } from './harness.ts'
 import { agentsOf, orderOf, running, serversOf, work, workUntil } from './k3s-harness.ts'
 
-function give(world: TestWorld, command: Command): CommandAnswer {
-  const [server] = serversOf(world).filter(({ isOn }) => isOn)
-  if (server === undefined) throw new Error('no server')
-  const request = `r${world.now}.${server.effects.length}`
-  world.tell(server, { kind: 'command', request, command, who: 'root', why: null, operator: null })
-  const find = (): CommandAnswer | undefined =>
-    server.effects.flatMap((effect) =>
-      effect.kind === 'answer' && effect.request === request ? [effect] : [],
-    )[0]
-  world.until(() => find() !== undefined)
-  return find() ?? { ok: false, message: 'no answer', hint: null, later: false }
-}
+const give = (world: TestWorld, command: Command): CommandAnswer =>
+  runCommand(world, defined(serversOf(world).find(({ isOn }) => isOn)), command)
 const rotate = (world: TestWorld, acceptDowntime = false): CommandAnswer =>
   give(world, { verb: 'rotate', acceptDowntime })
-const first = (actors: readonly Actor[]): Actor => {
-  const [actor] = actors
-  if (actor === undefined) throw new Error('nobody is there')
-  return actor
-}
+const first = (actors: readonly Actor[]): Actor => defined(actors[0])
 
 describe('a token rotation', () => {
   test('rolls out new secrets to one server at a time, and to agents last', async () => {

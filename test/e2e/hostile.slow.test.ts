@@ -5,6 +5,7 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { until } from '../../lab/machines/until.ts'
 import { commonLeader } from '../../lab/machines/view.ts'
+import { atLeast } from '../defined.ts'
 import {
   type Cluster,
   cachedProgram,
@@ -45,9 +46,7 @@ describe('with a malicious peer that has the token, and an outsider that has ano
 
   beforeAll(async () => {
     cluster = await createCluster({ name: 'hostile', hosts: 5, expect: 3 })
-    const [first, second, third, fourth, fifth] = cluster.lab.hosts
-    if (first === undefined || second === undefined || third === undefined) throw new Error('too few hosts')
-    if (fourth === undefined || fifth === undefined) throw new Error('too few hosts')
+    const [first, second, third, fourth, fifth] = atLeast(5, atLeast(3, cluster.lab.hosts))
     founders = [first, second, third]
     liar = fourth
     stranger = fifth

@@ -2,6 +2,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { makeOperatorKey } from '../../src/cli/operator/operator-key.ts'
+import { atLeast, defined } from '../defined.ts'
 import { useSharedDirectory } from '../directories.ts'
 import {
   type Cluster,
@@ -40,11 +41,7 @@ describe('in a cluster of three servers and an agent,', () => {
   }, 2 * TIMEOUT_MS)
   afterAll(() => cluster.lab.destroy())
 
-  const server = (index: number): LabHost => {
-    const host = servers[index]
-    if (host === undefined) throw new Error('there are three servers')
-    return host
-  }
+  const server = (index: number): LabHost => defined(servers[index])
 
   it('an unsigned command on the agent is refused', async () => {
     const { exitCode, stderr } = await agent.muster(['node', 'remove', server(0).name, '--yes'])
@@ -91,8 +88,10 @@ describe('in a cluster of three servers and an agent,', () => {
   it('a revoked node is disconnected within ten seconds and cannot rejoin', {
     timeout: 2 * TIMEOUT_MS,
   }, async () => {
-    const [out, ...others] = hosts.filter((host) => host !== server(0))
-    if (out === undefined) throw new Error('there are three hosts left')
+    const [out, ...others] = atLeast(
+      1,
+      hosts.filter((host) => host !== server(0)),
+    )
     const address = (await out.status())?.self.address ?? ''
     const by = others[0]
     const ordered = await by?.muster(['node', 'revoke', out.name, '--yes', '--why', 'stolen'])

@@ -17,6 +17,7 @@ import { parseReference, type RegistrySettings } from '../../src/host/os/images/
 import { registryBlobs } from '../../src/host/os/images/registry/registry.ts'
 import { resolveContainer } from '../../src/host/os/images/registry/resolve.ts'
 import { systemShell } from '../../src/host/os/shell.ts'
+import { defined } from '../defined.ts'
 import { useSharedDirectory } from '../directories.ts'
 import { by } from '../host/os/engines/fake.ts'
 import { bootableTree, containerOf, indexOf, tarOf, writeLayout } from '../host/os/images/containers.ts'
@@ -84,11 +85,7 @@ afterAll(() => {
   end?.()
 })
 
-const reference = () => {
-  const parsed = parseReference(`${host}/os/test:v1`)
-  if (parsed === null) throw new Error('no reference')
-  return parsed
-}
+const reference = () => defined(parseReference(`${host}/os/test:v1`))
 const blobsIn = (directory: string) =>
   registryBlobs({
     reference: reference(),
@@ -124,8 +121,7 @@ it('an interrupted layer download from a real registry resumes at its last byte'
   const index = parseDocument(await whole.root(), 'the index')
   if (index.kind !== 'index' || index.manifests[0] === undefined) throw new Error('no index')
   const manifest = parseDocument(await whole.document(index.manifests[0]), 'the manifest')
-  const layer = manifest.kind === 'manifest' ? manifest.manifest.layers[0] : undefined
-  if (layer === undefined) throw new Error('no layer')
+  const layer = defined(manifest.kind === 'manifest' ? manifest.manifest.layers[0] : undefined)
   const bytes = readFileSync(await whole.file(layer))
   mkdirSync(place('broken'))
   writeFileSync(place(`broken/${layer.digest.slice(7)}.part`), bytes.subarray(0, 100))

@@ -10,6 +10,7 @@ import { type DatastoreServer, DatastoreWriter } from '../../lab/machines/writer
 import { Downtimes } from '../../lab/slots/downtime.ts'
 import { SLOTS_SETTINGS, type SlotMachines, slotMachines } from '../../lab/slots/slot-machines.ts'
 import { makeSystem, type SystemImage } from '../../lab/slots/system-image.ts'
+import { defined } from '../defined.ts'
 import { TEST_LONG } from '../options.ts'
 import { type Cluster, createCluster, historyOf, keys, TIMEOUT_MS, untilReady } from './cluster.ts'
 
@@ -48,11 +49,7 @@ describe('a rollout of the operating system', () => {
     expect(ordered.exitCode, ordered.stderr).toBe(0)
   }
   const versions = (): (string | null)[] => hosts.map((host) => machines.running(host))
-  const first = (): DatastoreServer => {
-    const [server] = servers
-    if (server === undefined) throw new Error('there is no server')
-    return server
-  }
+  const first = (): DatastoreServer => defined(servers[0])
   const isServer = (host: LabHost): boolean => servers.some((server) => server.host === host)
 
   beforeAll(async () => {
@@ -94,8 +91,7 @@ describe('a rollout of the operating system', () => {
     const holder = await until('a server is mid-step', () => holderIn(watch.view), {
       timeoutMs: ROLLOUT_MS,
     })
-    const leader = hosts.find(({ index }) => index === leaderHost(watch.view))
-    if (leader === undefined) throw new Error('there is no leader')
+    const leader = defined(hosts.find(({ index }) => index === leaderHost(watch.view)))
     expect(leader.name).not.toBe(holder)
     await machines.cutPower(leader)
     await watch.until('a new leader', (view) => anotherLeads(view, leader), TIMEOUT_MS)
@@ -137,8 +133,7 @@ describe('a rollout of the operating system', () => {
     await untilReady(hosts)
     const leader = leaderHost(watch.view)
     // Choose a machine that is not last, so that some machines remain after it.
-    const victim = servers.find(({ host }) => host.index !== leader)?.host
-    if (victim === undefined) throw new Error('every server leads')
+    const victim = defined(servers.find(({ host }) => host.index !== leader)?.host)
     const writer = new DatastoreWriter(servers, keys, 'halted')
     await upgrade(make('v3', [victim.name]))
     expect(await ended(3)).toBe('halted')

@@ -9,6 +9,7 @@ import { afterAll, beforeAll, describe, expect } from 'vitest'
 import { ADMINS, callAs } from '../../lab/kubernetes/administrator.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
+import { atLeast, defined } from '../defined.ts'
 import { historyOf, startAll, statusOf, untilSeen } from '../e2e/cluster.ts'
 import {
   createConfigMap,
@@ -44,8 +45,7 @@ describe('three controllers with k0s and a worker', () => {
     const found = await Promise.all(
       (await expectControllers(k0sCluster, 3)).map(async (host) => ({ host, status: await statusOf(host) })),
     )
-    const by = found.find(({ status }) => status.self.address !== address)?.host
-    if (by === undefined) throw new Error('there are three controllers')
+    const by = defined(found.find(({ status }) => status.self.address !== address)?.host)
     await runMuster(by, 'snapshot', 'restore', backup, '--yes', '--why', 'fire')
     const restored = async () => (await historyOf(by)).filter(({ cause }) => cause === 'restored').length
     await untilSeen(hosts, 'the datastore was restored', async () => (await restored()) > 0)
@@ -53,8 +53,7 @@ describe('three controllers with k0s and a worker', () => {
   }
 
   itNeeds([], 'restore a backup that another controller saved', async () => {
-    const [by] = await expectControllers(k0sCluster, 3)
-    if (by === undefined) throw new Error('there are three controllers')
+    const [by] = atLeast(1, await expectControllers(k0sCluster, 3))
     address = (await statusOf(by)).self.address
     authority = await authorityOf(by)
     await createConfigMap(by, 'kept')

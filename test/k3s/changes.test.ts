@@ -7,6 +7,7 @@ import { OriginServer } from '../../lab/machines/origin.ts'
 import { isReady, type LabView } from '../../lab/machines/view.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import { K3S } from '../../src/host/distribution/k3s/program.ts'
+import { defined } from '../defined.ts'
 import { useSharedDirectory } from '../directories.ts'
 import { type Cluster, logged, startAll, statusOf, untilSeen, untilView, viewOf } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster, expectRollingStop, machineOf, settings } from './clusters.ts'
@@ -77,11 +78,7 @@ describe('machines that download their k3s binary', () => {
   })
   afterAll(() => cluster.lab.destroy())
 
-  const server = (index: number): K3sMachine => {
-    const found = servers[index]
-    if (found === undefined) throw new Error('there are three servers')
-    return found
-  }
+  const server = (index: number): K3sMachine => defined(servers[index])
 
   /** Returns the hosts in `some` that `by` lists as members. */
   async function membersOf(by: LabHost, some: readonly LabHost[]): Promise<LabHost[]> {
@@ -111,8 +108,7 @@ describe('machines that download their k3s binary', () => {
 
   itNeeds(['node'], 'restore the pod network after the mesh interface is deleted', async () => {
     await untilRun(first)
-    const agent = hosts.find((host) => servers.every((each) => each.host !== host))
-    if (agent === undefined) throw new Error('there are two agents')
+    const agent = defined(hosts.find((host) => servers.every((each) => each.host !== host)))
     const lost = [agent, server(1).host]
     // The kernel removes flannel's device with the mesh interface, but not the fake's bridge.
     for (const host of lost)
@@ -243,8 +239,7 @@ describe('machines that download their k3s binary', () => {
 
   itNeeds(['node'], 'promote an agent, then demote and remove a server', async () => {
     const by = server(0)
-    const spare = hosts.find((host) => servers.every((each) => each.host !== host))
-    if (spare === undefined) throw new Error('there are two agents')
+    const spare = defined(hosts.find((host) => servers.every((each) => each.host !== host)))
     const order = async (subcommand: string, host: LabHost, ...more: string[]): Promise<void> => {
       const { exitCode, stderr } = await by.host.muster(['node', subcommand, host.name, ...more], {
         timeoutMs: TIMEOUT_MS,

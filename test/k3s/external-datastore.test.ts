@@ -6,6 +6,7 @@ import { DISK_PATH } from '../../lab/machines/lab-machine.ts'
 import { OriginServer } from '../../lab/machines/origin.ts'
 import { until } from '../../lab/machines/until.ts'
 import { isReady } from '../../lab/machines/view.ts'
+import { atLeast, defined } from '../defined.ts'
 import { useSharedDirectory } from '../directories.ts'
 import { type Cluster, historyOf, logged, startAll, statusOf, untilSeen, untilView } from '../e2e/cluster.ts'
 import { createK3sCluster, machineOf, settings } from './clusters.ts'
@@ -63,8 +64,7 @@ describe('three machines with an external datastore', () => {
       const kept = await machine.host.exec(['ls', '/var/lib/rancher/k3s/server/db/etcd/member'])
       expect(kept.exitCode).not.toBe(0)
     }
-    const [host] = hosts
-    if (host === undefined) throw new Error('there are three')
+    const host = defined(hosts[0])
     expect((await historyOf(host)).filter(({ cause }) => cause === 'initialised')).toHaveLength(1)
   })
 
@@ -86,8 +86,7 @@ describe('three machines with an external datastore', () => {
         await untilSeen(hosts, 'both have run', async () => (await hooksOf(host)).length >= 2)
         expect(await hooksOf(host)).toEqual(expected(host))
       }
-      const [machine] = machines()
-      if (machine === undefined) throw new Error('there are three')
+      const machine = defined(machines()[0])
       const before = await machine.pids()
       await machine.kill()
       await untilSeen(hosts, 'it runs again, and is ready', async () => {
@@ -120,8 +119,7 @@ describe('three machines with an external datastore', () => {
   })
 
   itNeeds([], 'stay ready while one server is off, and let it rejoin', async () => {
-    const [gone, ...rest] = hosts
-    if (gone === undefined) throw new Error('there are three')
+    const [gone, ...rest] = atLeast(1, hosts)
     await cluster.lab.powerOff(gone)
     await untilView(rest, 'it is seen to be gone', (view) =>
       [...view.values()].every(({ nodes }) => nodes.some(({ alive }) => !alive)),

@@ -1,6 +1,7 @@
 /** The tests build on each other. */
 import { afterAll, beforeAll, describe, expect } from 'vitest'
 import type { KubernetesOrder } from '../../src/core/plan/orders.ts'
+import { defined } from '../defined.ts'
 import { eventually } from '../eventually.ts'
 import { AGENT_SECRET, DistributionNode, planOf, SECRET } from './distribution-node.ts'
 import { createMachines, expectVoters, type K3sMachines } from './machines.ts'
@@ -174,8 +175,7 @@ describe('k3s servers managed by muster', () => {
   })
 
   itNeeds(['fake'], 'add a joining server exactly once, even if it crashes at each stage', async () => {
-    const e = all[4]
-    if (e === undefined) throw new Error('there is no fifth machine')
+    const e = defined(all[4])
     // Each killed start delays the next, so several machines share the stages.
     for (const stages of [
       ['bootstrapped', 'member-added', 'voter'],
@@ -197,8 +197,7 @@ describe('k3s servers managed by muster', () => {
   })
 
   itNeeds(['fake'], 'remove a server even if the k3s leader never finalizes its Node', async () => {
-    const e = all[4]
-    if (e === undefined) throw new Error('there is no fifth machine')
+    const e = defined(all[4])
     e.start().apply('join', known(e, [a, b, c]))
     await e.untilHealthy()
     await a.machine.until('k3s has added its finalizer to the Node', async () =>

@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import { describe, expect } from 'vitest'
 import * as z from 'zod'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
+import { atLeast } from '../defined.ts'
 import { type Cluster, historyOf, startAll, statusOf, untilSeen } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster, machineOf, PROGRAM } from './clusters.ts'
 import { type K3sMachine, TIMEOUT_MS } from './machines.ts'
@@ -84,8 +85,7 @@ describe('a k3s that muster did not start', () => {
 
       await old.host.exec(['mv', SERVER, `${SERVER}.old`])
       await startAll(hosts)
-      const [server] = await expectOneCluster(cluster, hosts, 3)
-      if (server === undefined) throw new Error('there is no server')
+      const [server] = atLeast(1, await expectOneCluster(cluster, hosts, 3))
       const order = [
         'snapshot',
         'restore',
@@ -120,8 +120,10 @@ describe('a k3s that muster did not start', () => {
     async (test) => {
       const cluster = await createK3sCluster({ name: 'k3s-import-etcd', hosts: 2 })
       test.onTestFinished(() => cluster.lab.destroy())
-      const [first, second] = [1, 2].map((index) => machineOf(cluster, cluster.host(index)))
-      if (first === undefined || second === undefined) throw new Error('there are two machines')
+      const [first, second] = atLeast(
+        2,
+        [1, 2].map((index) => machineOf(cluster, cluster.host(index))),
+      )
       first.start('server', ['--cluster-init', '--token=one:two', '--node-ip', first.host.address])
       await first.untilReady()
       const join = [`--server=https://${first.host.address}:6443`, '--token=one:two']

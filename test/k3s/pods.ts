@@ -14,6 +14,7 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { OriginServer, type Published } from '../../lab/machines/origin.ts'
 import { until } from '../../lab/machines/until.ts'
 import { isReady } from '../../lab/machines/view.ts'
+import { defined } from '../defined.ts'
 import { type Cluster, startAll, untilView } from '../e2e/cluster.ts'
 import { TIMEOUT_MS } from './machines.ts'
 
@@ -68,8 +69,7 @@ export function itConnectsPods(setup: PodTestSetup): void {
   beforeAll(async () => {
     cluster = await setup.create()
     hosts = [...cluster.lab.hosts]
-    const [first] = hosts
-    if (first === undefined) throw new Error('there are two machines')
+    const first = defined(hosts[0])
     const own = join(scratch, 'pods.tar')
     await writeOwnImages(own, first)
     const origin = await OriginServer.start(cluster.lab)
@@ -83,8 +83,7 @@ export function itConnectsPods(setup: PodTestSetup): void {
     cluster.upWith('muster', common)
     await (setup.start?.(cluster, common) ?? startAll(hosts))
     const view = await untilView(hosts, 'all ready', (seen) => isReady(seen, hosts.length), TIMEOUT_MS)
-    const serving = hosts.find((host) => view.get(host.index)?.self.role === 'server')
-    if (serving === undefined) throw new Error('there is no server')
+    const serving = defined(hosts.find((host) => view.get(host.index)?.self.role === 'server'))
     server = serving
     pods = new Pods({ server, admin: setup.admin, kubectl: setup.kubectl, timeoutMs: TIMEOUT_MS })
     const web = 'hostname | tee /tmp/index.html; exec busybox httpd -f -p 80 -h /tmp'

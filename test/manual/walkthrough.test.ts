@@ -11,6 +11,7 @@ import { fileIn } from '../../lab/machines/real-program.ts'
 import { until } from '../../lab/machines/until.ts'
 import { type DebianMachine, HOME } from '../../lab/manual/debian-machine.ts'
 import { type DocCommand, filled, shownOutput } from '../../lab/manual/pages.ts'
+import { atLeast } from '../defined.ts'
 import { TIMEOUT_MS } from '../k3s/machines.ts'
 import { itNeeds, testedK3s } from '../k3s/tested-program.ts'
 import { BLOCKS, COMMANDS, FILES, TESTED } from './script.ts'
@@ -194,8 +195,7 @@ const k3sStarts = (): Promise<string[]> =>
 let token: string
 
 it('a user who follows the manual builds the package, and makes a token on the laptop', async () => {
-  const [first, ...others] = BLOCKS.onLaptop
-  if (first === undefined) throw new Error('the block is empty')
+  const [first, ...others] = atLeast(1, BLOCKS.onLaptop)
   // The checkout is on this computer, whose system must stay as it is. So only the build runs here.
   const [build = '', ...rest] = first.text.split(' && ')
   debianPackage = fileIn(process.env, 'MUSTER_DEB', constants.R_OK) ?? (await built(build))
@@ -391,8 +391,7 @@ it('a user who follows the manual authorizes a colleague’s key, which works un
 })
 
 it('a user who follows the manual runs a rendezvous from the same package', async () => {
-  const [start, showLog] = BLOCKS.runRendezvous
-  if (start === undefined || showLog === undefined) throw new Error('the block has lost a command')
+  const [start, showLog] = atLeast(2, BLOCKS.runRendezvous)
   await shop.typeAsRoot(laptop, start)
   await shop.eventually('its log has its address', async () =>
     expect(await shop.typeAsRoot(laptop, showLog)).toContain(`/ip4/${laptop.address}/tcp/4001/p2p/12D3KooW`),
@@ -442,8 +441,7 @@ it('a user who follows the manual gives a wiped machine its old name with `node 
 })
 
 it('a user who follows the manual removes the fourth machine from the cluster, and muster from that machine', async () => {
-  const [onServer, ...onMachine] = BLOCKS.remove
-  if (onServer === undefined) throw new Error('the block is empty')
+  const [onServer, ...onMachine] = atLeast(1, BLOCKS.remove)
   await shop.typeAsRoot(rack1, onServer)
   now.agents = []
   const { boots } = rack4

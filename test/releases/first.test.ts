@@ -3,6 +3,7 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { bringRelease, FIRST_RELEASE, type Released, release } from '../../lab/machines/released.ts'
 import type { LabView } from '../../lab/machines/view.ts'
+import { atLeast } from '../defined.ts'
 import {
   cachedProgram,
   createCluster,
@@ -36,8 +37,7 @@ it('a cluster of the first release runs without an updated machine, and keeps it
   const { lab } = await createCluster({ name: 'first', hosts: 3, distribution: 'etcd' })
   onTestFinished(() => lab.destroy())
   const [hosts, first] = [lab.hosts, bringRelease(lab, made)]
-  const [one, ...others] = hosts
-  if (one === undefined) throw new Error('no hosts')
+  const [one, ...others] = atLeast(1, hosts)
   for (const host of hosts) host.install(first)
   await startAll(hosts)
   const view = await untilReady(hosts)
@@ -68,8 +68,7 @@ it('a machine that discovers a cluster of the other release does not form a seco
   const { lab } = await createCluster({ name: 'beside', hosts: 3, expect: 1, more: { settle: undefined } })
   onTestFinished(() => lab.destroy())
   const first = bringRelease(lab, made)
-  const [old, next, late] = lab.hosts
-  if (old === undefined || next === undefined || late === undefined) throw new Error('no hosts')
+  const [old, next, late] = atLeast(3, lab.hosts)
   old.install(first)
   late.install(first)
   await old.startDaemon()

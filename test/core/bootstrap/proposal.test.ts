@@ -10,15 +10,12 @@ import {
 } from '../../../src/core/bootstrap/proposal.ts'
 import { type Genesis, genesisIdOf } from '../../../src/core/plan/genesis.ts'
 import type { BootstrapPromise, MessageOf, Proposal, ProposalLayer } from '../../../src/core/protocol.ts'
+import { defined } from '../../defined.ts'
 import { type Actor, createWorld, logged, sent, type TestWorld } from '../harness.ts'
 
 const ELSEWHERE = digest('e'.repeat(64))
 
-const proposeOf = (actor: Actor): MessageOf<'propose'> => {
-  const last = sent(actor, 'propose').at(-1)
-  if (last === undefined) throw new Error('it never proposed')
-  return last
-}
+const proposeOf = (actor: Actor): MessageOf<'propose'> => defined(sent(actor, 'propose').at(-1))
 
 /** Intercepts a valid proposal that only its candidate has accepted. */
 async function caught(): Promise<{
@@ -86,8 +83,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
 
   test('is rejected without a quorum of promises', async () => {
     const { world, candidate, acceptor, message } = await caught()
-    const [layer] = message.proposal.layers
-    if (layer === undefined) throw new Error('no layer')
+    const layer = defined(message.proposal.layers[0])
     const layers = [{ ...layer, promises: layer.promises.slice(0, 2) }]
     world.hear(acceptor, candidate.id, { ...message, proposal: { ...message.proposal, layers } })
     expect(sent(acceptor, 'accepted')).toEqual([])
@@ -106,8 +102,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
 
   test('is rejected if a promise has an invalid signature', async () => {
     const { world, candidate, acceptor, message } = await caught()
-    const [layer] = message.proposal.layers
-    if (layer === undefined) throw new Error('no layer')
+    const layer = defined(message.proposal.layers[0])
     const promises = layer.promises.map((promise) => ({ ...promise, claim: { ...promise.claim, cpus: 64 } }))
     const layers = [{ ...layer, promises }]
     world.hear(acceptor, candidate.id, { ...message, proposal: { ...message.proposal, layers } })
@@ -126,8 +121,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
 
   test('is rejected if its sender is not its candidate', async () => {
     const { world, candidate, acceptor, message } = await caught()
-    const third = world.actors.find((actor) => actor !== candidate && actor !== acceptor)
-    if (third === undefined) throw new Error('no third')
+    const third = defined(world.actors.find((actor) => actor !== candidate && actor !== acceptor))
     world.hear(acceptor, third.id, message)
     expect(sent(acceptor, 'accepted')).toEqual([])
   })
@@ -175,8 +169,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
   test('is rejected if it includes a promise that is not valid for it', async () => {
     const { world, candidate, acceptor, message } = await caught()
     const { genesis, layers } = message.proposal
-    const [first] = layers
-    if (first === undefined) throw new Error('no layer')
+    const first = defined(layers[0])
     const { layer } = signedAnew({ world, candidate })
     const step = stepOf(world, acceptor)
     const error = (changes: Partial<BootstrapPromise>): string | null =>
@@ -199,8 +192,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
   test('must match the genesis and term that its promises report as accepted', async () => {
     const { world, candidate, acceptor, message } = await caught()
     const { genesis, layers } = message.proposal
-    const [first] = layers
-    if (first === undefined) throw new Error('no layer')
+    const first = defined(layers[0])
     const { layer } = signedAnew({ world, candidate })
     const id = genesisIdOf(candidate.keys.crypto, genesis)
     const again = (accepted: BootstrapPromise['accepted']): string | null => {
@@ -220,8 +212,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
 
   test('must follow from its promises, and have its secrets encrypted for exactly its servers', async () => {
     const { world, candidate, acceptor, message } = await caught()
-    const [first] = message.proposal.layers
-    if (first === undefined) throw new Error('no layer')
+    const first = defined(message.proposal.layers[0])
     const { layer } = signedAnew({ world, candidate })
     const error = (changes: Partial<Genesis>): string | null => {
       const genesis = { ...message.proposal.genesis, ...changes }
@@ -243,8 +234,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     world.hear(acceptor, candidate.id, later)
     expect(refused(acceptor)).toEqual([expect.stringMatching(/candidate.*term/)])
     // Another candidate forwards the proposal to a machine that has made no promise for this term.
-    const third = world.actors.find((actor) => actor !== candidate && actor !== acceptor)
-    if (third === undefined) throw new Error('no third')
+    const third = defined(world.actors.find((actor) => actor !== candidate && actor !== acceptor))
     const { durable } = acceptor.state
     const founding = { term: term(0), candidate: null, accepted: null }
     acceptor.state.durable = { ...durable, founding }

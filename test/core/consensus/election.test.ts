@@ -9,6 +9,7 @@ import {
 } from '../../../src/core/base/timing.ts'
 import { step } from '../../../src/core/node.ts'
 import type { Message, MessageOf } from '../../../src/core/protocol.ts'
+import { atLeast, defined } from '../../defined.ts'
 import {
   type Actor,
   amend,
@@ -51,8 +52,7 @@ const isGranted = (actor: Actor): boolean => answers(actor).at(-1)?.granted === 
 async function orphans(): Promise<{ world: TestWorld; voter: Actor; other: Actor; former: Actor }> {
   const world = await formed({ count: 3 })
   const former = leaderOf(world)
-  const [voter, other] = followersOf(world)
-  if (voter === undefined || other === undefined) throw new Error('no followers')
+  const [voter, other] = atLeast(2, followersOf(world))
   world.switchOff(former)
   world.isolate(voter)
   return { world, voter, other, former }
@@ -122,8 +122,7 @@ describe('in leader elections, a node', () => {
 
   test('refuses to vote while it receives heartbeats from its leader', async () => {
     const world = await formed({ count: 3 })
-    const [voter, other] = followersOf(world)
-    if (voter === undefined || other === undefined) throw new Error('no followers')
+    const [voter, other] = atLeast(2, followersOf(world))
     const inTerm = voter.state.durable.voting.term
     world.hear(voter, other.id, poll(voter, { term: term(inTerm + 1) }))
     expect(isGranted(voter)).toBe(false)
@@ -141,8 +140,7 @@ describe('in leader elections, a node', () => {
 
   test('catches up with a leader that is several times TERM_JUMP_MAX terms ahead', async () => {
     const world = await formed({ count: 3 })
-    const [sleeper] = followersOf(world)
-    if (sleeper === undefined) throw new Error('nobody follows')
+    const sleeper = defined(followersOf(world)[0])
     const { term: before } = sleeper.state.durable.voting
     const others = world.actors.filter((actor) => actor !== sleeper)
     world.isolate(sleeper)
@@ -160,8 +158,7 @@ describe('in leader elections, a node', () => {
       for (let i = 0; i < 4; i++) world.hear(actor, sleeper.id, far)
     }
     world.until(() => others.every(({ state }) => state.replication.leader !== null))
-    const [one, lost] = others
-    if (one === undefined || lost === undefined) throw new Error('too few voters')
+    const [one, lost] = atLeast(2, others)
     world.switchOff(lost)
     world.rejoin(sleeper)
     world.until(() => sleeper.state.replication.leader !== null && one.state.replication.leader !== null)
@@ -263,8 +260,7 @@ describe('in leader elections, a node', () => {
   test('accepts a resignation only from its leader and for the current term', async () => {
     const world = await formed({ count: 3 })
     const leader = leaderOf(world)
-    const [voter, other] = followersOf(world)
-    if (voter === undefined || other === undefined) throw new Error('no followers')
+    const [voter, other] = atLeast(2, followersOf(world))
     const { leaderTerm } = leader.state.replication
     const hasLeaderAfter = (from: Actor, inTerm: number): boolean => {
       const { era } = planIn(voter).plan
@@ -278,8 +274,7 @@ describe('in leader elections, a node', () => {
 
   test('does not postpone its election timeout when the connection to the leader breaks', async () => {
     const world = await formed({ count: 3 })
-    const [voter] = followersOf(world)
-    if (voter === undefined) throw new Error('no follower')
+    const voter = defined(followersOf(world)[0])
     const soon = millis(world.now + 1)
     voter.state.replication.electionAt = soon
     world.tell(voter, { kind: 'disconnected', peer: leaderOf(world).id })
@@ -331,16 +326,14 @@ describe('an election candidate', () => {
   test('does not count a vote with an invalid signature', async () => {
     const world = await formed({ count: 3 })
     const former = leaderOf(world)
-    const [candidate, voter] = followersOf(world)
-    if (candidate === undefined || voter === undefined) throw new Error('no followers')
+    const [candidate, voter] = atLeast(2, followersOf(world))
     world.switchOff(former)
     world.drop = (_from, _to, message) => message.kind === 'poll.answer' && !message.pre
     world.until(() => world.actors.some((actor) => sent(actor, 'poll').some((p) => !p.pre && p.term > 1)))
     const stands = [candidate, voter].find((actor) => actor.state.replication.role === 'candidate')
     const votes = [candidate, voter].find((actor) => actor !== stands)
     if (stands === undefined || votes === undefined) throw new Error('nobody stands')
-    const answer = answers(votes).findLast((given) => given.granted && !given.pre)
-    if (answer === undefined) throw new Error('nobody voted')
+    const answer = defined(answers(votes).findLast((given) => given.granted && !given.pre))
     world.hear(stands, former.id, answer)
     expect(stands.state.replication.role).toBe('candidate')
     world.hear(stands, votes.id, { ...answer, term: term(answer.term - 1) })
@@ -381,8 +374,7 @@ describe('an election candidate', () => {
     world.switchOff(former)
     world.drop = (_from, _to, message) => message.kind === 'poll.answer' && !message.pre
     world.until(() => world.actors.some(({ state }) => state.replication.role === 'candidate'))
-    const candidate = world.actors.find(({ state }) => state.replication.role === 'candidate')
-    if (candidate === undefined) throw new Error('nobody stands')
+    const candidate = defined(world.actors.find(({ state }) => state.replication.role === 'candidate'))
     const { term: inTerm } = candidate.state.durable.voting
     world.switchOff(candidate)
     world.switchOn(candidate)
@@ -423,12 +415,10 @@ describe('a leader', () => {
   test('that was frozen processes queued messages before it concludes that the quorum is lost', async () => {
     const world = await formed({ count: 3 })
     const leader = leaderOf(world)
-    const [voter] = followersOf(world)
-    if (voter === undefined) throw new Error('no follower')
+    const voter = defined(followersOf(world)[0])
     const { keys, state } = leader
     const late = millis(world.now + LEADER_QUORUM_MS + 1)
-    const answer = sent(voter, 'beat').at(-1)
-    if (answer === undefined) throw new Error('no beat')
+    const answer = defined(sent(voter, 'beat').at(-1))
     step(keys.crypto, state, late, { kind: 'timer' }, true)
     expect(state.replication.role).toBe('leader')
     step(keys.crypto, state, late, { kind: 'message', from: voter.id, message: answer })
@@ -440,8 +430,7 @@ describe('a leader', () => {
   test('steps down when a reply has a higher term', async () => {
     const world = await formed({ count: 3 })
     const leader = leaderOf(world)
-    const [voter] = followersOf(world)
-    if (voter === undefined) throw new Error('no follower')
+    const voter = defined(followersOf(world)[0])
     world.hear(leader, voter.id, {
       kind: 'poll.answer',
       pre: false,

@@ -4,6 +4,7 @@ import { CONNECTED_TIMEOUT_MS } from '../../../src/core/base/timing.ts'
 import { factsOf } from '../../../src/core/consensus/heartbeats.ts'
 import { step } from '../../../src/core/node.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
+import { atLeast, defined } from '../../defined.ts'
 import { type Actor, followersOf, formed, leaderOf, planIn, sent, statusIn } from '../harness.ts'
 
 /** The agent gets only the test's messages. */
@@ -33,8 +34,7 @@ test('a voter that restarts under the same leader receives the state of all node
   const world = await formed({ count: 5 })
   world.until(() => world.actors.every((actor) => planIn(actor).plan.members.length === 5))
   world.pass(30_000)
-  const [voter] = followersOf(world)
-  if (voter === undefined) throw new Error('no follower')
+  const voter = defined(followersOf(world)[0])
   const { leaderTerm } = leaderOf(world).state.replication
   world.switchOff(voter)
   world.pass(1_000)
@@ -47,8 +47,10 @@ test('a voter that restarts under the same leader receives the state of all node
 test('leader heartbeats include only the nodes whose state changed', async () => {
   const world = await formed({ count: 5, cluster: { servers: 3 } })
   world.pass(30_000)
-  const [gone, ...others] = world.actors.filter((actor) => actor !== leaderOf(world))
-  if (gone === undefined) throw new Error('nobody follows')
+  const [gone, ...others] = atLeast(
+    1,
+    world.actors.filter((actor) => actor !== leaderOf(world)),
+  )
   const told = leaderOf(world).outbox.length
   world.switchOff(gone)
   world.pass(10_000)
@@ -149,8 +151,7 @@ async function calm() {
   const world = await formed({ count: 4, cluster: { servers: 3 } })
   world.pass(60_000)
   const leader = leaderOf(world)
-  const agent = world.actors.find(({ id }) => !planIn(leader).plan.voters.includes(id))
-  if (agent === undefined) throw new Error('no agent')
+  const agent = defined(world.actors.find(({ id }) => !planIn(leader).plan.voters.includes(id)))
   const isAlive = () => statusIn(world, leader).nodes.find(({ id }) => id === agent.id)?.alive
   return { world, leader, agent, isAlive }
 }
@@ -201,8 +202,7 @@ test('an agent that loses power stays unreachable after its connection closes, a
   world.pass(30_000)
   const leader = leaderOf(world)
   const { voters } = planIn(leader).plan
-  const agent = world.actors.find(({ id }) => !voters.includes(id))
-  if (agent === undefined) throw new Error('no agent')
+  const agent = defined(world.actors.find(({ id }) => !voters.includes(id)))
   const shown = () => statusIn(world, leader).nodes.find(({ id }) => id === agent.id)
   // The kernel sends nothing either, so the connection stays open for a while.
   world.drop = (from, to) => from === agent || to === agent

@@ -10,14 +10,14 @@ import {
   verifyLeaderRecord,
 } from '../../../src/core/consensus/leader-record.ts'
 import { genesisRoot } from '../../../src/core/plan/plan.ts'
+import { defined } from '../../defined.ts'
 import { formed, genesisIn, leaderOf, logged, planIn } from '../harness.ts'
 
 async function published() {
   const world = await formed({ count: 3 })
   world.pass(1_000)
   const leader = leaderOf(world)
-  const record = leader.effects.filter((effect) => effect.kind === 'publish').at(-1)?.record
-  if (record === undefined) throw new Error('nothing was published')
+  const record = defined(leader.effects.filter((effect) => effect.kind === 'publish').at(-1)?.record)
   const { genesis, id } = genesisIn(leader)
   const holds = (found: LeaderRecord): boolean =>
     verifyLeaderRecord(leader.keys.crypto, genesisRoot(leader.keys.crypto, genesis, id), found)
@@ -41,8 +41,7 @@ describe('a leader record in the DHT', () => {
 
   test('is invalid with votes from a minority, duplicate votes or votes from non-members', async () => {
     const { record, holds } = await published()
-    const [vote] = record.votes
-    if (vote === undefined) throw new Error('no vote')
+    const vote = defined(record.votes[0])
     expect(holds({ ...record, votes: [vote] })).toBe(false)
     expect(holds({ ...record, votes: [vote, vote, vote] })).toBe(false)
     expect(
@@ -84,8 +83,7 @@ describe('a leader record in the DHT', () => {
     world.until(() => world.actors.some((actor) => actor.isOn && actor.state.replication.leadership !== null))
     const leader = leaderOf(world)
     world.pass(1_000)
-    const record = leader.effects.filter((effect) => effect.kind === 'publish').at(-1)?.record
-    if (record === undefined) throw new Error('nothing was published')
+    const record = defined(leader.effects.filter((effect) => effect.kind === 'publish').at(-1)?.record)
     expect(record.chain).toHaveLength(2)
     const { genesis, id } = genesisIn(leader)
     const { crypto } = leader.keys

@@ -8,6 +8,7 @@ import { simpleConfig } from '../../../src/core/plan/joint-config.ts'
 import { planHashOf, planStatement } from '../../../src/core/plan/plan.ts'
 import type { Message } from '../../../src/core/protocol.ts'
 import type { Durable } from '../../../src/core/state.ts'
+import { atLeast, defined } from '../../defined.ts'
 import {
   type Actor,
   followersOf,
@@ -25,8 +26,7 @@ async function backup(): Promise<{ world: TestWorld; voter: Actor; copy: Durable
   const world = await formed({ count: 4, expect: 3, off: (i) => i === 3, cluster: { distribution: 'etcd' } })
   world.pass(2_000)
   const voter = leaderOf(world)
-  const copy = voter.disk
-  if (copy === null) throw new Error('nothing on disk')
+  const copy = defined(voter.disk)
   world.switchOn(world.actor(3))
   world.pass(5_000)
   expect(planIn(voter).index).toBeGreaterThan(copy.certified?.index ?? 0)
@@ -80,8 +80,7 @@ describe('a server whose disk was restored from an old copy', () => {
   test('still tells peers what they signed, because their disks may be stale too', async () => {
     const { world, voter, copy } = await backup()
     const newest = planIn(voter)
-    const other = newest.signatures.find(({ node }) => node !== voter.id)?.node
-    if (other === undefined) throw new Error('nobody else signed')
+    const other = defined(newest.signatures.find(({ node }) => node !== voter.id)?.node)
     world.switchOff(voter)
     voter.disk = copy
     world.switchOn(voter)
@@ -115,8 +114,7 @@ describe('a server whose disk was restored from an old copy', () => {
 
   test('reports state.restored when it finds its own forgotten vote in a leader record', async () => {
     const world = await formed({ count: 3 })
-    const voter = followersOf(world)[0]
-    if (voter === undefined) throw new Error('no follower')
+    const voter = defined(followersOf(world)[0])
     const copy = voter.disk
     world.switchOff(leaderOf(world))
     world.until(() => world.actors.some((actor) => actor.isOn && actor.state.replication.leadership !== null))
@@ -140,8 +138,7 @@ describe('a server whose disk was restored from an old copy', () => {
 describe('a starting server’s check that its disk is not an old copy', () => {
   test('prevents voting until all peers have responded', async () => {
     const world = await formed({ count: 3, cluster: { distribution: 'etcd' } })
-    const [voter, other] = followersOf(world)
-    if (voter === undefined || other === undefined) throw new Error('no followers')
+    const [voter, other] = atLeast(2, followersOf(world))
     world.switchOff(voter)
     world.drop = (from, _to, message) => from === other && message.kind === 'recalled'
     voter.order = null
@@ -164,15 +161,13 @@ describe('a starting server’s check that its disk is not an old copy', () => {
     const world = await formed({ count: 4, expect: 3, off: (i) => i === 3 })
     world.pass(5_000)
     const former = leaderOf(world)
-    const [voter, next] = followersOf(world)
-    if (voter === undefined || next === undefined) throw new Error('no followers')
+    const [voter, next] = atLeast(2, followersOf(world))
     const copy = voter.disk
     // The leader proposes an entry that reaches no follower.
     world.drop = (from, to) => from === former || (to === former && from !== world.actor(3))
     world.switchOn(world.actor(3))
     world.until(() => sent(former, 'offer').some(({ index }) => index > planIn(voter).index))
-    const offer = sent(former, 'offer').at(-1)
-    if (offer === undefined) throw new Error('nothing is offered')
+    const offer = defined(sent(former, 'offer').at(-1))
     // The voter elects a new leader, and so must not sign anything in the old term.
     world.until(() => next.state.replication.role === 'leader' || voter.state.replication.role === 'leader')
     expect(voter.state.durable.voting.term).toBeGreaterThan(offer.term)
@@ -201,8 +196,7 @@ describe('a starting server’s check that its disk is not an old copy', () => {
     const world = await formed({ count: 6, expect: 5, off: (i) => i >= 5, cluster: { servers: 5 } })
     world.pass(2_000)
     const leader = leaderOf(world)
-    const [voter, ...others] = followersOf(world)
-    if (voter === undefined) throw new Error('no followers')
+    const [voter, ...others] = atLeast(1, followersOf(world))
     const copy = voter.disk
     // Only one follower receives the entry, so it is not committed.
     world.drop = (from, to, message) => from === leader && others.includes(to) && message.kind === 'offer'
@@ -218,8 +212,7 @@ describe('a starting server’s check that its disk is not an old copy', () => {
 
   test('detects a forgotten vote that the elected leader holds', async () => {
     const world = await formed({ count: 3 })
-    const [voter, other] = followersOf(world)
-    if (voter === undefined || other === undefined) throw new Error('no followers')
+    const [voter, other] = atLeast(2, followersOf(world))
     const copies = new Map([voter, other].map((actor) => [actor, actor.disk]))
     world.switchOff(leaderOf(world))
     world.until(() => world.actors.some((actor) => actor.isOn && actor.state.replication.leadership !== null))
@@ -234,8 +227,7 @@ describe('a starting server’s check that its disk is not an old copy', () => {
 
   test('detects a forgotten vote in the current term, and accepts a vote that is on disk', async () => {
     const world = await formed({ count: 3 })
-    const [voter, other] = followersOf(world)
-    if (voter === undefined || other === undefined) throw new Error('no followers')
+    const [voter, other] = atLeast(2, followersOf(world))
     const { era } = planIn(voter).plan
     const { voting } = voter.state.durable
     const vote = (candidate: Actor, inTerm: number = voting.term) => ({
@@ -254,8 +246,7 @@ describe('a starting server’s check that its disk is not an old copy', () => {
 
   test('can rely on peers to keep the server’s highest-term vote, in any arrival order', async () => {
     const world = await formed({ count: 3 })
-    const [voter, other] = followersOf(world)
-    if (voter === undefined || other === undefined) throw new Error('no followers')
+    const [voter, other] = atLeast(2, followersOf(world))
     const signature = new Uint8Array(1)
     for (const inTerm of [7, 6])
       keepVote(other.state, voter.id, { term: term(inTerm), candidate: other.id, signature })
@@ -264,8 +255,7 @@ describe('a starting server’s check that its disk is not an old copy', () => {
 
   test('ignores signatures that the voter did not make', async () => {
     const world = await formed({ count: 3 })
-    const [voter, other] = followersOf(world)
-    if (voter === undefined || other === undefined) throw new Error('no followers')
+    const [voter, other] = atLeast(2, followersOf(world))
     const { era } = planIn(voter).plan
     const signature = other.keys.crypto.sign(new Uint8Array(1))
     const voters = [...planIn(voter).plan.voters]
@@ -294,8 +284,7 @@ describe('a server with an up-to-date disk', () => {
   test('does not report a stale disk when it sees its signature on its last accepted entry', async () => {
     const world = await formed({ count: 5, expect: 3, off: (i) => i >= 3 })
     world.pass(2_000)
-    const [voter, other] = followersOf(world)
-    if (voter === undefined || other === undefined) throw new Error('no followers')
+    const [voter, other] = atLeast(2, followersOf(world))
     // The voter's signature commits the entry, but the voter never receives the certificate.
     world.switchOff(other)
     world.drop = (_from, to, message) =>
@@ -311,8 +300,7 @@ describe('a server with an up-to-date disk', () => {
 
   test('does not report a stale disk for a plan or vote with a forged signature in its name', async () => {
     const { world, voter, copy } = await backup()
-    const other = world.actors.find((actor) => actor !== voter)
-    if (other === undefined) throw new Error('alone')
+    const other = defined(world.actors.find((actor) => actor !== voter))
     world.switchOff(voter)
     voter.disk = copy
     world.drop = () => true

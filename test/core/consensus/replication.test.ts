@@ -8,6 +8,7 @@ import { applyCauses } from '../../../src/core/plan/changes.ts'
 import { simpleConfig } from '../../../src/core/plan/joint-config.ts'
 import { planHashOf, planStatement } from '../../../src/core/plan/plan.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
+import { atLeast, defined } from '../../defined.ts'
 import {
   type Actor,
   followersOf,
@@ -38,11 +39,7 @@ function ask(world: TestWorld, leader: Actor, what: Cause['what']): void {
   }
 }
 
-const offerOf = (leader: Actor): MessageOf<'offer'> => {
-  const offer = sent(leader, 'offer').at(-1)
-  if (offer === undefined) throw new Error('nothing was offered')
-  return offer
-}
+const offerOf = (leader: Actor): MessageOf<'offer'> => defined(sent(leader, 'offer').at(-1))
 
 /** Builds an AppendEntries message with these causes and the resulting plan. */
 function offerWith(leader: Actor, descriptions: readonly Cause['what'][], ahead = 1): MessageOf<'offer'> {
@@ -51,8 +48,7 @@ function offerWith(leader: Actor, descriptions: readonly Cause['what'][], ahead 
   const { term } = leader.state.durable.voting
   const index = baseIndex + ahead
   const causes = descriptions.map((what) => ({ what, by: leader.id, term, index, at: 3 }))
-  const plan = applyCauses(crypto, before, causes)
-  if (plan === null) throw new Error('it does not follow')
+  const plan = defined(applyCauses(crypto, before, causes))
   const base = planHashOf(crypto, before)
   return {
     kind: 'offer',
@@ -72,18 +68,14 @@ const removal = ({ id: node }: Actor, attempt: number): Cause['what'][] => [
   { kind: 'left', node, attempt },
 ]
 
-const third = (world: TestWorld, ...others: readonly Actor[]): Actor => {
-  const left = world.actors.find((actor) => !others.includes(actor))
-  if (left === undefined) throw new Error('nobody is left')
-  return left
-}
+const third = (world: TestWorld, ...others: readonly Actor[]): Actor =>
+  defined(world.actors.find((actor) => !others.includes(actor)))
 
 async function three(): Promise<{ world: TestWorld; leader: Actor; voter: Actor; other: Actor }> {
   const world = await formed({ count: 3, cluster: { distribution: 'none' } })
   world.pass(2_000)
   const leader = leaderOf(world)
-  const [voter, other] = followersOf(world)
-  if (voter === undefined || other === undefined) throw new Error('no followers')
+  const [voter, other] = atLeast(2, followersOf(world))
   return { world, leader, voter, other }
 }
 
@@ -197,8 +189,7 @@ describe('a Raft log entry', () => {
     const world = await formed({ count: 4, cluster: { distribution: 'none', servers: 3 } })
     world.pass(2_000)
     const leader = leaderOf(world)
-    const agent = world.actors.find(({ id }) => !planIn(leader).plan.voters.includes(id))
-    if (agent === undefined) throw new Error('all are servers')
+    const agent = defined(world.actors.find(({ id }) => !planIn(leader).plan.voters.includes(id)))
     world.hear(agent, leader.id, offerWith(leader, [{ kind: 'initialise', node: leader.id }]))
     expect(sent(agent, 'signed')).toEqual([])
     expect(agent.state.durable.voting.accepted).toBeNull()
@@ -208,8 +199,7 @@ describe('a Raft log entry', () => {
     const world = await formed({ count: 4, cluster: { distribution: 'none', servers: 3 } })
     world.pass(2_000)
     const leader = leaderOf(world)
-    const agent = world.actors.find(({ id }) => !planIn(leader).plan.voters.includes(id))
-    if (agent === undefined) throw new Error('all are servers')
+    const agent = defined(world.actors.find(({ id }) => !planIn(leader).plan.voters.includes(id)))
     const sealed = { node: agent.id, sealed: new Uint8Array(8) }
     const offer = offerWith(leader, [{ kind: 'promote', sealed }])
     const later = { ...offer, term: term(offer.term + 1) }
@@ -269,8 +259,7 @@ describe('a Raft log entry', () => {
     proposeInitialise(world, leader, voter)
     const offer = offerOf(leader)
     world.hear(voter, leader.id, offer)
-    const signed = sent(voter, 'signed').at(-1)
-    if (signed === undefined) throw new Error('not signed')
+    const signed = defined(sent(voter, 'signed').at(-1))
     const { index, term: inTerm } = signed
     for (const late of [{ index: index - 1 }, { term: term(inTerm - 1) }, { era: planIn(other).base }])
       world.hear(leader, voter.id, { ...signed, ...late })
@@ -293,16 +282,14 @@ describe('a Raft log entry', () => {
     const world = await formed({ count: 4, cluster: { distribution: 'none' } })
     world.pass(2_000)
     const leader = leaderOf(world)
-    const [voter, other] = followersOf(world)
-    if (voter === undefined || other === undefined) throw new Error('no followers')
+    const [voter, other] = atLeast(2, followersOf(world))
     const agent = third(world, leader, voter, other)
     world.drop = (_from, _to, message) => message.kind === 'offer' || message.kind === 'signed'
     const before = planIn(leader).index
     proposeInitialise(world, leader, voter)
     const offer = offerOf(leader)
     world.hear(voter, leader.id, offer)
-    const signed = sent(voter, 'signed').at(-1)
-    if (signed === undefined) throw new Error('not signed')
+    const signed = defined(sent(voter, 'signed').at(-1))
     const { crypto } = agent.keys
     const { voters } = planIn(leader).plan
     const own = crypto.sign(
@@ -323,8 +310,7 @@ describe('a change of the Raft voter set', () => {
     const world = await formed({ count: 5, cluster: { distribution: 'none', servers: 5 } })
     world.pass(2_000)
     const leader = leaderOf(world)
-    const [voter, one, two] = followersOf(world)
-    if (voter === undefined || one === undefined || two === undefined) throw new Error('too few followers')
+    const [voter, one, two] = atLeast(3, followersOf(world))
     const { acts } = planIn(leader).plan
     return { world, leader, voter, changes: [removal(one, acts + 1), removal(two, acts + 2)] as const }
   }

@@ -5,6 +5,7 @@ import { INITIALISE_DEADLINE_MS, JOIN_DEADLINE_MS, RECALL_MS } from '../../../sr
 import { distributionOrder } from '../../../src/core/datastore/distribution.ts'
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
 import type { DisruptionLock, Plan } from '../../../src/core/plan/plan.ts'
+import { atLeast, defined } from '../../defined.ts'
 import { type Actor, amend, formed, leaderOf, logged, planIn, type TestWorld } from '../harness.ts'
 
 const holderOf = ({ actors }: TestWorld): Actor | undefined => {
@@ -42,8 +43,7 @@ function works(
 async function begun(count = 3): Promise<{ world: TestWorld; first: Actor }> {
   const world = await formed({ count, cluster: { distribution: 'etcd' } })
   world.until(() => world.actors.some((actor) => action(actor) === 'initialise'))
-  const first = holderOf(world)
-  if (first === undefined) throw new Error('nobody initialises')
+  const first = defined(holderOf(world))
   return { world, first }
 }
 
@@ -116,8 +116,7 @@ describe('the server that initialises the datastore', () => {
     works(world, first, 'ds-late')
     expect(first.state.acts.result).toMatchObject({ outcome: { clusterId: 'ds-late' } })
     world.pass(2 * INITIALISE_DEADLINE_MS)
-    const next = world.actors.find((actor) => actor !== first && action(actor) === 'initialise')
-    if (next === undefined) throw new Error('nobody else was named')
+    const next = defined(world.actors.find((actor) => actor !== first && action(actor) === 'initialise'))
     world.rejoin(first)
     world.pass(5_000)
     expect(planIn(first).plan.datastore.clusterId).toBeNull()
@@ -170,8 +169,7 @@ describe('a server’s desired datastore state', () => {
   test('omits an etcd member that is being removed, and says `join` only while the server holds the disruption lock', async () => {
     const { world } = await begun()
     completeAll(world)
-    const [server, other, third] = world.actors
-    if (server === undefined || other === undefined || third === undefined) throw new Error('too few')
+    const [server, other, third] = atLeast(3, world.actors)
     const told = (act: DisruptionLock | null, isMember = true) => {
       const { datastore } = planIn(server).plan
       const members = [other.id, third.id, ...(isMember ? [server.id] : [])]
@@ -227,8 +225,7 @@ describe('a server that joins the datastore', () => {
     const { world, first } = await begun()
     works(world, first)
     world.until(() => world.actors.some((actor) => action(actor) === 'join'))
-    const joiner = holderOf(world)
-    if (joiner === undefined) throw new Error('nobody joins')
+    const joiner = defined(holderOf(world))
     return { world, first, joiner }
   }
 
@@ -270,8 +267,7 @@ describe('a server that joins the datastore', () => {
     const { plan } = planIn(world.actors.find((actor) => actor.isOn) ?? joiner)
     expect(plan.datastore.aborted).toEqual([joiner.id])
     expect(plan.act?.node).not.toBe(joiner.id)
-    const next = holderOf(world)
-    if (next === undefined) throw new Error('nobody joins')
+    const next = defined(holderOf(world))
     works(world, next)
     world.switchOn(joiner)
     world.until(() => action(joiner) === 'join')

@@ -10,6 +10,7 @@ import {
   genesisIn,
   leaderOf,
   planIn,
+  sendCommand,
   statusIn,
   type TestWorld,
 } from '../harness.ts'
@@ -152,14 +153,7 @@ test('a distant agent is reported with its latency, and an operator can still pr
   const problem = statusIn(world, leader).problems.find(({ code }) => code === 'spares.far')
   expect(problem?.message).toContain(`${name} (180 ms from `)
 
-  world.tell(leader, {
-    kind: 'command',
-    request: 'promote',
-    command: { verb: 'promote', node: agent.id },
-    who: 'root',
-    why: null,
-    operator: null,
-  })
+  sendCommand(world, leader, { verb: 'promote', node: agent.id })
   world.pass(2_000)
   expect(leader.effects).toContainEqual(
     expect.objectContaining({

@@ -4,8 +4,18 @@ import { MANIFEST_HANDOVER_MS, MANIFEST_LEASE_MS } from '../../../src/core/base/
 import { manifestDeadlines, tickManifests } from '../../../src/core/datastore/manifest-lease.ts'
 import { type Manifest, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { isServer } from '../../../src/core/plan/plan.ts'
+import { defined } from '../../defined.ts'
 import { copyOf } from '../detached-node.ts'
-import { type Actor, amend, followersOf, leaderOf, planIn, sent, type TestWorld } from '../harness.ts'
+import {
+  type Actor,
+  amend,
+  followersOf,
+  leaderOf,
+  planIn,
+  sendCommand,
+  sent,
+  type TestWorld,
+} from '../harness.ts'
 import { agentsOf, configure, orderOf, running, serversOf } from '../k3s-harness.ts'
 
 const shop = (digit: string) => ({ name: 'shop', url: null, sha256: digit.repeat(64) })
@@ -44,11 +54,7 @@ function update(world: TestWorld, at = leaderOf(world)): void {
   world.tell(at, { kind: 'command', request: 'update', command, who: 'root', why: null, operator: null })
 }
 
-function follower(world: TestWorld): Actor {
-  const [first] = followersOf(world)
-  if (first === undefined) throw new Error('nobody follows')
-  return first
-}
+const follower = (world: TestWorld): Actor => defined(followersOf(world)[0])
 
 describe('the time-limited permission of a server to apply manifests', async () => {
   const world = await withShop(3)
@@ -148,14 +154,7 @@ describe('a new manifest version', () => {
     const world = await withShop(3)
     configure(world, { registry: true })
     const command = { verb: 'rollout', to: 'pause' } as const
-    world.tell(leaderOf(world), {
-      kind: 'command',
-      request: 'p',
-      command,
-      who: 'root',
-      why: null,
-      operator: null,
-    })
+    sendCommand(world, leaderOf(world), command, { request: 'p' })
     update(world)
     untilAllHave(world, '2')
     expect(orderOf(leaderOf(world)).settings).toMatchObject({ registry: false, manifests: [shop('2')] })
@@ -243,8 +242,7 @@ test('every server stops giving manifests to Kubernetes while the datastore is r
 describe('an agent', () => {
   async function withAgent() {
     const world = await withShop(4)
-    const [agent] = agentsOf(world)
-    if (agent === undefined) throw new Error('all are servers')
+    const agent = defined(agentsOf(world)[0])
     const leader = leaderOf(world)
     const isServed = (): boolean => isServer(planIn(leader).plan, agent.id)
     return { world, agent, leader, isServed }

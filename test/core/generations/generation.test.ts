@@ -16,7 +16,8 @@ import { beginOs } from '../../../src/core/plan/changes/os.ts'
 import { DEFAULT_POLICY, type OsRollout } from '../../../src/core/plan/os.ts'
 import type { CertifiedPlan, Plan } from '../../../src/core/plan/plan.ts'
 import { decodeMessage, encodeMessage } from '../../../src/core/protocol.ts'
-import { formed, leaderOf, planIn, sent, statusIn } from '../harness.ts'
+import { atLeast } from '../../defined.ts'
+import { formed, leaderOf, planIn, sendCommand, sent, statusIn } from '../harness.ts'
 import { target } from '../os-harness.ts'
 import {
   begun,
@@ -194,8 +195,7 @@ describe('a new cluster generation is valid', () => {
     const start = startOf(left, { survivors: [left.id, other.id].sort() })
     const { id } = begun(left, start)
     const own = confirmedBy(id, start, left)
-    const [mine, theirs] = confirmedBy(id, start, left, other).confirmations
-    if (mine === undefined || theirs === undefined) throw new Error('nobody confirmed it')
+    const [mine, theirs] = atLeast(2, confirmedBy(id, start, left, other).confirmations)
     const swapped = [
       { node: left.id, signature: theirs.signature },
       { node: other.id, signature: mine.signature },
@@ -269,14 +269,7 @@ describe('a quorum recovery proposal', () => {
     const left = leaderOf(world)
     // The followers crash before they can sign.
     world.drop = (from) => from === left
-    world.tell(left, {
-      kind: 'command',
-      request: 'late',
-      command: { verb: 'config', settings: { admission: 'approve' }, acceptDowntime: false },
-      who: 'root',
-      why: null,
-      operator: null,
-    })
+    sendCommand(world, left, { verb: 'config', settings: { admission: 'approve' }, acceptDowntime: false })
     for (const actor of world.actors) if (actor !== left) world.switchOff(actor)
     world.pass(20_000)
     const { consequences } = proposed(survey(world, left))
@@ -316,8 +309,7 @@ describe('a new cluster generation', () => {
 
   test('with two survivors needs both confirmations, and a server that confirmed stops voting in the old generation', async () => {
     const world = await settled({ count: 5, cluster: { servers: 5 } })
-    const [a, b, ...gone] = world.actors
-    if (a === undefined || b === undefined) throw new Error('no five')
+    const [a, b, ...gone] = atLeast(2, world.actors)
     for (const actor of gone) world.switchOff(actor)
     world.pass(10_000)
     const old = generationIn(a)

@@ -11,6 +11,7 @@ import type { RecoverySurvey } from '../../../src/core/generations/survey.ts'
 import type { CommandAnswer } from '../../../src/core/plan/commands.ts'
 import type { GenerationRoot } from '../../../src/core/plan/plan.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
+import { defined } from '../../defined.ts'
 import { type Actor, formed, planIn, statusIn, type TestWorld, type WorldOptions } from '../harness.ts'
 
 export async function settled(options: WorldOptions): Promise<TestWorld> {
@@ -92,11 +93,8 @@ export function startOf(left: Actor, more: Partial<GenerationStart> = {}): Gener
   }
 }
 
-export const begun = (actor: Actor, start: GenerationStart): GenerationRoot => {
-  const root = rootOf(actor.keys.crypto, start)
-  if (root === null) throw new Error('it does not follow')
-  return root
-}
+export const begun = (actor: Actor, start: GenerationStart): GenerationRoot =>
+  defined(rootOf(actor.keys.crypto, start))
 
 export const confirmedBy = (
   id: Digest,

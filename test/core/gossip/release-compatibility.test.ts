@@ -1,12 +1,12 @@
 import { describe, expect, test } from 'vitest'
 import { LEVEL } from '../../../src/core/base/levels.ts'
+import { atLeast, defined } from '../../defined.ts'
 import { type Actor, formed, leaderOf, planIn, statusIn } from '../harness.ts'
 
 /** Makes one of three servers appear to the others to support this format level. */
 async function withOne(release: number) {
   const world = await formed({ count: 3 })
-  const one = world.actors.find((actor) => actor !== leaderOf(world))
-  if (one === undefined) throw new Error('nobody follows')
+  const one = defined(world.actors.find((actor) => actor !== leaderOf(world)))
   const others = world.actors.filter((actor) => actor !== one)
   const age = (of: Actor, by: Actor): void => {
     const known = by.state.gossip.records.get(of.id)
@@ -21,8 +21,7 @@ async function withOne(release: number) {
 describe('a server whose format level differs from this release’s', () => {
   test.each([0, 1])('by %i still counts towards the quorum', async (step) => {
     const { world, one, others } = await withOne(LEVEL + step)
-    const [a, b] = others
-    if (a === undefined || b === undefined) throw new Error('there are three')
+    const [a, b] = atLeast(2, others)
     world.switchOff(a)
     world.until(() => b.state.replication.role === 'leader' || one.state.replication.role === 'leader')
     expect(statusIn(world, b).problems.map(({ code }) => code)).not.toContain('release.too-old')
@@ -34,8 +33,7 @@ describe('a server whose format level differs from this release’s', () => {
     [2, 'release.too-new', 'here'],
   ])('by %i does not count towards the quorum, and is reported as a problem', async (step, code, where) => {
     const { world, one, others } = await withOne(LEVEL + step)
-    const [a, b] = others
-    if (a === undefined || b === undefined) throw new Error('there are three')
+    const [a, b] = atLeast(2, others)
     expect(leaderOf(world).id).not.toBe(one.id)
     expect(statusIn(world, a).problems).toContainEqual(
       expect.objectContaining({ code, hint: expect.stringContaining(`update muster ${where}`) }),

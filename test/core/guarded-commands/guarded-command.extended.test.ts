@@ -15,6 +15,7 @@ import { type Command, commandStatement } from '../../../src/core/plan/commands.
 import type { Plan } from '../../../src/core/plan/plan.ts'
 import { durableSchema } from '../../../src/core/state.ts'
 import { historyOf } from '../../../src/core/status/report.ts'
+import { atLeast, defined } from '../../defined.ts'
 import {
   type Actor,
   createWorld,
@@ -36,9 +37,7 @@ function asked(world: TestWorld, actor: Actor, event: Event): Answer {
   const find = (): Answer | undefined =>
     actor.effects.slice(count).find((effect): effect is Answer => effect.kind === 'answer')
   world.until(() => find() !== undefined)
-  const answer = find()
-  if (answer === undefined) throw new Error('no answer')
-  return answer
+  return defined(find())
 }
 
 function give(world: TestWorld, at: Actor, command: Command): Answer {
@@ -68,8 +67,7 @@ async function three(
 ): Promise<{ world: TestWorld; leader: Actor; a: Actor; b: Actor }> {
   const world = await formed({ count: 3, boot: (_i, boots) => `boot-${boots}`, ...options })
   world.until(() => world.actors.every((actor) => statusIn(world, actor).self.stage === 'ready'))
-  const [a, b] = followersOf(world)
-  if (a === undefined || b === undefined) throw new Error('too few servers')
+  const [a, b] = atLeast(2, followersOf(world))
   return { world, leader: leaderOf(world), a, b }
 }
 
@@ -252,8 +250,7 @@ describe('a guarded command (`muster run`)', () => {
     const { id } = (await createWorld({ count: 1, off: () => true })).actor(0)
     const { world, leader } = await three({ count: 4, cluster: { servers: 3, operators: [id] } })
     const { plan, index } = planIn(leader)
-    const agent = world.actors.find((actor) => !plan.voters.includes(actor.id))
-    if (agent === undefined) throw new Error('no agent')
+    const agent = defined(world.actors.find((actor) => !plan.voters.includes(actor.id)))
     const command = { verb: 'act-run', node: agent.id, acceptDowntime: false } as const
     const signature = world.actor(0).keys.crypto.sign(commandStatement(plan.era, command, index))
     const operator = { operator: id, index, signature }
@@ -306,8 +303,7 @@ describe('a guarded command (`muster run`)', () => {
   test('cannot target another node, and needs an operator key on an agent', async () => {
     const { world, a, b } = await three({ count: 5 })
     expect(askFor(world, a, false, b)).toMatchObject({ ok: false, later: false })
-    const agent = world.actors.find(({ id }) => !planIn(a).plan.voters.includes(id))
-    if (agent === undefined) throw new Error('no agent')
+    const agent = defined(world.actors.find(({ id }) => !planIn(a).plan.voters.includes(id)))
     expect(askFor(world, agent).message).toMatch(/not run on a server/)
   })
 
@@ -364,8 +360,7 @@ describe('the stored state of a guarded command', () => {
     const { a } = await running(true)
     const { plan } = planIn(a)
     const attempt = plan.act?.attempt ?? 0
-    const begun = guardedCommandDecision(a.state, plan, attempt)
-    if (begun === null) throw new Error('nothing is on disk')
+    const begun = defined(guardedCommandDecision(a.state, plan, attempt))
     expect(guardedCommandDecision(a.state, plan, attempt + 1)).toBeNull()
     expect(guardedCommandDecision(a.state, { ...plan, era: planIn(a).base }, attempt)).toBeNull()
     expect(isOver(a.state, begun)).toBe(false)
@@ -437,8 +432,7 @@ describe('an unannounced reboot', () => {
     world.pass(10_000)
     world.switchOn(leader)
     world.until(() => causes(world).includes('unguarded'))
-    const agent = world.actors.find(({ id }) => !planIn(leader).plan.voters.includes(id))
-    if (agent === undefined) throw new Error('no agent')
+    const agent = defined(world.actors.find(({ id }) => !planIn(leader).plan.voters.includes(id)))
     world.switchOff(agent)
     world.pass(10_000)
     world.switchOn(agent)

@@ -8,6 +8,7 @@ import {
 } from '../../../src/core/base/timing.ts'
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
 import { nameOf } from '../../../src/core/plan/plan.ts'
+import { defined } from '../../defined.ts'
 import { type Actor, amend, leaderOf, planIn, sent, statusIn } from '../harness.ts'
 import { osOrderOf, type SlotWorld, slotted, upgrade } from '../os-harness.ts'
 
@@ -41,8 +42,7 @@ async function cutOff(seen: Seen = {}): Promise<{ world: SlotWorld; server: Acto
   const world = await slotted({ count: 3 })
   upgrade(world, leaderOf(world), 'good-1', { healthDeadlineMs: DEADLINE_MS })
   world.workUntil(() => world.boots.length === 1)
-  const [server] = world.boots
-  if (server === undefined) throw new Error('nobody booted')
+  const server = defined(world.boots[0])
   world.isolate(server)
   const { settings, datastore, voters } = planIn(server).plan
   amend(server, {
@@ -87,8 +87,7 @@ describe('a server that is isolated during the trial boot of a new OS image', ()
 
   test('falls back if it reaches some peers but no leader', async () => {
     const { world, server } = await cutOff()
-    const [other] = world.actors.filter((actor) => actor !== server)
-    if (other === undefined) throw new Error('nobody else')
+    const other = defined(world.actors.filter((actor) => actor !== server)[0])
     world.tell(server, { kind: 'connected', peer: other.id })
     world.pass(2 * ISOLATED_MS)
     expect(stepOf(server)).toMatchObject({
@@ -165,8 +164,7 @@ describe('a server that is isolated during the trial boot of a new OS image', ()
     const { world, server } = await cutOff()
     world.pass(2 * ISOLATED_MS)
     world.restart(server)
-    const facts = world.slots.get(server)?.facts
-    if (facts === undefined) throw new Error('no slots')
+    const facts = defined(world.slots.get(server)?.facts)
     world.tell(server, { kind: 'os', facts: { ...facts, isLeaving: true } })
     world.pass(RECALL_MS)
     expect(permitsAnother(world, server)).toBe(false)
@@ -177,8 +175,7 @@ describe('a server that is isolated during the trial boot of a new OS image', ()
 
 /** Heals the network, gives another server the disruption lock, and checks whether `server` grants a permit. */
 function permitsAnother(world: SlotWorld, server: Actor): boolean {
-  const other = world.actors.find((actor) => actor !== server)
-  if (other === undefined) throw new Error('nobody else')
+  const other = defined(world.actors.find((actor) => actor !== server))
   const { plan } = planIn(server)
   const act = { kind: 'reboot', node: other.id, attempt: plan.acts + 1 } as const
   amend(server, { act, acts: act.attempt })

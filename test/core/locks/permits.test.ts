@@ -3,6 +3,7 @@ import { millis } from '../../../src/core/base/ids.ts'
 import { PERMIT_RETRY_MS, PERMIT_ROUND_MS, REBOOT_PERMIT_MS } from '../../../src/core/base/timing.ts'
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
+import { defined } from '../../defined.ts'
 import { type Actor, amend, createWorld, leaderOf, logged, planIn, sent, type TestWorld } from '../harness.ts'
 import { agentsOf, factsOf, running, serversOf } from '../k3s-harness.ts'
 import { osOrderOf, slotted, upgrade } from '../os-harness.ts'
@@ -27,11 +28,7 @@ async function asking(
   return { world, holder, voters: [first, second] }
 }
 
-const askOf = (holder: Actor): MessageOf<'permit.ask'> => {
-  const ask = sent(holder, 'permit.ask').at(-1)
-  if (ask === undefined) throw new Error('nothing was asked')
-  return ask
-}
+const askOf = (holder: Actor): MessageOf<'permit.ask'> => defined(sent(holder, 'permit.ask').at(-1))
 const permitBy = (
   world: TestWorld,
   voter: Actor,
@@ -48,8 +45,7 @@ describe('a disruption lock holder, which needs permits from a majority of the s
   test('does not start before a majority has granted permits', async () => {
     const { world, holder, voters } = await asking()
     expect(orders(holder)).toBe('stop')
-    const permit = permitBy(world, voters[0], holder)
-    if (permit === undefined) throw new Error('not permitted')
+    const permit = defined(permitBy(world, voters[0], holder))
     world.hear(holder, voters[0].id, permit)
     expect(orders(holder)).toBe('initialise')
   })
@@ -57,8 +53,7 @@ describe('a disruption lock holder, which needs permits from a majority of the s
   test('ignores a permit with the wrong lock number, session, voter or operation', async () => {
     const { world, holder, voters } = await asking()
     const [voter, other] = voters
-    const permit = permitBy(world, voter, holder)
-    if (permit === undefined) throw new Error('not permitted')
+    const permit = defined(permitBy(world, voter, holder))
     world.hear(holder, other.id, permit)
     world.hear(holder, voter.id, { ...permit, attempt: permit.attempt + 1 })
     world.hear(holder, voter.id, { ...permit, nonce: 'another.1' })
@@ -73,26 +68,22 @@ describe('a disruption lock holder, which needs permits from a majority of the s
   test('does not combine permits from different rounds into a majority', async () => {
     const { world, holder, voters } = await asking(5)
     const [first, second] = voters
-    const early = permitBy(world, first, holder)
-    if (early === undefined) throw new Error('not permitted')
+    const early = defined(permitBy(world, first, holder))
     world.hear(holder, first.id, early)
     world.pass(PERMIT_ROUND_MS + 1_000)
-    const late = permitBy(world, second, holder)
-    if (late === undefined) throw new Error('not permitted')
+    const late = defined(permitBy(world, second, holder))
     expect(late.nonce).not.toBe(early.nonce)
     world.hear(holder, second.id, late)
     world.hear(holder, first.id, early)
     expect(orders(holder)).toBe('stop')
-    const again = permitBy(world, first, holder)
-    if (again === undefined) throw new Error('not permitted')
+    const again = defined(permitBy(world, first, holder))
     world.hear(holder, first.id, again)
     expect(orders(holder)).toBe('initialise')
   })
 
   test('ignores a permit that was queued while the holder was frozen', async () => {
     const { world, holder, voters } = await asking()
-    const permit = permitBy(world, voters[0], holder)
-    if (permit === undefined) throw new Error('not permitted')
+    const permit = defined(permitBy(world, voters[0], holder))
     world.now = millis(world.now + 60_000)
     world.hear(holder, voters[0].id, permit)
     expect(orders(holder)).toBe('stop')
@@ -100,8 +91,7 @@ describe('a disruption lock holder, which needs permits from a majority of the s
 
   test('ignores a permit from before its restart', async () => {
     const { world, holder, voters } = await asking()
-    const permit = permitBy(world, voters[0], holder)
-    if (permit === undefined) throw new Error('not permitted')
+    const permit = defined(permitBy(world, voters[0], holder))
     world.switchOff(holder)
     world.pass(100)
     world.switchOn(holder)
@@ -118,16 +108,14 @@ describe('a disruption lock holder, which needs permits from a majority of the s
     if (act?.kind !== 'initialise') throw new Error('another lock')
     for (const actor of [holder, voter]) amend(actor, { act: { ...act, attempt: act.attempt + 1 } })
     world.pass(PERMIT_RETRY_MS)
-    const permit = permitBy(world, voter, holder)
-    if (permit === undefined) throw new Error('not permitted')
+    const permit = defined(permitBy(world, voter, holder))
     world.hear(holder, voter.id, permit)
     expect(orders(holder)).toBe('initialise')
   })
 
   test('reports success only when its datastore is healthy and is the one that the plan names', async () => {
     const { world, holder, voters } = await asking()
-    const permit = permitBy(world, voters[0], holder)
-    if (permit === undefined) throw new Error('not permitted')
+    const permit = defined(permitBy(world, voters[0], holder))
     world.hear(holder, voters[0].id, permit)
     const { plan } = planIn(holder)
     const facts = {

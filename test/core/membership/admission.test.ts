@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { signRecord } from '../../../src/core/base/record.ts'
 import { CAUSES_MAX } from '../../../src/core/base/timing.ts'
+import { atLeast, defined } from '../../defined.ts'
 import {
   type Actor,
   amend,
@@ -96,8 +97,7 @@ describe('a node that joins an existing cluster', () => {
     const world = await dayTwo({}, 2)
     const [newcomer, other] = [world.actor(3), world.actor(4)]
     const leader = leaderOf(world)
-    const own = newcomer.state.gossip.records.get(newcomer.id)?.signed
-    if (own === undefined) throw new Error('no record')
+    const own = defined(newcomer.state.gossip.records.get(newcomer.id)?.signed)
     const { era } = planIn(leader).plan
     world.hear(leader, other.id, { kind: 'join', era, record: own })
     // A request for another cluster is rejected too.
@@ -156,8 +156,7 @@ describe('a join redirect to the leader', () => {
   test('is ignored by a member, and by a revoked server that it names as leader', async () => {
     const world = await formed({ count: 3 })
     const leader = leaderOf(world)
-    const [server, other] = followersOf(world)
-    if (server === undefined || other === undefined) throw new Error('nobody follows')
+    const [server, other] = atLeast(2, followersOf(world))
     const addresses = ['/ip4/192.168.0.1/tcp/1']
     for (const actor of world.actors)
       world.tell(actor, { kind: 'addresses', addresses, endpoints: [], lanAddress: null })
@@ -188,8 +187,7 @@ describe('a leader with a full change queue', () => {
     // No entry is committed meanwhile.
     world.drop = () => true
     const join = ({ id, keys, claim }: Actor): void => {
-      const own = leader.state.gossip.records.get(leader.id)?.signed.record
-      if (own === undefined) throw new Error('no record')
+      const own = defined(leader.state.gossip.records.get(leader.id)?.signed.record)
       const record = signRecord(keys.crypto, { ...own, id, claim })
       world.hear(leader, id, { kind: 'join', era: planIn(leader).plan.era, record })
     }

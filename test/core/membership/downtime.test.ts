@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { DOWNTIME_GAP_MAX_MS, DOWNTIME_SAVE_MS } from '../../../src/core/base/timing.ts'
 import { downtimeMs } from '../../../src/core/membership/downtime.ts'
+import { defined } from '../../defined.ts'
 import { type Actor, followersOf, formed, isFormed, leaderOf, planIn, type TestWorld } from '../harness.ts'
 
 const MINUTE = 60_000
@@ -11,8 +12,7 @@ async function withOneLost(servers: 3 | 5): Promise<{ world: TestWorld; lost: Ac
   const cluster = { servers, promote: 'any', replaceAfterMs: GRACE } as const
   const world = await formed({ count: servers + 2, cluster })
   world.pass(10_000)
-  const [lost] = followersOf(world)
-  if (lost === undefined) throw new Error('nobody follows')
+  const lost = defined(followersOf(world)[0])
   world.switchOff(lost)
   return { world, lost }
 }
@@ -84,8 +84,7 @@ test('a server does not count a peer’s downtime while it is frozen or has no l
   const { world, lost } = await withOneLost(3)
   world.pass(5 * MINUTE)
   const leader = leaderOf(world)
-  const [other] = followersOf(world)
-  if (other === undefined) throw new Error('nobody follows')
+  const other = defined(followersOf(world)[0])
   const before = downtimeMs(other.state, lost.id, world.now) ?? 0
   expect(before).toBeGreaterThan(4.5 * MINUTE)
   off(world, leader, 3 * MINUTE)

@@ -9,6 +9,7 @@ import {
 import { beginOs } from '../../../src/core/plan/changes/os.ts'
 import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
+import { atLeast, defined } from '../../defined.ts'
 import { type Actor, formed, leaderOf, planIn, type TestWorld } from '../harness.ts'
 import { target } from '../os-harness.ts'
 
@@ -22,8 +23,7 @@ test('a machine is listed as awaiting approval only if it advertises this cluste
   world.switchOn(newcomer)
   world.pass(5_000)
   expect(told(world, server, {})).toEqual(['node.pending'])
-  const record = server.state.gossip.records.get(newcomer.id)?.signed.record
-  if (record === undefined) throw new Error('no record')
+  const record = defined(server.state.gossip.records.get(newcomer.id)?.signed.record)
   record.genesis = digest('e'.repeat(64))
   expect(told(world, server, {})).toEqual([])
 })
@@ -34,8 +34,7 @@ async function lostServer() {
   world.pass(3_000)
   const leader = leaderOf(world)
   const { voters } = planIn(leader).plan
-  const lost = world.actors.find((actor) => actor !== leader && voters.includes(actor.id))
-  if (lost === undefined) throw new Error('no server')
+  const lost = defined(world.actors.find((actor) => actor !== leader && voters.includes(actor.id)))
   world.switchOff(lost)
   world.pass(5_000)
   return { world, leader, lost }
@@ -104,8 +103,10 @@ test('an agent’s overdue reboot is timed from its own rollout step, and report
   world.pass(3_000)
   const leader = leaderOf(world)
   const { plan } = planIn(leader)
-  const [agent, other] = world.actors.filter(({ id }) => !plan.voters.includes(id))
-  if (agent === undefined || other === undefined) throw new Error('no agents')
+  const [agent, other] = atLeast(
+    2,
+    world.actors.filter(({ id }) => !plan.voters.includes(id)),
+  )
   const line = { index: 5, term: 1, cause: 'os-turn', by: null }
   const { wallOffsetMs } = leader.state
   const history = [

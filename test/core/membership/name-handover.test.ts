@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import type { Command } from '../../../src/core/plan/commands.ts'
 import { memberOf, nameOf } from '../../../src/core/plan/plan.ts'
-import { followersOf, leaderOf, planIn, statusIn } from '../harness.ts'
+import { followersOf, leaderOf, planIn, sendCommand, statusIn } from '../harness.ts'
 import { orderOf, running, work, workUntil } from '../k3s-harness.ts'
 
 /** Three servers, one of them dead, and a powered-off machine with the dead server's host name. */
@@ -17,14 +17,7 @@ async function withDeadServer(count = 4) {
   work(world)
   world.pass(1_000)
   const send = (command: Command) => {
-    world.tell(leader, {
-      kind: 'command',
-      command,
-      request: `${world.now}`,
-      who: 'root',
-      why: null,
-      operator: null,
-    })
+    sendCommand(world, leader, command)
     world.pass(1_000)
     return leader.effects.findLast(({ kind }) => kind === 'answer')
   }

@@ -2,18 +2,10 @@ import { describe, expect, test } from 'vitest'
 import { DISCOVERY_MS, LEADER_HEARTBEAT_MS, PROBLEMS_MS } from '../../../src/core/base/timing.ts'
 import type { Command, CommandAnswer } from '../../../src/core/plan/commands.ts'
 import { historyOf } from '../../../src/core/status/report.ts'
-import { type Actor, formed, leaderOf, planIn, statusIn, type TestWorld } from '../harness.ts'
+import { type Actor, formed, leaderOf, planIn, runCommand, statusIn, type TestWorld } from '../harness.ts'
 
-function give(world: TestWorld, command: Command): CommandAnswer {
-  // Advance time so that each request gets a unique ID.
-  world.pass(1)
-  const leader = leaderOf(world)
-  const request = `r${world.now}`
-  world.tell(leader, { kind: 'command', request, command, who: 'root', why: null, operator: null })
-  const find = () => leader.effects.find((effect) => effect.kind === 'answer' && effect.request === request)
-  world.until(() => find() !== undefined)
-  return find() as unknown as CommandAnswer
-}
+const give = (world: TestWorld, command: Command): CommandAnswer =>
+  runCommand(world, leaderOf(world), command)
 const namesIn = (actor: Actor): string[] =>
   planIn(actor)
     .plan.members.map(({ name }) => name)

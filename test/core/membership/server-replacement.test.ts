@@ -11,8 +11,20 @@ import {
 } from '../../../src/core/plan/changes/membership.ts'
 import type { NextPlan, Plan, RemoveLock } from '../../../src/core/plan/plan.ts'
 import { statusOf } from '../../../src/core/status/report.ts'
+import { atLeast, defined } from '../../defined.ts'
 import { copyOf } from '../detached-node.ts'
-import { type Actor, formed, isFormed, leaderOf, planIn, sent, statusIn, type TestWorld } from '../harness.ts'
+import {
+  type Actor,
+  formed,
+  isFormed,
+  leaderOf,
+  planIn,
+  runCommand,
+  sendCommand,
+  sent,
+  statusIn,
+  type TestWorld,
+} from '../harness.ts'
 import { running } from '../k3s-harness.ts'
 
 const roleIn = (at: Actor, of: Actor): string | undefined =>
@@ -25,28 +37,8 @@ const settle = (world: TestWorld): void => {
   world.until(() => isFormed(world) && world.actors.filter(({ isOn }) => isOn).every(isReady))
 }
 const isReady = (actor: Actor): boolean => actor.state.mesh.up && actor.state.meshed
-const command = (
-  world: TestWorld,
-  at: Actor,
-  what: object,
-): { ok: boolean; message: string; hint: string | null } => {
-  const request = `r${world.now}.${at.effects.length}`
-  world.tell(at, {
-    kind: 'command',
-    request,
-    command: what as never,
-    who: 'root',
-    why: 'a test',
-    operator: null,
-  })
-  const find = () => at.effects.find((effect) => effect.kind === 'answer' && effect.request === request)
-  world.until(() => find() !== undefined)
-  const found = find()
-  if (found?.kind !== 'answer') throw new Error('no answer')
-  return found
-}
 const givenTo = (world: TestWorld, verb: object): ReturnType<typeof command> =>
-  command(world, leaderOf(world), verb)
+  runCommand(world, leaderOf(world), verb)
 
 async function threeAndTwo(cluster: object = {}): Promise<TestWorld> {
   const world = await formed({
@@ -113,8 +105,7 @@ describe('a dead server', () => {
       settle(world)
       world.until(() => agentsOf(world).length === 2)
       world.pass(5_000)
-      const spare = agentsOf(world)[chosen]
-      if (spare === undefined) throw new Error('no spare')
+      const spare = defined(agentsOf(world)[chosen])
       expect(givenTo(world, { verb: 'approve', node: spare.id, as: 'server' })).toMatchObject({ ok: true })
       const dead = world.actors.find(
         (actor) => actor !== leaderOf(world) && roleOf(world, actor) === 'server',
@@ -128,8 +119,7 @@ describe('a dead server', () => {
 
   test('cannot be replaced by an agent whose mesh is down', async () => {
     const world = await threeAndTwo()
-    const [agent] = agentsOf(world)
-    if (agent === undefined) throw new Error('no agent')
+    const agent = defined(agentsOf(world)[0])
     world.tell(agent, { kind: 'mesh', facts: { up: false, peers: [], problems: [] } })
     world.pass(5_000)
     const { plan } = planIn(leaderOf(world))
@@ -211,8 +201,7 @@ describe('the set of voting servers', () => {
       off: (i) => i > 0,
     })
     const only = leaderOf(world)
-    const [second] = world.actors.slice(1)
-    if (second === undefined) throw new Error('no second')
+    const second = defined(world.actors.slice(1)[0])
     world.switchOn(second)
     world.until(() => planIn(only).plan.members.length === 2)
     const { durable } = second.state
@@ -231,14 +220,7 @@ describe('the set of voting servers', () => {
     world.pass(5_000)
     world.drop = (_from, to, message) =>
       message.kind === 'signed' || (message.kind === 'offer' && to === promoted)
-    world.tell(leader, {
-      kind: 'command',
-      request: 'promote',
-      command: { verb: 'promote', node: promoted.id },
-      who: 'root',
-      why: 'a test',
-      operator: null,
-    })
+    sendCommand(world, leader, { verb: 'promote', node: promoted.id }, { why: 'a test' })
     const voters = world.actors.filter((actor) => actor !== promoted && actor !== leader)
     const isSigned = ({ state }: Actor): boolean =>
       state.durable.voting.accepted?.plan.voters.includes(promoted.id) === true
@@ -282,18 +264,13 @@ describe('the set of voting servers', () => {
     const world = await formed({ count: 5, cluster: { servers: 5 } })
     settle(world)
     const leader = leaderOf(world)
-    const [demoted, ...others] = world.actors.filter((actor) => actor !== leader)
-    if (demoted === undefined) throw new Error('nobody follows')
+    const [demoted, ...others] = atLeast(
+      1,
+      world.actors.filter((actor) => actor !== leader),
+    )
     // The other servers go down while the entry that takes the disruption lock is in flight.
     world.drop = (_from, _to, message) => message.kind === 'signed'
-    world.tell(leader, {
-      kind: 'command',
-      request: 'demote',
-      command: { verb: 'demote', node: demoted.id },
-      who: 'root',
-      why: 'a test',
-      operator: null,
-    })
+    sendCommand(world, leader, { verb: 'demote', node: demoted.id }, { why: 'a test' })
     for (const actor of others.slice(0, 2)) world.switchOff(actor)
     world.pass(6_000)
     world.drop = () => false
@@ -339,8 +316,7 @@ describe('the set of voting servers', () => {
     const world = await formed({ count: 3, cluster: { servers: 3 } })
     settle(world)
     const before = leaderOf(world)
-    const dead = world.actors.find((actor) => actor !== before)
-    if (dead === undefined) throw new Error('nobody follows')
+    const dead = defined(world.actors.find((actor) => actor !== before))
     world.switchOff(dead)
     world.pass(30_000)
     world.switchOff(before)
@@ -354,8 +330,7 @@ describe('the set of voting servers', () => {
   test('cannot cancel the removal of a revoked server, or a removal under another lock number', async () => {
     const world = await formed({ count: 3, cluster: { servers: 3 } })
     const { plan } = planIn(leaderOf(world))
-    const [node] = plan.voters
-    if (node === undefined) throw new Error('nobody votes')
+    const node = defined(plan.voters[0])
     const act = (why: RemoveLock['why']): Plan => ({
       ...plan,
       acts: 1,
@@ -370,8 +345,7 @@ describe('the set of voting servers', () => {
   test('is updated in the plan when etcd drops a server, even if no removal is in progress', async () => {
     const world = await formed({ count: 3, cluster: { servers: 3 } })
     const { plan } = planIn(leaderOf(world))
-    const [node, other] = plan.voters
-    if (node === undefined || other === undefined) throw new Error('too few vote')
+    const [node, other] = atLeast(2, plan.voters)
     const datastore = { ...plan.datastore, members: [node, other] }
     const dropped: Plan = { ...plan, acts: 4, act: null, datastore }
     const next: NextPlan = (changes) => ({ ...dropped, ...changes })
@@ -388,8 +362,7 @@ describe('the set of voting servers', () => {
   test('keeps a revoked server’s rollout progress until the server has left the datastore', async () => {
     const world = await formed({ count: 3, cluster: { servers: 3 } })
     const { plan } = planIn(leaderOf(world))
-    const [member] = plan.members
-    if (member === undefined) throw new Error('nobody is in')
+    const member = defined(plan.members[0])
     const rollout: NonNullable<Plan['rollout']> = {
       kind: 'distribution',
       number: 1,

@@ -11,6 +11,7 @@ import {
 } from '../../../src/core/membership/server-replacement.ts'
 import type { DepartedMember, Plan } from '../../../src/core/plan/plan.ts'
 import type { DatastoreView } from '../../../src/core/protocol.ts'
+import { atLeast, defined } from '../../defined.ts'
 import { amend, followersOf, formed, leaderOf, logged, planIn, sent } from '../harness.ts'
 
 /** Returns three servers that their leader sees as healthy. */
@@ -18,8 +19,7 @@ async function setUp() {
   const world = await formed({ count: 3 })
   world.pass(FACTS_REPEAT_MS)
   const leader = leaderOf(world)
-  const [server, other] = followersOf(world)
-  if (server === undefined || other === undefined) throw new Error('nobody follows')
+  const [server, other] = atLeast(2, followersOf(world))
   const { plan: bare } = planIn(leader)
   const datastore = { ...bare.datastore, epoch: 1, made: 1, clusterId: 'ds-1', members: bare.voters }
   const plan: Plan = { ...bare, datastore, settings: { ...bare.settings, distribution: 'etcd' } }
@@ -35,8 +35,7 @@ async function setUp() {
   state.heartbeats.view.datastore = view()
   /** Reports this datastore state from the server, which makes the leader re-evaluate the servers. */
   const look = (reported: DatastoreView): void => {
-    const facts = state.heartbeats.facts.get(server.id)
-    if (facts === undefined) throw new Error('the server has said nothing')
+    const facts = defined(state.heartbeats.facts.get(server.id))
     state.heartbeats.facts.set(server.id, { ...facts, datastore: reported })
     state.heartbeats.view.datastore = reported
     state.membership.checkAt = world.now
@@ -192,8 +191,7 @@ describe('when it reconciles the servers, the leader', () => {
         departed: [gone({ successor: server.id, ...changes })],
         ...of,
       })?.includes('old name') === true
-    const [first] = members
-    if (first === undefined) throw new Error('nobody is there')
+    const first = defined(members[0])
     expect(isGiven({})).toBe(true)
     expect(isGiven({ name: first.name })).toBe(false)
     expect(isGiven({}, { voters: [...plan.voters, nodeId('gone')] })).toBe(false)
@@ -216,8 +214,7 @@ describe('when it reconciles the servers, the leader', () => {
   test('counts a server as dropped by etcd only if it is reachable and missing from a non-empty member list', async () => {
     const { world, leader, state, server, plan, members, nameOf, view } = await setUp()
     amend(leader, { datastore: plan.datastore, settings: plan.settings })
-    const facts = state.heartbeats.facts.get(server.id)
-    if (facts === undefined) throw new Error('the server has said nothing')
+    const facts = defined(state.heartbeats.facts.get(server.id))
     state.heartbeats.facts.set(server.id, { ...facts, datastore: view({ healthy: false }) })
     const isDropped = (seen: DatastoreView['members']): boolean => {
       state.heartbeats.view.datastore = view({ members: seen })

@@ -4,14 +4,11 @@ import { DECLINE_MS, OS_STEADY_MS } from '../../../src/core/base/timing.ts'
 import { wantsGuardedCommandPermit } from '../../../src/core/guarded-commands/phase.ts'
 import { osOrder } from '../../../src/core/os/os-rollout-step.ts'
 import type { OsFacts } from '../../../src/core/plan/os.ts'
+import { defined } from '../../defined.ts'
 import { type Actor, amend, leaderOf, planIn } from '../harness.ts'
 import { command, osOrderOf, type SlotWorld, slotted, upgrade } from '../os-harness.ts'
 
-const slotOf = (world: SlotWorld, actor: Actor) => {
-  const slot = world.slots.get(actor)
-  if (slot === undefined) throw new Error('no slots')
-  return slot
-}
+const slotOf = (world: SlotWorld, actor: Actor) => defined(world.slots.get(actor))
 
 const factsOf = (world: SlotWorld, actor: Actor): OsFacts => slotOf(world, actor).facts
 
@@ -24,8 +21,7 @@ async function armed(): Promise<{ world: SlotWorld; server: Actor }> {
     if (find() !== undefined) world.drop = (_from, _to, { kind }) => kind === 'permit'
     return find() !== undefined
   })
-  const server = find()
-  if (server === undefined) throw new Error('nothing is armed')
+  const server = defined(find())
   return { world, server }
 }
 
@@ -81,8 +77,7 @@ test('after a rollout abort, an OS image that a power cut booted is rolled back,
 
 test('a machine that runs a rejected image falls back in its step of the next rollout, even if it is healthy', async () => {
   const world = await slotted({ count: 3 })
-  const server = world.actors.find((actor) => actor !== leaderOf(world))
-  if (server === undefined) throw new Error('all lead')
+  const server = defined(world.actors.find((actor) => actor !== leaderOf(world)))
   const booted = { slot: 'active', digest: 'stray', version: 'stray' }
   const facts = { ...factsOf(world, server), booted, trial: 1, isOrdered: false, isLeaving: true }
   slotOf(world, server).facts = facts

@@ -1,18 +1,11 @@
 import { describe, expect, test } from 'vitest'
 import { OS_STEADY_MS } from '../../../src/core/base/timing.ts'
 import { osProblems } from '../../../src/core/os/os-problems.ts'
-import { DEFAULT_POLICY, type OsFacts } from '../../../src/core/plan/os.ts'
+import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
 import { type Actor, leaderOf } from '../harness.ts'
-import { osOrderOf, type SlotWorld, slotted, upgrade } from '../os-harness.ts'
+import { osOrderOf, reportSlots, type SlotWorld, slotted, upgrade } from '../os-harness.ts'
 
 const stepOf = (server: Actor) => osOrderOf(server)?.step
-
-function tell(world: SlotWorld, server: Actor, changes: Partial<OsFacts>): void {
-  const slot = world.slots.get(server)
-  if (slot === undefined) throw new Error('no slots')
-  slot.facts = { ...slot.facts, ...changes }
-  world.tell(server, { kind: 'os', facts: slot.facts })
-}
 
 describe('a server that is blocked because its new OS image changed the machine ID', () => {
   async function blocked(): Promise<{ world: SlotWorld; server: Actor }> {
@@ -53,11 +46,11 @@ describe('in a cluster without an OS rollout', () => {
   test('a trial boot is reported as os.stray-trial, and confirmed once it is healthy', async () => {
     const world = await slotted({ count: 3 })
     const server = world.actor(1)
-    tell(world, server, { trial: 7, failedCheck: 'no' })
+    reportSlots(world, server, { trial: 7, failedCheck: 'no' })
     world.pass(2 * OS_STEADY_MS)
     expect(stepOf(server)).toEqual({ kind: 'wait' })
     expect(osProblems(server.state, world.now).map(({ code }) => code)).toContain('os.stray-trial')
-    tell(world, server, { failedCheck: null })
+    reportSlots(world, server, { failedCheck: null })
     world.pass(2 * OS_STEADY_MS)
     expect(stepOf(server)).toEqual({ kind: 'confirm', attempt: 7 })
   })
@@ -66,7 +59,7 @@ describe('in a cluster without an OS rollout', () => {
     const world = await slotted({ count: 3 })
     const server = world.actor(1)
     expect(osOrderOf(server)).toBeNull()
-    tell(world, server, { armed: 7 })
+    reportSlots(world, server, { armed: 7 })
     expect(stepOf(server)).toEqual({ kind: 'rest' })
   })
 })

@@ -2,6 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { ISOLATED_MS } from '../../../src/core/base/timing.ts'
 import { rollbackWhileDiskFull } from '../../../src/core/os/rollback-while-disk-full.ts'
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
+import { defined } from '../../defined.ts'
 import { type Actor, amend, leaderOf, planIn } from '../harness.ts'
 import { type SlotWorld, slotted, upgrade } from '../os-harness.ts'
 
@@ -12,8 +13,7 @@ async function onTrial(): Promise<{ world: SlotWorld; server: Actor }> {
   const world = await slotted({ count: 3 })
   upgrade(world, leaderOf(world), 'good-1', { healthDeadlineMs: DEADLINE_MS })
   world.workUntil(() => world.boots.length === 1)
-  const [server] = world.boots
-  if (server === undefined) throw new Error('nobody booted')
+  const server = defined(world.boots[0])
   const { settings, datastore, voters } = planIn(server).plan
   amend(server, {
     settings: { ...settings, distribution: 'etcd' },
@@ -59,8 +59,7 @@ describe('a server whose disk rejects writes', () => {
     const fixture = await onTrial()
     fixture.server.state.os.trialSince = (fixture.world.now + ISOLATED_MS) as typeof fixture.world.now
     expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS - 1_000)).toBeNull()
-    const other = fixture.world.actors.find((actor) => actor !== fixture.server)
-    if (other === undefined) throw new Error('nobody else')
+    const other = defined(fixture.world.actors.find((actor) => actor !== fixture.server))
     expect(orderedAfter({ ...fixture, server: other }, 10 * ISOLATED_MS)).toBeNull()
   })
 

@@ -2,6 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { digest } from '../../../src/core/base/ids.ts'
 import { type Manifest, manifestsOf } from '../../../src/core/kubernetes/settings.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
+import { atLeast, defined } from '../../defined.ts'
 import { type Actor, leaderOf, planIn, statusIn, type TestWorld } from '../harness.ts'
 import { orderOf, running, work, workUntil } from '../k3s-harness.ts'
 
@@ -37,8 +38,7 @@ describe('a datastore restore', () => {
   test('runs on one server while the others stop, and the others then rejoin', async () => {
     const world = await running({ count: 4 })
     const before = datastoreIn(world)
-    const holder = world.actors.find(({ id }) => id === before.members[1])
-    if (holder === undefined) throw new Error('too few members')
+    const holder = defined(world.actors.find(({ id }) => id === before.members[1]))
     const took = new Set<string>()
     const worked = new Set<string>()
     const watch = (actor: Actor): object => {
@@ -109,8 +109,7 @@ describe('a datastore restore', () => {
   test('is abandoned when an operator breaks the lock, and another server rebuilds from its own data', async () => {
     const world = await running({ count: 3 })
     const before = datastoreIn(world)
-    const holder = world.actors.find(({ id }) => id === before.members[0])
-    if (holder === undefined) throw new Error('there is no member')
+    const holder = defined(world.actors.find(({ id }) => id === before.members[0]))
     const fails = (actor: Actor) =>
       orderOf(actor).backup === undefined ? {} : { healthy: false, ready: false, running: false }
     expect(restore(world, holder, fails)).toBe('ok')
@@ -127,8 +126,7 @@ describe('a datastore restore', () => {
 
   test('can supersede an abandoned restore whose rebuild is stuck', async () => {
     const world = await running({ count: 3 })
-    const [holder, other] = world.actors
-    if (holder === undefined || other === undefined) throw new Error('nobody is there')
+    const [holder, other] = atLeast(2, world.actors)
     const hangs = (): object => ({ healthy: false, ready: false, running: false })
     expect(restore(world, holder, hangs)).toBe('ok')
     const attempt = planIn(leaderOf(world)).plan.act?.attempt ?? 0
@@ -143,15 +141,13 @@ describe('a datastore restore', () => {
 
   test('is accepted after a power cut, even without the node record of a lost server', async () => {
     const world = await running({ count: 3 })
-    const [lost, ...left] = world.actors
-    if (lost === undefined) throw new Error('nobody is there')
+    const [lost, ...left] = atLeast(1, world.actors)
     for (const actor of world.actors) world.switchOff(actor)
     for (const actor of left) world.switchOn(actor)
     const leads = ({ state }: Actor): boolean =>
       state.replication.leadership !== null && left.every(({ id }) => state.gossip.records.has(id))
     world.until(() => left.some(leads))
-    const server = left.find(leads)
-    if (server === undefined) throw new Error('nobody leads')
+    const server = defined(left.find(leads))
     expect(server.state.gossip.records.has(lost.id)).toBe(false)
     expect(restore(world, server)).toBe('ok')
   })

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { nodeId } from '../../../src/core/base/ids.ts'
 import type { Basis } from '../../../src/core/plan/basis.ts'
 import type { Command } from '../../../src/core/plan/commands.ts'
-import { followersOf, leaderOf, planIn, type TestWorld } from '../harness.ts'
+import { followersOf, leaderOf, planIn, sendCommand, type TestWorld } from '../harness.ts'
 import { running } from '../k3s-harness.ts'
 
 const SHOP = { name: 'shop', sha256: '1'.repeat(64) }
@@ -25,15 +25,7 @@ function atOnce(world: TestWorld, ...commands: [Command, Basis?][]): string[] {
   const before = follower.effects.length
   world.drop = (_from, _to, { kind }) => kind === 'offer'
   for (const [at, [command, basis]] of commands.entries())
-    world.tell(follower, {
-      kind: 'command',
-      request: `${at}`,
-      command,
-      basis,
-      who: 'root',
-      why: null,
-      operator: null,
-    })
+    sendCommand(world, follower, command, { request: `${at}`, basis })
   world.pass(200)
   expect(planIn(leaderOf(world)).index).toBe(index)
   world.drop = () => false

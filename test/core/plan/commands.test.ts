@@ -1,5 +1,4 @@
 import { describe, expect, test } from 'vitest'
-import type { Effect } from '../../../src/core/events.ts'
 import {
   COMMAND_WINDOW,
   type Command,
@@ -9,6 +8,7 @@ import {
 } from '../../../src/core/plan/commands.ts'
 import { durableSchema } from '../../../src/core/state.ts'
 import { historyOf, statusOf } from '../../../src/core/status/report.ts'
+import { atLeast, defined } from '../../defined.ts'
 import {
   type Actor,
   createWorld,
@@ -16,42 +16,23 @@ import {
   formed,
   leaderOf,
   planIn,
+  runCommand,
+  sendCommand,
   sent,
   type TestWorld,
 } from '../harness.ts'
 
-type Answer = Extract<Effect, { kind: 'answer' }>
-
-function give(
+const give = (
   world: TestWorld,
   at: Actor,
   command: Command,
   operator: SignedCommand | null = null,
   once?: IdempotencyKey,
-): Answer {
-  const request = `${world.now} ${at.effects.length}`
-  const find = (): Answer | undefined =>
-    at.effects.find((effect): effect is Answer => effect.kind === 'answer' && effect.request === request)
-  world.tell(at, {
-    kind: 'command',
-    request,
-    command,
-    who: 'root',
-    why: 'moving house',
-    operator,
-    ...(once && { once }),
-  })
-  world.until(() => find() !== undefined)
-  const answer = find()
-  if (answer === undefined) throw new Error('no answer')
-  return answer
-}
+) => runCommand(world, at, command, { why: 'moving house', operator, ...(once && { once }) })
 
 const agentOf = (world: TestWorld): Actor => {
   const { voters } = planIn(leaderOf(world)).plan
-  const agent = world.actors.find(({ id, isOn }) => isOn && !voters.includes(id))
-  if (agent === undefined) throw new Error('no agent')
-  return agent
+  return defined(world.actors.find(({ id, isOn }) => isOn && !voters.includes(id)))
 }
 
 async function four(cluster: object = {}, off: (index: number) => boolean = () => false): Promise<TestWorld> {
@@ -63,18 +44,10 @@ async function four(cluster: object = {}, off: (index: number) => boolean = () =
 describe('a cluster command', () => {
   test('has tokens and text-direction characters removed from its recorded reason', async () => {
     const world = await four()
-    const [server] = followersOf(world)
-    if (server === undefined) throw new Error('no server')
+    const server = defined(followersOf(world)[0])
     const token = `muster1${'a'.repeat(40)}`
     const given = { verb: 'demote', node: leaderOf(world).id } as const
-    world.tell(server, {
-      kind: 'command',
-      request: 'a',
-      command: given,
-      who: 'a\u202Eb',
-      why: `${token} is out`,
-      operator: null,
-    })
+    sendCommand(world, server, given, { who: 'a\u202Eb', why: `${token} is out` })
     world.pass(2_000)
     const by = { who: 'ab', why: '[secret] is out' }
     expect(historyOf(server.state).findLast((line) => line.by !== null)).toMatchObject({ by })
@@ -119,8 +92,7 @@ describe('a cluster command', () => {
 
   test('fails within a bounded time if there is no leader, and states that nothing was done', async () => {
     const world = await four()
-    const [one, two] = followersOf(world)
-    if (one === undefined || two === undefined) throw new Error('no followers')
+    const [one, two] = atLeast(2, followersOf(world))
     const leader = leaderOf(world)
     for (const actor of [leader, two]) world.switchOff(actor)
     world.pass(10_000)
@@ -161,8 +133,7 @@ describe('a cluster command', () => {
 
   test('with an idempotency key runs once across all servers, and is refused after the key expires', async () => {
     const world = await four()
-    const [one, two] = followersOf(world)
-    if (one === undefined || two === undefined) throw new Error('no followers')
+    const [one, two] = atLeast(2, followersOf(world))
     const { index } = planIn(leaderOf(world))
     const once = { name: 'resource 7, generation 1', index }
     const close: Command = { verb: 'config', settings: { admission: 'approve' }, acceptDowntime: false }
@@ -234,8 +205,7 @@ describe('revoking or removing a node', () => {
 
   test('is refused for a server as soon as another server is unreachable', async () => {
     const world = await four()
-    const [unreachable, target] = followersOf(world)
-    if (unreachable === undefined || target === undefined) throw new Error('no followers')
+    const [unreachable, target] = atLeast(2, followersOf(world))
     world.switchOff(unreachable)
     world.pass(3_500)
     const answer = give(world, leaderOf(world), { verb: 'remove', node: target.id })
@@ -244,8 +214,7 @@ describe('revoking or removing a node', () => {
 
   test('is refused if no quorum would remain', async () => {
     const world = await four()
-    const [unreachable, target] = followersOf(world)
-    if (unreachable === undefined || target === undefined) throw new Error('no followers')
+    const [unreachable, target] = atLeast(2, followersOf(world))
     world.switchOff(unreachable)
     world.pass(6_000)
     const answer = give(world, leaderOf(world), { verb: 'revoke', node: target.id })

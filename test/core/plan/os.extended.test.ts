@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { DECLINE_MS, OS_ROLLOUT_STEP_MS, UPGRADE_ERROR_MS } from '../../../src/core/base/timing.ts'
 import { DEFAULT_POLICY, type RolloutPolicy } from '../../../src/core/plan/os.ts'
+import { atLeast, defined } from '../../defined.ts'
 import { type Actor, followersOf, leaderOf, planIn, statusIn, type TestWorld } from '../harness.ts'
 import { orderOf } from '../k3s-harness.ts'
 import {
@@ -71,8 +72,7 @@ describe('an OS upgrade of five machines', () => {
   test('is not required for the status to report unreadable slots', async () => {
     const world = await five()
     const actor = world.actor(0)
-    const slot = world.slots.get(actor)
-    if (slot === undefined) throw new Error('it has no slots')
+    const slot = defined(world.slots.get(actor))
     world.tell(actor, { kind: 'os', facts: { ...slot.facts, problem: 'the disk is not there' } })
     const { problems } = statusIn(world, actor)
     expect(problems).toMatchObject([{ code: 'os.not-staged', message: 'the disk is not there' }])
@@ -81,8 +81,7 @@ describe('an OS upgrade of five machines', () => {
   test('shows each machine’s progress, and what it waits for, in the status', async () => {
     const world = await five()
     upgrade(world, leaderOf(world), 'good-1')
-    const [agent] = agentsIn(world)
-    if (agent === undefined) throw new Error('there is no agent')
+    const agent = defined(agentsIn(world)[0])
     const waits = new Set<string>()
     world.workUntil(() => {
       for (const { name, detail } of statusIn(world, agent).rollout?.nodes ?? [])
@@ -147,10 +146,8 @@ describe('an OS upgrade of five machines', () => {
     const world = await five()
     upgrade(world, leaderOf(world), 'sick-1', { healthDeadlineMs: 60_000 })
     world.workUntil(() => world.boots.length === 1)
-    const [unhealthy] = world.boots
-    if (unhealthy === undefined) throw new Error('nobody rebooted')
-    const facts = world.slots.get(unhealthy)?.facts
-    if (facts === undefined) throw new Error('no slots')
+    const unhealthy = defined(world.boots[0])
+    const facts = defined(world.slots.get(unhealthy)?.facts)
     world.tell(unhealthy, { kind: 'os', facts: { ...facts, failedCheck: 'a check fails' } })
     world.pass(40_000)
     expect(osOrderOf(unhealthy)?.step).toEqual({ kind: 'wait' })
@@ -244,8 +241,7 @@ describe('an OS upgrade of five machines', () => {
       message.kind === 'permit' || (isTold(from) && message.kind === 'beat')
     upgrade(world, leaderOf(world), 'good-1')
     world.workUntil(() => world.actors.some(isTold))
-    const holder = world.actors.find(isTold)
-    if (holder === undefined) throw new Error('nobody is mid-step')
+    const holder = defined(world.actors.find(isTold))
     const { attempt } = planIn(holder).plan.act ?? {}
     world.until(() => holder.disk?.declined?.attempt === attempt)
     world.switchOff(holder)
@@ -264,8 +260,7 @@ describe('an OS upgrade of five machines', () => {
 
   test('upgrades a machine that was powered off once it returns', async () => {
     const world = await five()
-    const [, late] = agentsIn(world)
-    if (late === undefined) throw new Error('too few')
+    const [, late] = atLeast(2, agentsIn(world))
     world.switchOff(late)
     upgrade(world, leaderOf(world), 'good-1')
     world.workUntil(() => osIn(world)?.moved.length === 4)
@@ -278,8 +273,7 @@ describe('an OS upgrade of five machines', () => {
 
   test('skips a machine without A/B slots, but waits for one that has not reported its slots yet', async () => {
     const world = await five()
-    const [without, agent] = agentsIn(world)
-    if (without === undefined || agent === undefined) throw new Error('too few')
+    const [without, agent] = atLeast(2, agentsIn(world))
     world.tell(without, { kind: 'os', facts: null })
     upgrade(world, leaderOf(world), 'good-1')
     const rollout = () => statusIn(world, agent).rollout
@@ -314,8 +308,7 @@ describe('an OS upgrade of five machines', () => {
   test('starts staging the image on all machines before any reboots', async () => {
     const world = await five()
     upgrade(world, leaderOf(world), 'good-1')
-    const [first] = world.actors
-    if (first === undefined) throw new Error('nobody')
+    const first = defined(world.actors[0])
     for (const actor of world.actors) expect(osOrderOf(actor)?.step).toEqual({ kind: 'stage' })
     expect(planIn(first).plan.act).toBeNull()
   })
@@ -396,11 +389,9 @@ describe('a dry run on the leader', () => {
   test('reports what an upgrade would wait for', async () => {
     const world = await five()
     expect(ask(world)).toMatchObject({ ok: true, message: 'nothing stands in the way of the upgrade' })
-    const [agent] = agentsIn(world)
-    if (agent === undefined) throw new Error('there is no agent')
+    const agent = defined(agentsIn(world)[0])
     world.tell(agent, { kind: 'os', facts: null })
-    const [, server] = followersOf(world)
-    if (server === undefined) throw new Error('too few')
+    const [, server] = atLeast(2, followersOf(world))
     world.switchOff(server)
     world.pass(15_000)
     const name = server.claim.name
@@ -446,8 +437,7 @@ describe('the datastore snapshot before an OS upgrade', () => {
     expect(upgrade(world, leaderOf(world), 'good-1', { snapshot: true })).toBe('ok')
     const without = () => ({ snapshot: null })
     go(world, () => planIn(leaderOf(world)).plan.act?.kind === 'reboot', without)
-    const holder = world.actors.find(({ id }) => id === planIn(leaderOf(world)).plan.act?.node)
-    if (holder === undefined) throw new Error('nobody holds the lock')
+    const holder = defined(world.actors.find(({ id }) => id === planIn(leaderOf(world)).plan.act?.node))
     let rounds = 0
     go(world, () => ++rounds > 120, without)
     expect(world.boots).toHaveLength(0)

@@ -3,6 +3,7 @@ import { beforeAll, describe, expect, test } from 'vitest'
 import { completed, failedAt, paused, resumed } from '../../../src/core/plan/changes/rollout.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
 import { ROLLOUT_KINDS, type Rollout, rolloutOf, storeRollout } from '../../../src/core/plan/rollout.ts'
+import { defined } from '../../defined.ts'
 import { holding, type PlanFixture, planFixture } from './full-plan.ts'
 
 let here: PlanFixture
@@ -41,11 +42,7 @@ beforeAll(async () => {
   }
 })
 
-const rolloutIn = (kind: Rollout['kind']): Rollout => {
-  const rollout = rolloutOf(plans[kind], kind)
-  if (rollout === null) throw new Error('none is under way')
-  return rollout
-}
+const rolloutIn = (kind: Rollout['kind']): Rollout => defined(rolloutOf(plans[kind], kind))
 
 describe.for([...ROLLOUT_KINDS])('a rollout of kind %s', (kind) => {
   test('is unchanged after it is read from the plan and stored again', () => {

@@ -9,7 +9,8 @@ import type { Command } from '../../../src/core/plan/commands.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
 import { asksForDowntime, kubernetesChangeError, revisionFor } from '../../../src/core/plan/revisions.ts'
 import { withoutNode } from '../../../src/core/plan/rollout.ts'
-import { type Actor, leaderOf, planIn, sent, statusIn, type TestWorld } from '../harness.ts'
+import { defined } from '../../defined.ts'
+import { type Actor, leaderOf, planIn, sendCommand, sent, statusIn, type TestWorld } from '../harness.ts'
 import {
   agentsOf,
   CLUSTER_ID,
@@ -251,8 +252,7 @@ describe('during its step in a settings rollout, a server', () => {
       () => changing(world) !== undefined,
       () => ({ snapshot: null }),
     )
-    const holder = changing(world)
-    if (holder === undefined) throw new Error('nobody is mid-step')
+    const holder = defined(changing(world))
     const { name } = rolloutIn(world)?.snapshot ?? { name: '' }
     expect(orderOf(holder)).toMatchObject({ revision: 0, version: OLD, snapshot: name })
     expect(orderOf(holder).prepare).toMatchObject({ revision: 1, settings: { version: NEW } })
@@ -291,8 +291,7 @@ describe('during its step in a settings rollout, a server', () => {
       () => world.actors.some((actor) => orderOf(actor).revision === 1),
       (actor) => (changing(world) === actor ? { ready: false } : {}),
     )
-    const holder = changing(world)
-    if (holder === undefined) throw new Error('nobody is mid-step')
+    const holder = defined(changing(world))
     const facts = { ...holder.state.distribution, revision: 1, version: NEW }
     world.switchOff(holder)
     holder.order = null
@@ -428,8 +427,7 @@ describe('a k3s settings rollout', () => {
       () => changing(world) !== undefined,
       () => ({ snapshot: null }),
     )
-    const holder = changing(world)
-    if (holder === undefined) throw new Error('nobody is mid-step')
+    const holder = defined(changing(world))
     const problem = {
       code: 'k3s.snapshot-failed',
       severity: 'error',
@@ -470,10 +468,7 @@ describe('a k3s settings rollout', () => {
   test('asks the operator to accept downtime if a server leaves mid-rollout', async () => {
     const world = await running({ count: 3 })
     const limited = (limits: Extract<Command, { verb: 'rollout' }>['limits']): string => {
-      world.tell(leaderOf(world), {
-        ...{ kind: 'command', request: `at ${world.now}`, command: { verb: 'rollout', to: 'limit', limits } },
-        ...{ who: 'root', why: null, operator: null },
-      })
+      sendCommand(world, leaderOf(world), { verb: 'rollout', to: 'limit', limits })
       world.pass(500)
       const answer = leaderOf(world).effects.findLast((effect) => effect.kind === 'answer')
       return answer?.message ?? ''

@@ -4,6 +4,7 @@ import { removeMember } from '../../../src/core/plan/changes/membership.ts'
 import { breakRolloutStep } from '../../../src/core/plan/changes/rollout.ts'
 import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
 import { DEPARTED_MAX, type DepartedMember, type Plan } from '../../../src/core/plan/plan.ts'
+import { defined } from '../../defined.ts'
 import { steered } from '../os-harness.ts'
 import { holding, type PlanFixture, planFixture } from './full-plan.ts'
 
@@ -12,11 +13,7 @@ beforeAll(async () => {
   here = await planFixture()
 })
 
-const applied = (...given: Parameters<PlanFixture['apply']>): Plan => {
-  const plan = here.apply(...given)
-  if (plan === null) throw new Error('it does not follow')
-  return plan
-}
+const applied = (...given: Parameters<PlanFixture['apply']>): Plan => defined(here.apply(...given))
 
 describe('removing a machine from the plan', () => {
   const gone = (i: number, why: DepartedMember['why']): DepartedMember => ({
@@ -48,8 +45,7 @@ describe('removing a machine from the plan', () => {
       ...here.plan,
       departed: Array.from({ length: DEPARTED_MAX }, (_, i) => gone(i, 'revoked')),
     }
-    const [member] = full.members
-    if (member === undefined) throw new Error('nobody is in')
+    const member = defined(full.members[0])
     expect(removeMember(full, member, 'revoked', null)).toBeNull()
   })
 

@@ -2,14 +2,12 @@ import { expect, test } from 'vitest'
 import { millis } from '../../../src/core/base/ids.ts'
 import { DECLINE_MS, OS_STEADY_MS } from '../../../src/core/base/timing.ts'
 import { osOrder } from '../../../src/core/os/os-rollout-step.ts'
+import { defined } from '../../defined.ts'
 import { type Actor, amend, leaderOf, planIn } from '../harness.ts'
-import { OLD, osOrderOf, type SlotWorld, slotted, upgrade } from '../os-harness.ts'
+import { OLD, osOrderOf, reportSlots, type SlotWorld, slotted, upgrade } from '../os-harness.ts'
 
 const reportFromHost = (world: SlotWorld, actor: Actor, changes: object): void => {
-  const slot = world.slots.get(actor)
-  if (slot === undefined) throw new Error('no slots')
-  slot.facts = { ...slot.facts, ...changes }
-  world.tell(actor, { kind: 'os', facts: slot.facts })
+  reportSlots(world, actor, { ...changes })
 }
 
 test('an unhealthy server keeps the disruption lock while it waits for permission to reboot, because the OS upgrade may repair it', async () => {
@@ -18,8 +16,7 @@ test('an unhealthy server keeps the disruption lock while it waits for permissio
   upgrade(world, leaderOf(world), 'good-1')
   const holderNow = () => world.actors.find(({ id }) => planIn(leaderOf(world)).plan.act?.node === id)
   world.workUntil(() => holderNow() !== undefined)
-  const holder = holderNow()
-  if (holder === undefined) throw new Error('nobody is mid-step')
+  const holder = defined(holderNow())
   reportFromHost(world, holder, { failedCheck: 'its own check fails' })
   world.pass(3 * DECLINE_MS)
   expect(holder.disk?.declined).toBeNull()
@@ -38,8 +35,7 @@ test('an agent never reboots for a rollout step that it gave up, unless it did s
     world.work()
     for (let j = 0; j < 10 && !world.actors.some(isTold); j++) world.pass(50)
   }
-  const agent = world.actors.find(isTold)
-  if (agent === undefined) throw new Error('no agent is mid-step')
+  const agent = defined(world.actors.find(isTold))
   const { plan, base } = planIn(agent)
   const attempt = plan.os?.under.find(({ node }) => node === agent.id)?.attempt ?? 0
   const stepAfter = (era: typeof base) => {
@@ -59,8 +55,7 @@ test('a server rolls back an unhealthy OS image that it booted unplanned, even i
   const healthDeadlineMs = 600_000
   upgrade(world, leaderOf(world), 'good-1', { healthDeadlineMs })
   world.workUntil(() => world.boots.length === 1)
-  const [server] = world.boots
-  if (server === undefined) throw new Error('nobody booted')
+  const server = defined(world.boots[0])
   const { plan } = planIn(server)
   const declined = { era: plan.era, attempt: plan.act?.attempt ?? 0 }
   server.state.durable = { ...server.state.durable, declined }
@@ -74,8 +69,7 @@ test('a failing trial boot falls back even outside the maintenance window', asyn
   const healthDeadlineMs = 600_000
   upgrade(world, leaderOf(world), 'good-1', { window: '02:00-05:00', healthDeadlineMs })
   world.workUntil(() => world.boots.length === 1)
-  const [server] = world.boots
-  if (server === undefined) throw new Error('nobody booted')
+  const server = defined(world.boots[0])
   reportFromHost(world, server, { failedCheck: 'its own check fails', isOpen: false })
   world.pass(healthDeadlineMs + OS_STEADY_MS)
   expect(osOrderOf(server)?.step.kind).toBe('rollback')

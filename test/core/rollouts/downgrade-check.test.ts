@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import type { KubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import { downgradeIn } from '../../../src/core/kubernetes/version-change.ts'
 import { historyOf } from '../../../src/core/status/report.ts'
-import { leaderOf, planIn, type TestWorld } from '../harness.ts'
+import { leaderOf, planIn, sendCommand, type TestWorld } from '../harness.ts'
 import { running, serversOf, work, workUntil } from '../k3s-harness.ts'
 
 const [OLD, NEW, NEXT_MINOR] = ['v1.30.0+k3s1', 'v1.30.4+k3s1', 'v1.31.0+k3s1']
@@ -19,10 +19,7 @@ function ask(world: TestWorld, k3s: Partial<KubernetesSettings>, isMeant = false
   if (before === null) throw new Error('it runs k3s')
   const request = `change ${world.now}`
   const command = { verb: 'config', settings: { k3s: { ...before, ...k3s } }, acceptDowntime: true } as const
-  world.tell(leader, {
-    ...{ kind: 'command', request, who: 'root', why, operator: null },
-    command: isMeant ? { ...command, allowDowngrade: true } : command,
-  })
+  sendCommand(world, leader, isMeant ? { ...command, allowDowngrade: true } : command, { request, why })
   world.pass(2_000)
   return leader.effects.find((effect) => effect.kind === 'answer' && effect.request === request)
 }

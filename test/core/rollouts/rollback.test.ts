@@ -1,4 +1,5 @@
 import { describe, expect, test } from 'vitest'
+import { atLeast, defined } from '../../defined.ts'
 import { type Actor, leaderOf, planIn, statusIn, type TestWorld } from '../harness.ts'
 import { command, type SlotWorld, slotted, upgrade } from '../os-harness.ts'
 
@@ -42,8 +43,7 @@ describe('an OS rollback', () => {
     world.workUntil(() => osIn(world)?.moved.length === 1)
     world.bad.set('good-1', 'it died')
     world.workUntil(() => osIn(world)?.state === 'halted')
-    const [first, fallen] = world.boots
-    if (fallen === undefined) throw new Error('nobody fell back')
+    const [first, fallen] = atLeast(2, world.boots)
     expect(back(world)).toBe('ok')
     world.workUntil(() => isOver(world))
     expect(world.boots).toEqual([first, fallen, first])
@@ -73,8 +73,7 @@ describe('an OS rollback', () => {
     const world = await slotted({ count: 5 }, null)
     upgrade(world, leaderOf(world), 'good-1')
     world.workUntil(() => isOver(world))
-    const [agent] = agentsIn(world)
-    if (agent === undefined) throw new Error('there is no agent')
+    const agent = defined(agentsIn(world)[0])
     world.tell(agent, { kind: 'mesh', facts: { up: false, peers: [], problems: [] } })
     world.until(() => statusIn(world, agent).self.stage !== 'ready')
     back(world)

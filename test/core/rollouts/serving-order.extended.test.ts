@@ -3,7 +3,7 @@ import { machines, scheduleOf } from '../../../sim/engine/scenario.ts'
 import { runSchedule } from '../../../sim/engine/world.ts'
 import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
 import { publicStatus } from '../../../src/core/status/public-view.ts'
-import { type Actor, leaderOf, planIn, statusIn, type TestWorld } from '../harness.ts'
+import { type Actor, leaderOf, planIn, sendCommand, statusIn, type TestWorld } from '../harness.ts'
 import { agentsOf, configure, orderOf, running, serversOf, workUntil } from '../k3s-harness.ts'
 
 const [OLD, NEW] = ['v1.30.0+k3s1', 'v1.30.4+k3s1']
@@ -49,18 +49,11 @@ test.each([
       expect(status.rollout?.nodes.map(({ detail }) => detail)).toContain(FAILURE)
       expect(JSON.stringify(publicStatus(status))).not.toContain('default/till')
     }
-    world.tell(leaderOf(world), {
-      kind: 'command',
-      request: 'back',
-      who: 'root',
-      why: null,
-      operator: null,
-      command: {
-        verb: 'config',
-        settings: { k3s: rolloutIn(world)?.before?.settings ?? null },
-        acceptDowntime: false,
-        allowDowngrade: true,
-      },
+    sendCommand(world, leaderOf(world), {
+      verb: 'config',
+      settings: { k3s: rolloutIn(world)?.before?.settings ?? null },
+      acceptDowntime: false,
+      allowDowngrade: true,
     })
     checkUntil(world, 'done', broken)
     expect(world.actors.map((actor) => orderOf(actor).version)).toEqual(world.actors.map(() => OLD))

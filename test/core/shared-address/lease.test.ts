@@ -4,6 +4,7 @@ import { NEVER } from '../../../src/core/base/step.ts'
 import type { AddressOrder } from '../../../src/core/plan/orders.ts'
 import { addressHolder } from '../../../src/core/shared-address/lease.ts'
 import { statusOf } from '../../../src/core/status/report.ts'
+import { defined } from '../../defined.ts'
 import { type Actor, formed, leaderOf, planIn, type TestWorld } from '../harness.ts'
 
 const ADDRESS = '192.168.0.10'
@@ -21,8 +22,7 @@ const holders = ({ actors, now }: TestWorld): Actor[] =>
 async function held(count = 3) {
   const world = await formed({ count, cluster: { address: ADDRESS } })
   world.until(() => holders(world).length > 0)
-  const [holder] = holders(world)
-  if (holder === undefined) throw new Error('nobody has it')
+  const holder = defined(holders(world)[0])
   return { world, holder }
 }
 
@@ -92,8 +92,7 @@ describe('the shared address', () => {
 
   it('is not released for a healthier server that could not obtain the lease', async () => {
     const { world, holder } = await held()
-    const other = world.actors.find((actor) => actor !== holder)
-    if (other === undefined) throw new Error('one server')
+    const other = defined(world.actors.find((actor) => actor !== holder))
     const request = {
       kind: 'address.ask',
       run: 'r'.repeat(16),

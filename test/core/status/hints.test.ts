@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { NO_DATASTORE } from '../../../sim/engine/defaults.ts'
 import type { Command } from '../../../src/core/plan/commands.ts'
+import { atLeast, defined } from '../../defined.ts'
 import {
   type Actor,
   createWorld,
@@ -8,6 +9,8 @@ import {
   formed,
   leaderOf,
   planIn,
+  runCommand,
+  sendCommand,
   statusIn,
   type TestWorld,
 } from '../harness.ts'
@@ -25,14 +28,9 @@ function follow(world: TestWorld, hint: string): unknown {
   }
   const command = commands[`${noun} ${verb}`]
   if (command === undefined) throw new Error(`no command that this test knows: ${hint}`)
-  const leader = leaderOf(world)
-  const request = `r${world.now}`
-  world.tell(leader, { kind: 'command', request, command, who: 'root', why: null, operator: null })
-  const answered = () =>
-    leader.effects.find((effect) => effect.kind === 'answer' && effect.request === request)
-  world.until(() => answered() !== undefined)
-  expect(answered()).toMatchObject({ ok: true })
-  return answered()
+  const answer = runCommand(world, leaderOf(world), command)
+  expect(answer).toMatchObject({ ok: true })
+  return answer
 }
 
 const NONE = { distribution: 'none' } as const
@@ -55,8 +53,7 @@ describe('following a problem’s hint', () => {
   test('provides a missing spare by approving an existing or new machine', async () => {
     const cluster = { ...NONE, promote: 'founders' } as const
     const world = await formed({ count: 4, expect: 3, off: (i) => i === 3, cluster })
-    const [lost] = followersOf(world)
-    if (lost === undefined) throw new Error('nobody follows')
+    const lost = defined(followersOf(world)[0])
     const hint = () => found(world, leaderOf(world), 'server.no-spare')?.hint
     world.switchOff(lost)
     world.until(() => hint() !== undefined)
@@ -76,14 +73,7 @@ describe('following a problem’s hint', () => {
     )
     if (server === undefined) throw new Error('nobody else serves')
     const command = { verb: 'revoke', node: server.id } as const
-    world.tell(leaderOf(world), {
-      kind: 'command',
-      request: 'out',
-      command,
-      who: 'root',
-      why: null,
-      operator: null,
-    })
+    sendCommand(world, leaderOf(world), command, { request: 'out' })
     world.until(() => planIn(leaderOf(world)).plan.act === null && server.state.blocked !== null)
     const exposed = found(world, leaderOf(world), 'secrets.exposed')
     expect(exposed?.severity).toBe('warning')
@@ -94,18 +84,10 @@ describe('following a problem’s hint', () => {
 
   test('leads a removed machine to `muster token pin` and `muster reset`', async () => {
     const world = await formed({ count: 4, expect: 3, cluster: NONE })
-    const agent = world.actors.find(({ id }) => !planIn(world.actor(0)).plan.voters.includes(id))
-    if (agent === undefined) throw new Error('all serve')
+    const agent = defined(world.actors.find(({ id }) => !planIn(world.actor(0)).plan.voters.includes(id)))
     follow(world, 'first `muster token rotate`')
     const command = { verb: 'remove', node: agent.id } as const
-    world.tell(leaderOf(world), {
-      kind: 'command',
-      request: 'out',
-      command,
-      who: 'root',
-      why: null,
-      operator: null,
-    })
+    sendCommand(world, leaderOf(world), command, { request: 'out' })
     world.until(() => agent.state.blocked !== null)
     world.pass(60_000)
     const problems = statusIn(world, agent).problems
@@ -159,8 +141,7 @@ describe('following a problem’s hint', () => {
 
   test('resolves a quorum loss caused by powered-off servers', async () => {
     const world = await formed({ count: 3, cluster: NONE })
-    const [left, ...off] = world.actors
-    if (left === undefined) throw new Error('nobody is there')
+    const [left, ...off] = atLeast(1, world.actors)
     for (const actor of off) world.switchOff(actor)
     world.pass(30_000)
     expect(found(world, left, 'leader.none')?.hint).toContain('power on or reconnect the unreachable servers')

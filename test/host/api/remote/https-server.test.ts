@@ -12,13 +12,13 @@ import { overHttps } from '../../../../src/host/api/remote/https-client.ts'
 import { startRemoteApi } from '../../../../src/host/api/remote/https-server.ts'
 import { peerIdOf } from '../../../../src/host/state/identity/peer-id.ts'
 import { type RemoteMember, startMember } from '../../../cli/remote-member.ts'
+import { defined } from '../../../defined.ts'
 import { eventually } from '../../../eventually.ts'
 import { FakeDaemon } from '../fixtures.ts'
 
 const newKey = async () => {
   const { privateKey } = generateKeyPairSync('ed25519')
-  const id = peerIdOf(privateKey)
-  if (id === null) throw new Error('it has an ID')
+  const id = defined(peerIdOf(privateKey))
   return { id, credentials: await credentialsOf(privateKey) }
 }
 
@@ -200,8 +200,7 @@ describe('remote API clients', () => {
 
   it('are served on the shared address while it is on the same interface as a listen address', async () => {
     const { daemon: view } = await startMember()
-    const planned = view.planSettings
-    if (planned === null) throw new Error('it has settings')
+    const planned = defined(view.planSettings)
     const [{ credentials }, port] = [await newKey(), await freePort()]
     const remote = startRemoteApi({ view, port, listen: ['::1'], credentials, log: () => undefined })
     const isServed = async (): Promise<boolean> => {
@@ -223,8 +222,7 @@ describe('remote API clients', () => {
 
   it('cause no warning if the listen address is the shared address and another server holds it', async () => {
     const { daemon: view } = await startMember()
-    const planned = view.planSettings
-    if (planned === null) throw new Error('it has settings')
+    const planned = defined(view.planSettings)
     const [{ credentials }, port] = [await newKey(), await freePort()]
     // No machine has this TEST-NET-2 address. The test only binds it and sends nothing to it.
     const listen = ['198.51.100.77']

@@ -15,6 +15,7 @@ import {
   prepareImage,
 } from '../../../../src/host/os/images/prepare-image.ts'
 import { PLAIN_REGISTRY, type RegistrySettings } from '../../../../src/host/os/images/registry/reference.ts'
+import { atLeast, defined } from '../../../defined.ts'
 import {
   type BuiltContainer,
   bootableTree,
@@ -84,8 +85,7 @@ const inodeOf = (image: string, path: string): string =>
   execFileSync('debugfs', ['-R', `stat ${path}`, image], { encoding: 'utf8', stdio: 'pipe' })
 
 const trusting = () => {
-  const key = parseSigningKey(KEY)
-  if (key === null) throw new Error('the key is none')
+  const key = defined(parseSigningKey(KEY))
   return [key]
 }
 
@@ -377,8 +377,7 @@ describe('pulling an OS image over TLS', () => {
 
   async function one(): Promise<{ registry: Registry } & AsyncDisposable> {
     const { all, [Symbol.asyncDispose]: end } = await registries('registry')
-    const [registry] = all
-    if (registry === undefined) throw new Error('no registry')
+    const registry = defined(all[0])
     publish(registry, built, 'v1', indexOf([{ built, architecture: 'amd64' }]))
     return { registry, [Symbol.asyncDispose]: end }
   }
@@ -467,8 +466,7 @@ describe('pulling an OS image over TLS', () => {
   it('tries the mirror first, and falls back to the registry for missing or corrupt data', async () => {
     const { all, [Symbol.asyncDispose]: end } = await registries('registry', 'mirror')
     await using _ = { [Symbol.asyncDispose]: end }
-    const [registry, mirror] = all
-    if (registry === undefined || mirror === undefined) throw new Error('no registries')
+    const [registry, mirror] = atLeast(2, all)
     publish(registry, built, 'v1')
     const both = join(work, 'both.pem')
     writeFileSync(
@@ -490,8 +488,7 @@ describe('pulling an OS image over TLS', () => {
   it('does not send credentials after a redirect to another host', async () => {
     const { all, [Symbol.asyncDispose]: end } = await registries('registry', 'store')
     await using _ = { [Symbol.asyncDispose]: end }
-    const [registry, store] = all
-    if (registry === undefined || store === undefined) throw new Error('no registries')
+    const [registry, store] = atLeast(2, all)
     publish(registry, built, 'v1')
     publish(store, built, 'v1')
     registry.credentials = { username: 'shop', password: 'right' }

@@ -1,6 +1,7 @@
 import { multiaddr } from '@multiformats/multiaddr'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { dialOrder, PeerStore } from '../../../../../src/host/net/p2p/dialling/peer-store.ts'
+import { atLeast } from '../../../../defined.ts'
 
 beforeEach(() => void vi.useFakeTimers())
 afterEach(() => vi.useRealTimers())
@@ -57,8 +58,7 @@ it('a configured host counts as connected if one of its ports answers, unless th
   )
   for (const port of [7946, 7947])
     targets.write(`home.example:${port}`, multiaddr(`/dns/home.example/tcp/${port}`))
-  const [first, second] = targets.all()
-  if (first === undefined || second === undefined) throw new Error('they are not known')
+  const [first, second] = atLeast(2, targets.all())
   first.peer = 'self'
   expect(targets.isHostConnected(second)).toBe(false)
   first.peer = 'other'
@@ -73,8 +73,7 @@ it('an unreachable configured peer address counts as connected if its machine is
   )
   targets.write('[2001:db8::1]:7946', multiaddr('/ip6/2001:db8::1/tcp/7946'))
   targets.write('shop.example', multiaddr('/dns/shop.example/tcp/7946'))
-  const [six, name] = targets.all()
-  if (six === undefined || name === undefined) throw new Error('they are not known')
+  const [six, name] = atLeast(2, targets.all())
   expect([six, name].map((target) => targets.isHostConnected(target))).toEqual([false, false])
   targets.learn('rented', ['/ip4/192.0.2.1/tcp/7946', '/ip6/2001:db8::1/tcp/7946'])
   name.resolved = ['192.0.2.1']
