@@ -96,20 +96,17 @@ describe('when reading an app’s state from k3s', () => {
     ],
     [`failed to list shop.example/v1, Kind=Scale ${NO_KIND}`, 'pending', /^the kind Scale of/],
     [`failed to list shop.example/v1, Kind=Till ${NO_KIND}`, 'refused', /^the kind Till of/],
-  ] as const)(
-    'the error "%s" gives an app with a custom resource the state "%s"',
-    async ([message, state, reason]) => {
-      const items = [
-        event('ApplyingManifest', '03:00:01'),
-        { ...event('ApplyManifestFailed', '03:00:01'), message },
-      ]
-      const till = 'apiVersion: shop.example/v1\nkind: Till\nmetadata: {name: one}\n'
-      expect(await serverWith('k3s', till, { [EVENTS]: { items } }).at(0)).toEqual([
-        state,
-        expect.stringMatching(reason),
-      ])
-    },
-  )
+  ] as const)('the error "%s" gives the app the state "%s"', async ([message, state, reason]) => {
+    const items = [
+      event('ApplyingManifest', '03:00:01'),
+      { ...event('ApplyManifestFailed', '03:00:01'), message },
+    ]
+    const till = 'apiVersion: shop.example/v1\nkind: Till\nmetadata: {name: one}\n'
+    expect(await serverWith('k3s', till, { [EVENTS]: { items } }).at(0)).toEqual([
+      state,
+      expect.stringMatching(reason),
+    ])
+  })
 
   it('a dry run supplies the error if k3s emits no event', async () => {
     const server = serverWith('k3s', MAP, { [CREATE]: 'namespaces "shop" not found' })

@@ -24,7 +24,7 @@ describe('the shared poll timer', () => {
     expect(often.times()).toEqual(expect.arrayContaining(seldom.times()))
   })
 
-  it('runs a nearly due poll early when another poll has woken the daemon, and does not repeat it', async () => {
+  it('runs a nearly due poll early when the daemon is already active, and does not repeat it', async () => {
     const { look } = counted(1_000)
     vi.advanceTimersByTime(1_000)
     runDuePolls()

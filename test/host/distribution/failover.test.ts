@@ -92,14 +92,11 @@ describe('marking a machine as failed', () => {
     ['rack-10_5c2f', 'rack-1', false],
     ['rack-1_b_5c2f', 'rack-1', false],
     ['rack-1_5c2f', null, false],
-  ])(
-    'releases only its own Leases (holder %s, host name %s, released: %s)',
-    async (holder, hostName, isFreed) => {
-      const api = kubernetes(heldBy(holder))
-      await markAsFailed(api, { ...machine, hostName }, false, noVolumes)
-      expect(api.changes).toEqual(isFreed ? ['PATCH kube-scheduler'] : [])
-    },
-  )
+  ])('frees only its own Leases (holder %s, host %s, freed: %s)', async (holder, hostName, isFreed) => {
+    const api = kubernetes(heldBy(holder))
+    await markAsFailed(api, { ...machine, hostName }, false, noVolumes)
+    expect(api.changes).toEqual(isFreed ? ['PATCH kube-scheduler'] : [])
+  })
 
   const TAINTED = {
     metadata: metadata('rack-1'),
@@ -201,21 +198,18 @@ describe('marking a machine as failed', () => {
   it.each([
     [UNREACHABLE, ['DELETE pod']],
     ['gpu', []],
-  ])(
-    'moves a pod with a replicated volume only if the Node is unreachable (taint: %s)',
-    async (key, changes) => {
-      const volumes = [{ name: 'data', persistentVolumeClaim: { claimName: 'till' } }]
-      const api = kubernetes({
-        ...serving({ ...podOf('StatefulSet'), spec: { nodeName: 'rack-1', volumes } }, { db: ALONE }),
-        'rack-1': { metadata: metadata('rack-1'), spec: { taints: [{ key }] } },
-      })
-      const volume = { name: 'pvc-1', claim: 'default/till', isInUse: true, isHealthy: true }
-      await markAsFailed(api, machine, false, async () => [
-        { ...volume, good: BOTH, rebuilding: [], failed: [] },
-      ])
-      expect(api.changes.filter((change) => change.includes('pod'))).toEqual(changes)
-    },
-  )
+  ])('moves a pod with a replicated volume only off an unreachable Node (taint %s)', async (key, changes) => {
+    const volumes = [{ name: 'data', persistentVolumeClaim: { claimName: 'till' } }]
+    const api = kubernetes({
+      ...serving({ ...podOf('StatefulSet'), spec: { nodeName: 'rack-1', volumes } }, { db: ALONE }),
+      'rack-1': { metadata: metadata('rack-1'), spec: { taints: [{ key }] } },
+    })
+    const volume = { name: 'pvc-1', claim: 'default/till', isInUse: true, isHealthy: true }
+    await markAsFailed(api, machine, false, async () => [
+      { ...volume, good: BOTH, rebuilding: [], failed: [] },
+    ])
+    expect(api.changes.filter((change) => change.includes('pod'))).toEqual(changes)
+  })
 
   it.each([
     ['leaves a database that has no second pod as it is', 'StatefulSet', { db: ALONE }, []],
