@@ -118,8 +118,26 @@ describe('muster sites', () => {
     expect(stdout.text).toContain('Ctrl-C to quit')
   })
 
+  it('takes the key from MUSTER_KEY_FILE, and then does not rewrite the contexts file', async () => {
+    const { type, contexts } = await knowing(1)
+    const text = readFileSync(contexts, 'utf8').replace('me.pem', 'absent.pem')
+    writeFileSync(contexts, text)
+    const env = { MUSTER_KEY_FILE: `${lab().directory}/me.pem` }
+    expect(rowsOf(await type(['sites'], { env }))[0]).toContain('formed')
+    expect((await type(['--cluster', 'site-0', 'status'], { env })).code).toBe(0)
+    expect(readFileSync(contexts, 'utf8')).toBe(text)
+  })
+
+  it.for(['sites', 'context list', 'status'])(
+    '`%s` refuses a MUSTER_CONTEXTS that does not exist',
+    async (line) => {
+      const { code, stderr } = await laptop(lab().directory).type(line.split(' '))
+      expect([code, stderr]).toEqual([2, expect.stringContaining('which does not exist')])
+    },
+  )
+
   it('suggests `muster context add` if there are no contexts', async () => {
-    const { type } = laptop(lab().directory)
+    const { type } = await knowing(0)
     const ran = await type(['sites'])
     expect([ran.code, ran.stdout]).toEqual([0, expect.stringMatching(/muster context add/)])
   })

@@ -248,3 +248,43 @@ describe('`muster upgrade` with the same image again', () => {
     ])
   })
 })
+
+describe('muster upgrade in a script', () => {
+  function report(number: number, state: 'done' | 'halted', digest: string): void {
+    const status = readyStatus()
+    lab().daemon.current = {
+      ...status,
+      nodes: status.nodes.map((node) => ({ ...node, os: { ...node.os, digest } })),
+      rollout: { kind: 'os', number, state, reason: 'no disk', target: 'v2', isBack: false, nodes: [] },
+    }
+  }
+
+  it.for([
+    ['done', false],
+    ['halted', true],
+  ] as const)(
+    'with the running image after a rollout that is %s reports changed: %s',
+    async ([state, changed]) => {
+      report(1, state, SUM)
+      await lab().start()
+      expect(documentOf(await upgrade(IMAGE, '--yes', '--json'))).toMatchObject({ changed })
+      expect(ordered()).toHaveLength(Number(changed))
+    },
+  )
+
+  it.for([
+    ['done', SUM, 0, '"changed": true'],
+    ['halted', 'old', 1, 'is halted: no disk'],
+    ['done', 'another', 1, 'not all machines report this image'],
+  ] as const)(
+    'with --wait, a rollout that is %s on the image %s exits with %i',
+    async ([state, digest, code, text]) => {
+      lab().daemon.onOrder = () => report(1, state, digest)
+      await lab().start()
+      expect(await upgrade(IMAGE, '--yes', '--wait', '--json')).toMatchObject({
+        code,
+        stdout: expect.stringContaining(text),
+      })
+    },
+  )
+})

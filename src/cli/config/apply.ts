@@ -3,7 +3,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Command as CliCommand } from 'commander'
 import { withoutSecrets } from '../../config/reading/secrecy.ts'
-import { readClusterFiles } from '../../config.ts'
+import { type ClusterFiles, readClusterFiles } from '../../config.ts'
 import { settingsWhere } from '../../core/base/setting-keys.ts'
 import { type ClusterSettings, writtenKeys } from '../../core/base/settings.ts'
 import type { K3sArguments } from '../../core/kubernetes/settings.ts'
@@ -16,6 +16,7 @@ import { settingsEffects, withVolumeBackupOption } from '../framework/feature.ts
 import { type FileToken, foreignCluster } from '../framework/foreign-token.ts'
 import { retryIfOutdated } from '../framework/outdated.ts'
 import { refuseLockout, withOwnKeyOption } from '../operator/allowed-keys.ts'
+import { withWaitOptions } from '../rollout/wait.ts'
 import { ask, declined, isYes, requireTerminalOrYes } from '../terminal/confirm.ts'
 import { plain } from '../terminal/plain.ts'
 import {
@@ -32,7 +33,7 @@ import {
 } from './change-settings.ts'
 import { changesBetween, type SettingChange, settingChangeLines } from './settings-diff.ts'
 
-const HELP = `${COMMAND_HELP}
+const HELP = `${COMMAND_HELP} "changed" says whether any setting differs, also with --dry-run.
 Keys that the files omit are reset to their defaults, after a separate confirmation. With --keep they keep their current
 values. With --yes alone they are reset and listed. A list in a file replaces the cluster's whole list.
 
@@ -49,7 +50,8 @@ Examples:
   muster config apply /etc/muster/muster.yaml --why "k3s v1.34"`
 
 export function addConfigApply(config: CliCommand, context: Context): void {
-  withDowngradeOption(withVolumeBackupOption(withOwnKeyOption(withChangeOptions(config.command('apply')))))
+  const command = withOwnKeyOption(withChangeOptions(config.command('apply')))
+  withWaitOptions(withDowngradeOption(withVolumeBackupOption(command)))
     .option('--keep', 'keep the current values of settings that the files omit')
     .summary('apply a configuration file to the whole cluster')
     .description(
@@ -68,28 +70,11 @@ interface ApplyOptions extends ChangeOptions {
   readonly keep?: true
 }
 
-async function apply(
-  files: ReturnType<typeof readClusterFiles>,
-  options: ApplyOptions,
-  context: Context,
-): Promise<void> {
-  const { cluster, token, unsaid, manifests, advice } = files
+async function apply(files: ClusterFiles, options: ApplyOptions, context: Context): Promise<void> {
+  const { token, unsaid, manifests, advice } = files
   if (token !== null) await refuseForeignToken(token, options, context)
   const { settings: current } = await context.connect(options).settings()
-  const stays: readonly string[] = settingsWhere(
-    ({ leftOut }) => leftOut === 'stays' || (leftOut === 'program' && !options.allowDowngrade),
-  )
-  // If the file sets a different Kubernetes version, do not keep the download URLs of the current version.
-  const isOtherVersion = !unsaid.includes('k3s.version') && cluster.k3s?.version !== current.k3s?.version
-  const keepable = unsaid.filter((setting) => setting !== 'k3s.artefacts' || !isOtherVersion)
-  const kept = keepingCurrent(current, cluster, keepable)
-  const wanted = options.keep
-    ? kept
-    : keepingCurrent(
-        current,
-        cluster,
-        keepable.filter((setting) => stays.includes(setting)),
-      )
+  const { kept, wanted } = settingsFromFiles(current, files, options)
   warningAdvice(advice, context)
   if (!options.keep && unsaid.includes('k3s.version') && wanted.k3s?.version != null)
     context.printNote(`No file sets distribution.version: it stays ${wanted.k3s.version}.`)
@@ -132,7 +117,30 @@ async function apply(
   const chosen = isYes(answer) ? wanted : fromFile.length > 0 && /^k(eep)?$/i.test(answer) ? kept : null
   if (chosen === null) throw declined()
   await uploadManifests(manifests, options, context)
-  await protect(() => sendAndPrintSettings(current, chosen, options, context))
+  await sendAndPrintSettings(current, chosen, protect, options, context)
+}
+
+/** Returns the settings to apply (`wanted`), and the alternative in which all omitted keys keep their values (`kept`). */
+function settingsFromFiles(
+  current: ClusterSettings,
+  { cluster, unsaid }: ClusterFiles,
+  options: ApplyOptions,
+): Record<'kept' | 'wanted', ClusterSettings> {
+  const stays: readonly string[] = settingsWhere(
+    ({ leftOut }) => leftOut === 'stays' || (leftOut === 'program' && !options.allowDowngrade),
+  )
+  // If the file sets a different Kubernetes version, do not keep the download URLs of the current version.
+  const isOtherVersion = !unsaid.includes('k3s.version') && cluster.k3s?.version !== current.k3s?.version
+  const keepable = unsaid.filter((setting) => setting !== 'k3s.artefacts' || !isOtherVersion)
+  const kept = keepingCurrent(current, cluster, keepable)
+  const wanted = options.keep
+    ? kept
+    : keepingCurrent(
+        current,
+        cluster,
+        keepable.filter((setting) => stays.includes(setting)),
+      )
+  return { kept, wanted }
 }
 
 async function refuseForeignToken(token: FileToken, options: ApplyOptions, context: Context): Promise<void> {

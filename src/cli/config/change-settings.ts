@@ -22,17 +22,18 @@ import {
   withCommandOptions,
   withYesOption,
 } from '../framework/cluster-command.ts'
-import type { Context, VolumeBackupOption } from '../framework/context.ts'
+import type { Context, SettingsEffects, VolumeBackupOption } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
 import { settingsEffects } from '../framework/feature.ts'
 import { type OwnKeyOptions, refuseLockout } from '../operator/allowed-keys.ts'
+import { untilRolledOut, type WaitOptions } from '../rollout/wait.ts'
 import { confirm, requireTerminalOrYes } from '../terminal/confirm.ts'
 import { plain } from '../terminal/plain.ts'
 import { checkVersionChange } from './going-back.ts'
 import { restartLines } from './restart-text.ts'
 import { changesBetween, type SettingChange, settingChangeLines } from './settings-diff.ts'
 
-export interface ChangeOptions extends OwnKeyOptions, VolumeBackupOption {
+export interface ChangeOptions extends OwnKeyOptions, VolumeBackupOption, WaitOptions {
   readonly dryRun?: true
   readonly acceptDowntime?: true
   readonly allowDowngrade?: true
@@ -41,7 +42,7 @@ export interface ChangeOptions extends OwnKeyOptions, VolumeBackupOption {
 }
 
 export const CHANGE_HELP = `
-JSON output with --dry-run: {"settings": [{"key", "from", "to"}]}. Secrets are redacted.`
+JSON output with --dry-run: {"changed", "settings": [{"key", "from", "to"}]}. Secrets are redacted.`
 
 export const withChangeOptions = (command: CliCommand): CliCommand =>
   withYesOption(withCommandOptions(command))
@@ -82,10 +83,11 @@ export async function changeSettings(
   }: ChangeTexts = {},
 ): Promise<void> {
   const changes = changesBetween(current, wanted)
-  const preview = { ...more, settings: changes }
+  const preview = { ...more, changed: changes.length > 0, settings: changes }
   if (changes.length === 0) {
     await requireCurrent({ settings: current }, options, context)
-    const answer = options.dryRun === true ? preview : { ok: true, message: unchanged }
+    if (options.wait && !options.dryRun) await untilRolledOut('distribution', 0, options, context)
+    const answer = options.dryRun === true ? preview : { ok: true, message: unchanged, changed: false }
     return options.json === true ? context.printJson(answer) : context.print(unchanged)
   }
   refuseFixedKeys(changes)
@@ -113,7 +115,7 @@ export async function changeSettings(
   } else for (const line of deletions) context.printNote(line)
   await uploadManifests(manifests, options, context)
   await prepare()
-  await protect(() => sendAndPrintSettings(current, wanted, options, context))
+  await sendAndPrintSettings(current, wanted, protect, options, context)
 }
 
 export const diffLines = (
@@ -186,19 +188,26 @@ export async function uploadManifests(
 export async function sendAndPrintSettings(
   current: ClusterSettings,
   wanted: ClusterSettings,
+  protect: SettingsEffects['protect'],
   options: ChangeOptions,
   context: Context,
 ): Promise<void> {
   const isPermanent = await isIrreversible(current, wanted, options, context)
-  const message = await sendSettings(current, wanted, options, context)
+  const before = options.wait && (await context.connect(options).settings())
+  let message = ''
+  await protect(async () => {
+    message = await sendSettings(current, wanted, options, context)
+  })
+  if (before) await untilRolledOut('distribution', before.index + 1, options, context)
   const settings = changesBetween(current, wanted)
-  if (options.json === true) return context.printJson({ ok: true, message, settings })
+  if (options.json === true) return context.printJson({ ok: true, message, changed: true, settings })
   context.print(plain(message))
   if (wanted.k3s !== null && wanted.address !== undefined && wanted.address !== current.address)
     context.printNote(
       `Kubernetes’ certificates will include ${wanted.address} once ${wanted.distribution} has restarted on each server. You can use the kubeconfig from \`muster kubeconfig\` without waiting for the restarts.`,
     )
   if (!isRollout(current, wanted)) return
+  if (options.wait) return context.print('the rollout is done')
   const back = isPermanent || options.isRollback ? '' : ', and `muster rollout rollback --settings` undoes it'
   context.printNote(`\`muster rollout status --watch\` shows the progress${back}.`)
 }

@@ -33,7 +33,7 @@ To update or remove muster, see docs/updating-muster.md and docs/installing.md. 
 share/doc/muster under /usr or /usr/local.
 
 Environment variables: MUSTER_TOKEN_FILE, MUSTER_CONFIG, MUSTER_STATE, MUSTER_SOCKET, MUSTER_CLUSTER, MUSTER_CONTEXTS,
-MUSTER_LOG, MUSTER_K3S_MIRROR, MUSTER_POWEROFF, NO_COLOR.
+MUSTER_KEY_FILE, MUSTER_LOG, MUSTER_K3S_MIRROR, MUSTER_POWEROFF, NO_COLOR.
 
 All machines use the same configuration file, /etc/muster/muster.yaml. Only the token is required:
   muster: {token: muster1…}

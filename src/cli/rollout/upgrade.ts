@@ -6,9 +6,10 @@ import { type Command as CliCommand, InvalidArgumentError } from 'commander'
 import type { ZodError } from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
 import { answerToRepeat } from '../../core/os/repeated-upgrade.ts'
-import { DEFAULT_POLICY, imageOf, type OsRelease, type RolloutPolicy } from '../../core/plan/os.ts'
+import { DEFAULT_POLICY, imageOf, isImageOf, type OsRelease, type RolloutPolicy } from '../../core/plan/os.ts'
 import { policySchema, VERSION_MAX } from '../../core/plan/os-schema.ts'
-import { osRolloutOf, type StatusDocument, type StatusRollout } from '../../core/status/status.ts'
+import { rolloutOutcome, runsImage } from '../../core/status/rollout-outcome.ts'
+import { countDone, osRolloutOf, type StatusDocument, type StatusRollout } from '../../core/status/status.ts'
 import { type ImageFile, openImageFile } from '../../tools/disk-images/image-file.ts'
 import {
   COMMAND_HELP,
@@ -30,6 +31,7 @@ import { plain } from '../terminal/plain.ts'
 import { configChanges, configChangesLines } from './config-changes.ts'
 import { DOWNTIME_HELP } from './rollout-commands.ts'
 import { sendFile } from './send-file.ts'
+import { untilDone, type WaitOptions, withWaitOptions } from './wait.ts'
 
 export interface UpgradeOptions extends CommandOptions {
   readonly named?: string
@@ -45,7 +47,7 @@ export interface UpgradeOptions extends CommandOptions {
   readonly withConfig?: true
 }
 
-interface Options extends UpgradeOptions {
+interface Options extends UpgradeOptions, WaitOptions {
   readonly dryRun?: true
 }
 
@@ -87,11 +89,11 @@ For other container images, muster first creates the file system image and print
 
 Servers are upgraded one at a time with the leader last, and only while the other servers form a healthy majority.
 Agents follow. If a machine is not healthy within --health-deadline, it boots its previous image and the rollout halts.
-That image is then refused unless you add --retry. Repeating an upgrade that is under way changes nothing.
-${COMMAND_HELP}
+That image is then refused unless you add --retry. Repeating an upgrade that is under way or done changes nothing.
+${COMMAND_HELP} "changed" says whether a rollout starts.
 --dry-run uploads or converts the image, but does not start the rollout. It reports what would delay the upgrade, or why
 it would be rejected (exit code 1). Its JSON output is {"order": [{"name", "role", "runs", "canary"}], "target",
-"message"}. --with-config adds "config": [{"machines", "isKnown", "changes"}].
+"message", "changed"}. --with-config adds "config": [{"machines", "isKnown", "changes"}].
 
 Examples:
   muster --cluster shop-12 upgrade shop-12.img --with-config
@@ -108,7 +110,7 @@ export const RETRY_HELP = 'roll out the image even though it has already failed 
 export const WINDOW_HELP = 'the maintenance window for reboots, by each machine’s clock, such as 02:00-05:00'
 
 export function addUpgrade(program: CliCommand, context: Context): void {
-  withYesOption(withCommandOptions(program.command('upgrade')))
+  withWaitOptions(withYesOption(withCommandOptions(program.command('upgrade'))))
     .helpGroup(HELP_GROUPS.upgrades)
     .summary('upgrade the operating system on all machines')
     .description('Upgrades the operating system of all machines that boot from images.')
@@ -162,42 +164,91 @@ async function upgrade(words: readonly string[], options: Options, context: Cont
   const target = await resolveTarget(planned, options, context)
   const lines = upgradeOrderLines({ order, target })
   if (options.dryRun !== true) {
-    const message = await startUpgrade({ ...planned, target }, lines.join('\n'), options, context)
-    return options.json === true ? context.printJson({ ok: true, message }) : context.print(plain(message))
+    const started = await startUpgrade({ ...planned, target }, lines.join('\n'), options, context)
+    const { changed } = started
+    if (options.wait) await untilUpgraded({ ...planned, target }, changed, options, context)
+    const message = options.wait ? `the machines run ${target.version ?? 'this image'}` : started.message
+    return options.json === true
+      ? context.printJson({ ok: true, message, changed })
+      : context.print(plain(message))
   }
-  const message = await dryRun({ ...planned, target }, options, context)
-  if (options.json === true) context.printJson({ order, target, message, config })
-  else context.print([...lines, plain(message)].join('\n'))
+  const { message, changed } = await dryRun({ ...planned, target }, options, context)
+  if (options.json === true) context.printJson({ order, target, message, changed, config })
+  else context.print([...(changed ? lines : []), plain(message)].join('\n'))
 }
 
-/** Starts the rollout of a resolved target, unless it is already under way. Returns the message for the user. */
+export async function untilUpgraded(
+  { target, latest }: PlannedUpgrade,
+  hasStarted: boolean,
+  options: WaitOptions,
+  context: Context,
+): Promise<void> {
+  await untilDone(
+    (status) => {
+      const rollout = osRolloutOf(status)
+      if (hasStarted && (rollout?.number ?? 0) <= (latest?.number ?? 0))
+        return { state: 'running', text: 'the rollout has not reached this member' }
+      if (runsImage(status, target)) return { state: 'done', text: '' }
+      const outcome = rolloutOutcome(status, 'os')
+      // A machine that has just booted may not have reported its image yet.
+      const isPending =
+        rollout?.isBack === false &&
+        countDone(rollout).all > 0 &&
+        (rollout.digests?.every((digest) => isImageOf(target, digest)) ?? true)
+      return outcome.state === 'done'
+        ? {
+            state: isPending ? 'running' : 'stopped',
+            text: 'the rollout has ended, but not all machines report this image',
+          }
+        : outcome
+    },
+    options,
+    context,
+  )
+}
+
+interface UpgradeResult {
+  readonly message: string
+  readonly changed: boolean
+}
+
+/** Starts the rollout of a resolved target, unless it is already under way or done. */
 export async function startUpgrade(
   planned: PlannedUpgrade,
   question: string | null,
   options: UpgradeOptions,
   context: Context,
-): Promise<string> {
+): Promise<UpgradeResult> {
   const { target, policy, latest } = planned
   const basis = { osRollout: latest?.number ?? 0 }
   try {
     return (
-      (await checkRepeat(planned, options, context)) ??
-      (await confirmAndSend({ verb: 'upgrade', target, policy }, question, { ...options, basis }, context))
+      (await checkRepeat(planned, options, context)) ?? {
+        message: await confirmAndSend(
+          { verb: 'upgrade', target, policy },
+          question,
+          { ...options, basis },
+          context,
+        ),
+        changed: true,
+      }
     )
   } catch (error) {
     // Somebody else may have just started the same upgrade.
-    const message = isOutdated(error) ? await checkRepeat(planned, options, context) : null
-    if (message === null) throw error
-    return message
+    const repeat = isOutdated(error) ? await checkRepeat(planned, options, context) : null
+    if (repeat === null) throw error
+    return repeat
   }
 }
 
-/** Returns a message if this upgrade is already under way, and throws if its image has failed before. */
+/** Returns a result if this upgrade is already under way or done, and throws if its image has failed before. */
 async function checkRepeat(
   planned: PlannedUpgrade,
   options: UpgradeOptions,
   context: Context,
-): Promise<string | null> {
+): Promise<UpgradeResult | null> {
+  if (runsImage(await context.connect(options).status(), planned.target))
+    return { message: 'the machines run this image already: nothing to change', changed: false }
   const past = await context
     .connect(options)
     .pastUpgrades()
@@ -209,7 +260,7 @@ async function checkRepeat(
     })
   const answer = past && answerToRepeat(past, planned, options.retry === true)
   if (answer?.ok === false) throw refusedError(answer, { order: planned.order, target: planned.target })
-  return answer?.message ?? null
+  return answer && { message: answer.message, changed: false }
 }
 
 /** For --with-config, attaches the cloud-config to each file and prints the changes before the upload. */
@@ -337,7 +388,7 @@ export async function dryRun(
   planned: PlannedUpgrade,
   options: UpgradeOptions,
   context: Context,
-): Promise<string> {
+): Promise<UpgradeResult> {
   const { order, target, policy, latest } = planned
   const isResolved = target.images.length > 0
   const underWay = isResolved ? await checkRepeat(planned, options, context) : null
@@ -349,10 +400,10 @@ export async function dryRun(
     dryRun: true,
   } as const
   const answer = await sendCommand(asked, options, context)
-  if (answer.ok) return answer.message
+  if (answer.ok) return { message: answer.message, changed: true }
   // Only the image's digest tells whether the rollout in the way is this same upgrade.
   if (!isResolved && answer.later && latest?.nodes.some(({ state }) => state === 'changing'))
-    return `the rollout of ${latest.target} is under way`
+    return { message: `the rollout of ${latest.target} is under way`, changed: false }
   throw refusedError(answer, { order, target })
 }
 

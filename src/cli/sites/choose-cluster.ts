@@ -8,7 +8,7 @@ import { shellWord } from '../../core/base/shell-quoted.ts'
 import type { Context, SocketOption } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
 import { nearest } from '../framework/nearest.ts'
-import { contextsPath } from './contexts-path.ts'
+import { existingContextsPath } from './contexts-path.ts'
 
 /**
  * The commands that work only on the local machine. The value says whether the command runs while the user has selected
@@ -49,9 +49,10 @@ export async function chooseCluster(
     )
   if (asksDaemon) context.useLocalDaemon(command.opts())
   if (!asksDaemon || socket !== undefined || here === 'always') return
-  const file = contextsPath(context.io)
   const asked = named ?? (env.MUSTER_CLUSTER || undefined)
-  if (asked === undefined && (env.MUSTER_SOCKET || !existsSync(file))) return
+  if (asked === undefined && env.MUSTER_SOCKET) return
+  const file = existingContextsPath(context.io)
+  if (asked === undefined && !existsSync(file)) return
   // Import the contexts.yaml reader only here, so that commands for the local daemon do not load the YAML parser.
   const { CONTEXT_NAME, readContexts } = await import('./contexts-file.ts')
   const { all, current, faulty } = readContexts(file)

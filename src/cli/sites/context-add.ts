@@ -1,10 +1,15 @@
 /** Implements `muster context add`, which connects to a cluster and asks the user to trust its members. */
+
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
+import { readConfig } from '../../config.ts'
 import { type NodeId, nodeId } from '../../core/base/ids.ts'
+import { deriveKeys } from '../../core/base/token.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { clientOver } from '../../host/api/client.ts'
 import { memberAddressText, overHttps } from '../../host/api/remote/https-client.ts'
+import { lookUpSite } from '../../host/api/remote/relay-client.ts'
+import { siteIdOf } from '../../host/api/remote/site-key.ts'
 import { publicKeyOf } from '../../host/state/identity/peer-id.ts'
 import { type Context, collectValues, type JsonOption, withJson } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
@@ -28,6 +33,7 @@ interface Options extends JsonOption {
   readonly key: string
   readonly member?: readonly string[]
   readonly rendezvous?: readonly string[]
+  readonly config?: readonly string[]
   readonly replace?: true
   readonly yes?: true
 }
@@ -40,14 +46,16 @@ The command shows the member list from the first address that responds. Compare 
 server. After you confirm, this computer trusts only those machines and the machines that they admit. In a script, pass
 a trusted ID with --member instead.
 
-For a site behind NAT, pass --rendezvous, and a server's ID with --member. Addresses are then optional.
+For a site behind NAT, pass --rendezvous, and a server's ID with --member. Addresses are then optional. Or pass
+the site's configuration file with --config: the command then trusts the servers that have its token, and needs no ID.
 
 Exit codes: 0 success, 1 failed or cancelled, 2 usage error, 3 cluster unreachable.
 
 Examples:
   muster context add shop-12 192.0.2.11 192.0.2.12 --key ~/.config/muster/me.pem
   muster context add shop-12 shop-12.example:443 --key me.pem --member 12D3KooW…
-  muster context add shop-12 --rendezvous rendezvous.example --key me.pem --member 12D3KooW…`
+  muster context add shop-12 --rendezvous rendezvous.example --key me.pem --member 12D3KooW…
+  muster context add shop-12 --config shop-12.yaml --key me.pem`
 
 export function addContextAdd(group: Command, context: Context): void {
   withJson(group.command('add'))
@@ -62,10 +70,38 @@ export function addContextAdd(group: Command, context: Context): void {
       'a host in the cluster’s `remote.rendezvous`; can be repeated',
       collectValues,
     )
+    .option(
+      '--config <file>',
+      'the site’s configuration, with its token and rendezvous; can be repeated',
+      collectValues,
+    )
     .option('--replace', 'use the name even if it belongs to another cluster, or to an earlier installation')
     .option('--yes', 'skip the confirmation prompt')
     .addHelpText('after', HELP)
-    .action((name: string, addresses: string[], options: Options) => add(name, addresses, options, context))
+    .action(async (name: string, addresses: string[], options: Options) =>
+      add(name, addresses, await withConfiguredSite(name, options, context), context),
+    )
+}
+
+/** For --config, fills in --rendezvous from the files, and --member with the servers that have their token. */
+async function withConfiguredSite(name: string, options: Options, { io }: Context): Promise<Options> {
+  if (options.config === undefined) return options
+  const { token, remote } = readConfig({ files: options.config, env: {}, flags: {}, isForOthers: true })
+  const rendezvous = options.rendezvous ?? remote.rendezvous.map(memberAddressText)
+  if (rendezvous.length === 0)
+    throw new UsageError(
+      'the configuration has no `remote.rendezvous` at which to find the site',
+      'add --rendezvous, or pass a member’s address instead of --config',
+    )
+  const member =
+    options.member ??
+    (await lookUpSite(
+      name,
+      siteIdOf(deriveKeys(token).psk.reveal()),
+      rendezvous.map((at) => ({ ...parseRendezvous(at), outbound: io.env })),
+      await readOperatorKey(expandHome(options.key)).credentials(),
+    ))
+  return { ...options, rendezvous, member }
 }
 
 async function add(
@@ -175,7 +211,7 @@ function checkPaths(addresses: readonly string[], { rendezvous = [], member = []
   if (rendezvous.length > 0 && (isInvalid || addresses.length + member.length === 0))
     throw new UsageError(
       '--rendezvous needs the complete ID of a cluster server to connect to, which begins with 12D3KooW',
-      'add --member ID; `muster node list --json` shows the IDs',
+      'add --member ID; `muster node list --json` shows the IDs. Or pass the site’s configuration with --config',
     )
 }
 

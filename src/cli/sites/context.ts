@@ -10,11 +10,12 @@ import { tableText } from '../terminal/table.ts'
 import type { Terminal } from '../terminal/terminal.ts'
 import { addContextAdd } from './context-add.ts'
 import { type ClusterContext, type ClusterContexts, changeContexts, readContexts } from './contexts-file.ts'
-import { contextsPath } from './contexts-path.ts'
+import { contextsPath, existingContextsPath } from './contexts-path.ts'
 
 const HELP = `
 Contexts are stored in $MUSTER_CONTEXTS, or in ~/.config/muster/contexts.yaml by default. The file contains no secrets,
-because keys are stored separately. See docs/remote-access.md for how to prepare a cluster.
+because keys are stored separately. In a CI job, set MUSTER_KEY_FILE: that key then replaces the key of every context,
+and only \`muster context\` writes to the file. See docs/remote-access.md for how to prepare a cluster.
 
 Exit codes: 0 success, 1 failure, 2 usage error, 3 cluster unreachable.`
 
@@ -52,7 +53,7 @@ export function addContext(program: Command, context: Context): Command {
 }
 
 function list({ json }: JsonOption, { io, terminal, print, printJson, printNote }: Context): void {
-  const { current, all, faulty } = readContexts(contextsPath(io))
+  const { current, all, faulty } = readContexts(existingContextsPath(io))
   for (const { message } of faulty.values()) printNote(plain(message))
   const shown = [...all].map(([name, site]) => ({ name, isCurrent: name === current, ...site }))
   if (json) printJson({ apiVersion: 'muster/v1', contexts: shown })

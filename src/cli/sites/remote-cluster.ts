@@ -28,7 +28,16 @@ const SEEN_MS = 60_000
 /** Commands refresh the saved member list at this age, because a rendezvous connects only to known server IDs. */
 const REFRESH_MS = 3_600_000
 
-export const readKeyOf = (site: ClusterContext): OperatorKey => readOperatorKey(expandHome(site.key))
+/** Returns a function that reads a cluster's key. It caches the keys, because generating a TLS certificate is slow. */
+export function keyReader(env: Variables): (site: ClusterContext) => OperatorKey {
+  const keys = new Map<string, OperatorKey>()
+  return (site) => {
+    const file = env.MUSTER_KEY_FILE || site.key
+    const key = keys.get(file) ?? readOperatorKey(expandHome(file))
+    keys.set(file, key)
+    return key
+  }
+}
 
 /**
  * Creates a client for a cluster in contexts.yaml. Changes to its members are saved to the file at `path`, if given.
@@ -39,7 +48,7 @@ export function remoteClusterOf(
   path: string | null,
   warn: (text: string) => void,
   outbound: Variables,
-  key = readKeyOf(site),
+  key = keyReader(outbound)(site),
 ): RemoteCluster & { learnt(): ClusterContext } {
   let known = site
   const given = site.addresses.map(parseMemberAddress)
@@ -110,7 +119,7 @@ export function remoteClusterOf(
     const isOld = Date.parse(known.seen ?? '') - (Date.parse(written.seen ?? '') || 0) > SEEN_MS
     if (path === null || !(isNews || isOld)) return
     written = known
-    await saveLearnt(path, [{ name, before: site, after: () => known }], warn)
+    await saveLearnt(path, [{ name, before: site, after: () => known }], warn, outbound)
   }
   const withHints = <T>(answer: T): T => mapTexts(answer, (text) => withClusterOption(text, name))
   /**
@@ -155,12 +164,22 @@ export function isSameCluster(saved: ClusterContext, other: ClusterContext): boo
   return ids.some((id) => Object.hasOwn(other.members, id))
 }
 
-/** Saves the clusters' latest members and addresses. A read-only contexts.yaml does not make the command fail. */
+/**
+ * Saves the clusters' latest members and addresses. A read-only contexts.yaml does not make the command fail. With
+ * MUSTER_KEY_FILE the file is shared, for example through Git, and stays unchanged.
+ */
 export async function saveLearnt(
   path: string,
   learnt: readonly LearntContext[],
   warn: (text: string) => void,
+  env: Variables = {},
 ): Promise<void> {
+  const warnUnsaved = (why: string): void => {
+    for (const { name, before } of learnt)
+      if (before.site !== undefined && before.seen === null)
+        warn(`warning: ${path} ${why}, so this computer keeps trusting any machine with the token of ${name}`)
+  }
+  if (env.MUSTER_KEY_FILE) return warnUnsaved('is not updated while MUSTER_KEY_FILE is set')
   await changeContexts(path, ({ all }) => ({
     sites: new Map(
       learnt.flatMap(({ name, before, after }) => {
@@ -170,13 +189,7 @@ export async function saveLearnt(
         return isSame ? [[name, learntPart(after())]] : []
       }),
     ),
-  })).catch(() => {
-    for (const { name, before } of learnt)
-      if (before.site !== undefined && before.seen === null)
-        warn(
-          `warning: ${path} cannot be written, so this computer keeps trusting any machine with the token of ${name}`,
-        )
-  })
+  })).catch(() => warnUnsaved('cannot be written'))
 }
 
 /** Returns the fields of a contexts.yaml entry that muster learns from the cluster, and that users do not set. */

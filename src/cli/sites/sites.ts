@@ -2,8 +2,13 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
-import type { ClusterHealth } from '../../core/status/health.ts'
-import { countDone, type StatusDocument } from '../../core/status/status.ts'
+import { appsBy, type ClusterHealth, isUp } from '../../core/status/health.ts'
+import {
+  countDone,
+  hasKubernetes,
+  type StatusDocument,
+  type StatusRollout,
+} from '../../core/status/status.ts'
 import { ageText } from '../../host/api/status-text.ts'
 import type { Variables } from '../../host/base/outbound/settings.ts'
 
@@ -11,14 +16,13 @@ import { type Context, type JsonOption, withJson } from '../framework/context.ts
 import { UsageError } from '../framework/errors.ts'
 import { failureOf } from '../framework/failure.ts'
 import { HELP_GROUPS } from '../framework/help-groups.ts'
-import type { OperatorKey } from '../operator/operator-key.ts'
 import { redrawing } from '../status/watch.ts'
 import { plain, plainly } from '../terminal/plain.ts'
 import { tableText } from '../terminal/table.ts'
 import type { Terminal } from '../terminal/terminal.ts'
 import { type ClusterContext, readContexts } from './contexts-file.ts'
-import { contextsPath } from './contexts-path.ts'
-import { type LearntContext, readKeyOf, remoteClusterOf, saveLearnt } from './remote-cluster.ts'
+import { existingContextsPath } from './contexts-path.ts'
+import { keyReader, type LearntContext, remoteClusterOf, saveLearnt } from './remote-cluster.ts'
 import { type SiteProblem, siteProblems } from './site-problems.ts'
 
 interface Options extends JsonOption {
@@ -31,7 +35,9 @@ with the time when it last responded. Apps that are down and overdue backups cou
 \`muster --cluster NAME status\`.
 
 JSON output: {"apiVersion", "sites": [{"name", "answers", "network", "state", "alive", "machines", "rollout", "problem",
-"problems", "seenAt", "fault"}]}.
+"problems", "seenAt", "fault", "apps": {"up", "all"}, "versions": {"system", "kubernetes", "muster"}, "rollouts"}]}.
+Each version is a list, because machines can differ; "kubernetes" is that of the machine that answers. "rollouts" lists
+the latest rollouts as in \`muster rollout status --json\`, with the "digests" of an image. Null means unknown.
 
 Exit codes: 0 success, even if some clusters are unreachable, 2 usage error or invalid contexts.yaml.
 
@@ -66,6 +72,9 @@ export interface SiteSummary {
   readonly problems: number
   readonly seenAt: string | null
   readonly fault: string | null
+  readonly apps: { readonly up: number; readonly all: number } | null
+  readonly versions: Readonly<Record<'system' | 'kubernetes' | 'muster', readonly string[]>> | null
+  readonly rollouts: readonly StatusRollout[] | null
 }
 
 async function sites({ json, watch }: Options, context: Context): Promise<void> {
@@ -75,7 +84,7 @@ async function sites({ json, watch }: Options, context: Context): Promise<void> 
   const leaving = io.leaving()
   const show = watch && io.stdout.isTTY === true ? redrawing(context) : print
   do {
-    const seen = await summarizeSites(contextsPath(io), leaving, context.printNote, context.io.env)
+    const seen = await summarizeSites(existingContextsPath(io), leaving, context.printNote, context.io.env)
     if (leaving.aborted) return
     if (json) return printJson({ apiVersion: 'muster/v1', sites: seen })
     show(textOf(seen, io.now(), terminal))
@@ -93,10 +102,7 @@ export async function summarizeSites(
   const { all, faulty } = readContexts(path)
   const learnt: LearntContext[] = []
   const queue = [...all]
-  /**
-   * Caches operator keys by file name, because clusters often share a key and generating its TLS certificate is slow.
-   */
-  const keys = new Map<string, OperatorKey>()
+  const keyOf = keyReader(outbound)
   const unknown = { network: null, members: {}, seen: null }
   const seen = [...faulty].map(([name, { message }]) => unreachable(name, unknown, message))
   const deadline = (): AbortSignal => AbortSignal.any([leaving, AbortSignal.timeout(ANSWER_MS)])
@@ -105,10 +111,8 @@ export async function summarizeSites(
       const [name, site] = next
       const signal = deadline()
       try {
-        const key = keys.get(site.key) ?? readKeyOf(site)
-        keys.set(site.key, key)
         // Pass null as the path of contexts.yaml, so that the file is not rewritten for each queried cluster.
-        const remote = remoteClusterOf(name, site, null, warn, outbound, key)
+        const remote = remoteClusterOf(name, site, null, warn, outbound, keyOf(site))
         const status = await remote.client.status(signal)
         const health = await remote.client.health(deadline()).catch(() => null)
         seen.push(ofStatus(name, status, health, remote.learnt()))
@@ -122,7 +126,7 @@ export async function summarizeSites(
     }
   }
   await Promise.all(Array.from({ length: CONCURRENCY }, work))
-  if (learnt.length > 0) await saveLearnt(path, learnt, warn)
+  if (learnt.length > 0) await saveLearnt(path, learnt, warn, outbound)
   return seen.toSorted((a, b) => severityRank(a) - severityRank(b) || (a.name < b.name ? -1 : 1))
 }
 
@@ -141,7 +145,9 @@ function ofStatus(
   const { cluster, nodes, rollout, beside } = status
   const members = nodes.filter(({ role }) => role !== 'pending')
   const problems = siteProblems(name, status, health)
-  const underWay = [rollout, beside].find((one) => one !== null && !['done', 'aborted'].includes(one.state))
+  const apps = health && appsBy(health)?.people
+  const rollouts = [rollout, beside].filter((one) => one !== null)
+  const underWay = rollouts.find((one) => !['done', 'aborted'].includes(one.state))
   const { done, all } = underWay ? countDone(underWay) : { done: 0, all: 0 }
   return {
     name,
@@ -155,8 +161,18 @@ function ofStatus(
     problems: problems.length,
     seenAt,
     fault: null,
+    apps: apps ? { up: apps.filter(isUp).length, all: apps.length } : null,
+    versions: {
+      system: distinct(members.map(({ os }) => os.version ?? os.digest?.slice(0, 12))),
+      kubernetes: distinct(hasKubernetes(status) ? [status.distribution.version] : []),
+      muster: distinct(members.map(({ version }) => version)),
+    },
+    rollouts,
   }
 }
+
+const distinct = (versions: readonly (string | null | undefined)[]): string[] =>
+  [...new Set(versions.flatMap((version) => version ?? []))].sort()
 
 const unreachable = (
   name: string,
@@ -174,19 +190,35 @@ const unreachable = (
   problems: 0,
   seenAt: seen,
   fault,
+  apps: null,
+  versions: null,
+  rollouts: null,
 })
 
 function textOf(seen: readonly SiteSummary[], now: Date, terminal: Terminal): string {
   if (seen.length === 0) return 'no clusters yet: add one with `muster context add NAME ADDRESS --key FILE`'
   const rows = seen.map((site) => row(plainly(site), now, terminal))
-  return tableText(['cluster', 'state', 'alive', 'rollout', 'seen', 'worst problem'], rows, terminal)
+  return tableText(
+    ['cluster', 'state', 'alive', 'apps', 'versions', 'rollout', 'seen', 'worst problem'],
+    rows,
+    terminal,
+  )
 }
 
 function row(site: SiteSummary, now: Date, terminal: Terminal): string[] {
   const { name, answers, state, alive, machines, rollout, problem, problems, seenAt, fault } = site
   if (!answers) {
     const seen = seenAt === null ? 'never' : `${ageText(seenAt, now)} ago`
-    return [name, terminal.bad('unreachable'), `? of ${machines ?? '?'}`, '', seen, short(fault ?? '')]
+    return [
+      name,
+      terminal.bad('unreachable'),
+      `? of ${machines ?? '?'}`,
+      '',
+      '',
+      '',
+      seen,
+      short(fault ?? ''),
+    ]
   }
   const tone = state === 'formed' ? terminal.good : state === 'degraded' ? terminal.bad : terminal.warn
   const paint = { error: terminal.bad, warning: terminal.warn, info: terminal.faint }
@@ -197,6 +229,10 @@ function row(site: SiteSummary, now: Date, terminal: Terminal): string[] {
     name,
     tone(state ?? ''),
     alive === machines ? count : terminal.bad(count),
+    site.apps?.all ? `${site.apps.up} of ${site.apps.all}` : '',
+    Object.values(site.versions ?? {})
+      .flatMap((each) => each.map((version) => version.replace(/\+.*/, '')).join('/') || [])
+      .join(', '),
     rollout ?? '',
     'now',
     worst,

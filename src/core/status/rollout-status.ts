@@ -46,11 +46,16 @@ function rolloutStatus(view: StateAt, plan: Plan, kind: RolloutKind): StatusRoll
 function contentOf(
   { settings, os, errand }: Plan,
   kind: RolloutKind,
-): Pick<StatusRollout, 'kind' | 'target' | 'command' | 'isBack'> {
+): Pick<StatusRollout, 'kind' | 'target' | 'command' | 'digests' | 'isBack'> {
   if (kind === 'settings')
     return { kind: 'distribution', target: settings.k3s?.version ?? null, isBack: false }
   if (kind === 'image')
-    return { kind: 'os', target: os === null ? null : osTargetText(os), isBack: os?.isBack === true }
+    return {
+      kind: 'os',
+      target: os === null ? null : osTargetText(os),
+      isBack: os?.isBack === true,
+      ...(os?.isBack === false && { digests: os.target.images.map(({ digest }) => digest) }),
+    }
   const command = shownCommand(errand?.words ?? [])
   return { kind: 'os', target: command, command, isBack: false }
 }

@@ -73,6 +73,8 @@ const rolloutSchema = z.object({
   target: z.string().nullable(),
   /** The command line, if this is a rollout of `muster run --all`. For compatibility, `kind` is then `os`. */
   command: z.string().optional(),
+  /** The digests of the OS images being installed. Absent for a rollback, and in releases up to 0.4.0. */
+  digests: z.array(z.string()).optional(),
   isBack: z.boolean(),
   nodes: z.array(
     z.object({

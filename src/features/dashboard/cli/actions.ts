@@ -176,12 +176,12 @@ const upgrade: DashboardAction = {
     }
     const words = (given.get('image') ?? '').split(/\s+/).filter((word) => word !== '')
     const planned = await planUpgrade(words, wanted, context)
-    const message = await dryRun(planned, wanted, context)
+    const { message } = await dryRun(planned, wanted, context)
     return {
       question: [...upgradeOrderLines(planned), message],
       async execute(by) {
         const target = await resolveTarget(planned, wanted, context)
-        return await startUpgrade({ ...planned, target }, null, { ...wanted, ...by }, context)
+        return (await startUpgrade({ ...planned, target }, null, { ...wanted, ...by }, context)).message
       },
     }
   },

@@ -1,0 +1,76 @@
+/** Waits for the end of a rollout, also while its reboots make the cluster unreachable. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Command } from 'commander'
+import { type RolloutOutcome, rolloutOutcome } from '../../core/status/rollout-outcome.ts'
+import type { StatusDocument, StatusRollout } from '../../core/status/status.ts'
+import { durationText } from '../../host/api/status-text.ts'
+import type { Context, SocketOption } from '../framework/context.ts'
+import { CliError } from '../framework/errors.ts'
+import { isDaemonAway } from '../status/daemon-away.ts'
+import { parseDuration } from '../terminal/duration.ts'
+
+export interface WaitOptions extends SocketOption {
+  readonly wait?: true
+  /** In milliseconds. */
+  readonly timeout?: number
+  readonly pollMs?: number
+  readonly signal?: AbortSignal
+}
+
+export const ROLLOUT_TIMEOUT_MS = 30 * 60_000
+
+export const withWaitOptions = (command: Command): Command =>
+  command
+    .option('--wait', 'wait until the rollout is done, and fail if it halts or pauses')
+    .option(
+      '--timeout <duration>',
+      'with --wait, fail after this time without progress (default: 30m)',
+      parseDuration,
+    )
+
+/** Polls the status until `outcomeOf` reports `done`. A closed maintenance window does not count as a lack of progress. */
+export async function untilDone(
+  outcomeOf: (status: StatusDocument) => RolloutOutcome,
+  options: WaitOptions,
+  context: Context,
+): Promise<StatusDocument> {
+  const { timeout = ROLLOUT_TIMEOUT_MS, pollMs = 1_000, signal } = options
+  const client = context.connect(options)
+  const printed = new Set<string>()
+  for (let progressAt = performance.now(); ; await sleep(pollMs, undefined, { signal })) {
+    const status = await client.status().catch((error: unknown) => {
+      if (!isDaemonAway(error) || performance.now() - progressAt > timeout) throw error
+      return null
+    })
+    const { state, text } = status
+      ? outcomeOf(status)
+      : { state: 'running', text: 'the cluster does not answer' }
+    if (status && state === 'done') return status
+    const isNew = !printed.has(text)
+    if (isNew || state === 'scheduled') progressAt = performance.now()
+    if (state === 'stopped' || performance.now() - progressAt > timeout)
+      throw new CliError(
+        'MUSTER_E_NOT_REACHED',
+        state === 'stopped' ? text : `no progress for ${durationText(timeout)}: ${text}`,
+        '`muster rollout status` shows the details, and how to continue or go back',
+      )
+    if (isNew) context.printNote(`waiting: ${text}`)
+    printed.add(text)
+  }
+}
+
+/** @param planIndex the lowest plan index that can contain the rollout. A member that lags behind shows an earlier one. */
+export const untilRolledOut = (
+  kind: StatusRollout['kind'],
+  planIndex: number,
+  options: WaitOptions,
+  context: Context,
+): Promise<StatusDocument> =>
+  untilDone(
+    (status) =>
+      (status.cluster.planIndex ?? 0) < planIndex
+        ? { state: 'running', text: 'the change has not reached this member' }
+        : rolloutOutcome(status, kind),
+    options,
+    context,
+  )
