@@ -1,8 +1,8 @@
 /** Temporary directories. Each is removed after the `afterEach` or `afterAll` hooks of its scope have run. */
 import { randomBytes } from 'node:crypto'
-import { mkdirSync, rmSync } from 'node:fs'
+import { chmodSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { beforeAll, beforeEach, onTestFinished } from 'vitest'
 
 const newPath = (parent: string): string => join(parent, `muster-${randomBytes(4).toString('hex')}`)
@@ -31,5 +31,13 @@ export function useEmptyDirectory(parent: string = tmpdir()): string {
 export function useSharedDirectory(parent: string = tmpdir()): string {
   const path = newPath(parent)
   beforeAll(() => create(path))
+  return path
+}
+
+/** Writes a file and its parent directories, and returns its path. The umask does not affect `mode`. */
+export function putFile(path: string, content: string | Uint8Array, mode?: number): string {
+  mkdirSync(dirname(path), { recursive: true })
+  writeFileSync(path, content)
+  if (mode !== undefined) chmodSync(path, mode)
   return path
 }

@@ -4,6 +4,7 @@ import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
 import { podSchema } from '../../src/host/distribution/kubernetes/schemas.ts'
 import type { LabHost } from '../machines/host.ts'
+import { outputOf } from '../machines/host.ts'
 import { until } from '../machines/until.ts'
 import { EXAMPLE_APP } from './with-add-ons.ts'
 
@@ -18,12 +19,6 @@ const nodeSchema = z.object({
 const list = async <T>(kubectl: Kubectl, path: string, item: z.ZodType<T>): Promise<T[]> =>
   z.object({ items: z.array(item) }).parse(JSON.parse(await kubectl(['get', '--raw', `/api/v1/${path}`])))
     .items
-
-async function outputOf(running: ReturnType<LabHost['exec']>): Promise<string> {
-  const { exitCode, stdout, stderr } = await running
-  assert.equal(exitCode, 0, stderr || stdout)
-  return stdout.trim()
-}
 
 export async function checkNoLostNodes(kubectl: Kubectl, machines: readonly string[]): Promise<true> {
   const nodes = await list(kubectl, 'nodes', nodeSchema)

@@ -1,14 +1,17 @@
 /** Finds free ports on this computer. */
 import { once } from 'node:events'
-import { createServer } from 'node:net'
+import { type AddressInfo, createServer, type Server } from 'node:net'
+
+/** Starts the server on a free port of 127.0.0.1, and returns that port. */
+export async function listenOnLoopback(server: Server): Promise<number> {
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  return (server.address() as AddressInfo).port
+}
 
 /** Returns a free TCP port on loopback. */
 export async function freePort(): Promise<number> {
-  const server = createServer().listen(0, '127.0.0.1')
-  await once(server, 'listening')
-  const address = server.address()
-  server.close()
-  await once(server, 'close')
-  if (address === null || typeof address === 'string') throw new Error('this is no TCP server')
-  return address.port
+  const server = createServer()
+  const port = await listenOnLoopback(server)
+  await once(server.close(), 'close')
+  return port
 }

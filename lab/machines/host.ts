@@ -45,6 +45,17 @@ export interface ExecResult {
   readonly exitCode: number
 }
 
+/** @throws with the command's output if it fails */
+export async function succeeded(running: Promise<ExecResult>): Promise<ExecResult> {
+  const result = await running
+  if (result.exitCode !== 0)
+    throw new Error(`exit code ${result.exitCode}: ${result.stdout}\n${result.stderr}`)
+  return result
+}
+
+export const outputOf = async (running: Promise<ExecResult>): Promise<string> =>
+  (await succeeded(running)).stdout.trim()
+
 export interface ExecOptions {
   readonly input?: string
   readonly env?: Readonly<Record<string, string>>

@@ -1,10 +1,10 @@
 import { execFile } from 'node:child_process'
-import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { cpSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { beforeAll, describe, expect, it } from 'vitest'
 import packageJson from '../../package.json' with { type: 'json' }
-import { useSharedDirectory } from '../directories.ts'
+import { putFile, useSharedDirectory } from '../directories.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
 const BIN = join(ROOT, 'node_modules/.bin')
@@ -94,8 +94,7 @@ describe('npm run check', () => {
     cpSync(join(ROOT, 'vitest.config.ts'), join(tree, 'vitest.config.ts'))
     symlinkSync(join(ROOT, 'node_modules'), join(tree, 'node_modules'))
     for (const { path, text } of plants) {
-      mkdirSync(dirname(join(tree, path)), { recursive: true })
-      writeFileSync(join(tree, path), `/** Planted. */\n${text}\n`)
+      putFile(join(tree, path), `/** Planted. */\n${text}\n`)
     }
     writeFileSync(
       join(tree, 'src/core/base/ids.ts'),

@@ -3,7 +3,7 @@
  * files of a bootc image that uses DHCP and has GRUB 2.14 or later for BIOS. The machine can reach only the test's
  * registry.
  */
-import { constants, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { constants, mkdirSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { execa } from 'execa'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
@@ -16,7 +16,7 @@ import { membersIn } from '../../lab/boot/rack.ts'
 import { addSerialShell, SerialShell } from '../../lab/boot/serial-shell.ts'
 import { fileIn } from '../../lab/machines/real-program.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
-import { useSharedDirectory } from '../directories.ts'
+import { putFile, useSharedDirectory } from '../directories.ts'
 import {
   type BuiltContainer,
   containerOf,
@@ -43,10 +43,8 @@ const base = fileIn(process.env, 'BOOTC_ROOT', constants.R_OK)
 if (base === null) leaveOut('a machine with the real bootc', 'BOOTC_ROOT')
 else describe('the real bootc', { timeout: SLOW_MS }, () => runScenario(base))
 
-function put(tree: string, path: string, text: string, mode = 0o644): void {
-  mkdirSync(dirname(join(tree, path)), { recursive: true })
-  writeFileSync(join(tree, path), text, { mode })
-}
+const put = (tree: string, path: string, text: string, mode = 0o644): string =>
+  putFile(join(tree, path), text, mode)
 
 /** What all images add to the base. The journal goes to the serial console. */
 async function musterLayer(tree: string, { caFile }: Registry): Promise<Buffer> {
@@ -98,8 +96,7 @@ function runScenario(base: string): void {
     // A layout may lack blobs. bootc has these layers, and an emulated machine would take minutes to copy them.
     const thin = layOut(at('thin'), image('v3'))
     for (const layer of common) rmSync(join(thin, 'blobs/sha256', digestOf(layer)))
-    mkdirSync(at('data'))
-    writeFileSync(at('data/v3.tar'), tarOf(thin))
+    putFile(at('data/v3.tar'), tarOf(thin))
     const { disk, bootLoader } = await makeBootcDisk(base, directory)
 
     lan = await startLan(1, Number(registry.host.split(':')[1]))

@@ -10,6 +10,7 @@ import { afterAll, beforeAll, expect, it, onTestFailed, vi } from 'vitest'
 import { buildMuster } from '../../lab/boot/muster-build.ts'
 import { QemuMachine } from '../../lab/boot/qemu.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { succeeded } from '../../lab/machines/host.ts'
 import { CONFIG_PATH } from '../../lab/machines/lab.ts'
 import { until } from '../../lab/machines/until.ts'
 import type { StatusNode } from '../../src/core/status/status.ts'
@@ -55,10 +56,7 @@ async function diskWith(token: string): Promise<string> {
   return join(directory, 'disk.img')
 }
 
-async function onServer(...words: string[]): Promise<void> {
-  const { exitCode, stderr } = await server.muster(words, { timeoutMs: SLOW_MS })
-  expect(exitCode, stderr).toBe(0)
-}
+const onServer = (...words: string[]) => succeeded(server.muster(words, { timeoutMs: SLOW_MS }))
 
 beforeAll(async () => {
   cluster = await createCluster({ name: 'reset', hosts: 1 })

@@ -1,7 +1,8 @@
-import { chmodSync, writeFileSync } from 'node:fs'
+import { chmodSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { encodeToken, makeToken } from '../../src/core/base/token.ts'
+import { putFile } from '../directories.ts'
 import { useDaemon } from './daemon.ts'
 import { documentOf, run } from './run.ts'
 
@@ -16,9 +17,7 @@ beforeEach(() => {
 })
 
 function write(name: string, text: string, mode = 0o600): string {
-  const path = join(lab().directory, name)
-  writeFileSync(path, text, { mode })
-  return path
+  return putFile(join(lab().directory, name), text, mode)
 }
 
 describe('muster config check', () => {

@@ -1,5 +1,5 @@
 /** Tests the preparation steps of `muster image build`. test/boot/built.test.ts runs a real build. */
-import { existsSync, mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { admit } from '../../src/cli/image/access.ts'
@@ -10,7 +10,7 @@ import { readDiskConfig } from '../../src/config/image/disk-config.ts'
 import { readSystemRecipe } from '../../src/config/image/system-recipe.ts'
 import { writtenKeys } from '../../src/core/base/settings.ts'
 import { encodeToken, makeToken } from '../../src/core/base/token.ts'
-import { useEmptyDirectory } from '../directories.ts'
+import { putFile, useEmptyDirectory } from '../directories.ts'
 import { run } from './run.ts'
 
 const TOKEN = encodeToken(makeToken(new Uint8Array(32).fill(7), 3, 'shop-12', null))
@@ -25,8 +25,7 @@ beforeEach(() => {
 
 function saved(text: string, name = 'shop.yaml'): string {
   const path = join(directory, name)
-  writeFileSync(path, text.startsWith('#cloud-config') ? text : `#cloud-config\n${text}`, { mode: 0o600 })
-  return path
+  return putFile(path, text.startsWith('#cloud-config') ? text : `#cloud-config\n${text}`, 0o600)
 }
 
 /** Returns the configuration that machines would read from the image. */

@@ -5,7 +5,7 @@ import { expect, it } from 'vitest'
 import { clusterIn } from '../../src/cli/image/serve.ts'
 import { addWipeTarget } from '../../src/cli/image/wipe-option.ts'
 import { encodeToken, makeToken } from '../../src/core/base/token.ts'
-import { useEmptyDirectory } from '../directories.ts'
+import { putFile, useEmptyDirectory } from '../directories.ts'
 import { documentOf, run } from './run.ts'
 
 const tokenFor = (machines: number): string =>
@@ -13,11 +13,7 @@ const tokenFor = (machines: number): string =>
 
 const directory = useEmptyDirectory()
 
-function configured(text: string): string {
-  const path = join(directory, 'shop.yaml')
-  writeFileSync(path, text, { mode: 0o600 })
-  return path
-}
+const configured = (text: string): string => putFile(join(directory, 'shop.yaml'), text, 0o600)
 const usual = (machines = 3): string => configured(`#cloud-config\nmuster:\n  token: ${tokenFor(machines)}\n`)
 
 it.each([
@@ -88,8 +84,7 @@ it('`image make` does not require local copies of files that the OS image provid
 })
 
 it('`image make` refuses to overwrite an existing output file', async () => {
-  const output = join(directory, 'disk.img')
-  writeFileSync(output, 'something')
+  const output = putFile(join(directory, 'disk.img'), 'something')
   const ran = await run(['image', 'make', directory, usual(), '--output', output])
   expect(ran.code).toBe(1)
   expect(ran.stderr).toMatch(/disk\.img already exists\n.*--output/)
@@ -113,8 +108,7 @@ it.each(['stick', 'serve'])(
   '`image %s` exits with 1 for an unusable disk image or network interface',
   { tags: ['root'] },
   async (command) => {
-    const other = join(directory, 'other.img')
-    writeFileSync(other, 'something')
+    const other = putFile(join(directory, 'other.img'), 'something')
     const rest = command === 'stick' ? [join(directory, 'stick.img')] : ['--interface', 'lo']
     const ran = await run(['image', command, other, ...rest])
     expect(ran.code).toBe(1)

@@ -1,4 +1,3 @@
-import { chmodSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import type { ClusterSettings } from '../../src/core/base/settings.ts'
@@ -6,6 +5,7 @@ import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { no } from '../../src/core/plan/commands.ts'
 import type { StatusRollout } from '../../src/core/status/status.ts'
 import { ownArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
+import { putFile } from '../directories.ts'
 import { readyStatus } from '../host/api/fixtures.ts'
 import { useDaemon } from './daemon.ts'
 import { type CommandResult, run } from './run.ts'
@@ -34,12 +34,8 @@ async function muster(...words: readonly string[]): Promise<CommandResult> {
   }
 }
 
-function file(name: string, text: string, mode = 0o755): string {
-  const path = join(lab().directory, name)
-  writeFileSync(path, text)
-  chmodSync(path, mode)
-  return path
-}
+const file = (name: string, text: string, mode = 0o755): string =>
+  putFile(join(lab().directory, name), text, mode)
 const program = (version: string): string => `#!/bin/sh\necho "k3s version ${version} (0123abcd)"\n`
 
 describe('muster k3s upgrade', () => {

@@ -1,4 +1,4 @@
-import { chmodSync, readdirSync, writeFileSync } from 'node:fs'
+import { readdirSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
@@ -7,6 +7,7 @@ import type { ClusterSettings } from '../../src/core/base/settings.ts'
 import { encodeToken, makeToken } from '../../src/core/base/token.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { fromOldSettings, toOldSettings } from '../../src/core/old-formats/settings.ts'
+import { putFile } from '../directories.ts'
 import { useDaemon } from './daemon.ts'
 import { type CliRunOptions, type CommandResult, documentOf, run, Screen } from './run.ts'
 
@@ -217,8 +218,7 @@ describe('muster config add, remove and unset', () => {
 describe('muster config edit', () => {
   function editor(from: string, to: string): CliRunOptions {
     const path = join(lab().directory, 'editor')
-    writeFileSync(path, `#!/bin/sh\nsed -i 's/${from}/${to}/' "$1"\n`)
-    chmodSync(path, 0o755)
+    putFile(path, `#!/bin/sh\nsed -i 's/${from}/${to}/' "$1"\n`, 0o755)
     return { env: { VISUAL: path, EDITOR: 'false' } }
   }
 
@@ -408,8 +408,7 @@ describe('the cluster setting failover_after', () => {
   const fileWith = (more: string): string => {
     const path = join(lab().directory, 'failover.yaml')
     const token = encodeToken(makeToken(new Uint8Array(32).fill(7), 3, 'shop-12', null))
-    writeFileSync(path, `muster:\n  token: ${token}\n${more}`, { mode: 0o600 })
-    return path
+    return putFile(path, `muster:\n  token: ${token}\n${more}`, 0o600)
   }
 
   it('is changed under its own key, with no mention of a restart or rollout', async () => {

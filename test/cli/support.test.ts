@@ -1,9 +1,10 @@
 import { generateKeyPairSync, randomBytes } from 'node:crypto'
-import { mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { readFileSync, statSync } from 'node:fs'
+import { join } from 'node:path'
 import { gunzipSync } from 'node:zlib'
 import { unpackTar } from 'modern-tar'
 import { expect, it } from 'vitest'
+import { putFile } from '../directories.ts'
 import { useDaemon } from './daemon.ts'
 import { run } from './run.ts'
 
@@ -60,10 +61,7 @@ it('`muster support` rejects a file name with path traversal from a machine', as
 
 it('`muster support` without a daemon archives the local files with all secrets redacted', async () => {
   const at = (...path: string[]): string => join(lab().directory, ...path)
-  const write = (path: string, text: string): void => {
-    mkdirSync(dirname(at(path)), { recursive: true })
-    writeFileSync(at(path), text, { mode: 0o600 })
-  }
+  const write = (path: string, text: string): string => putFile(at(path), text, 0o600)
   const hex = (): string => randomBytes(16).toString('hex')
   const pem = (): string =>
     generateKeyPairSync('ec', { namedCurve: 'P-256' })

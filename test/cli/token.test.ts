@@ -1,7 +1,7 @@
-import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { parseToken } from '../../src/core/base/token.ts'
+import { putFile } from '../directories.ts'
 import { formingStatus, readyStatus } from '../host/api/fixtures.ts'
 import { useDaemon } from './daemon.ts'
 import { type CliRunOptions, documentOf, run } from './run.ts'
@@ -15,11 +15,7 @@ async function newToken(network = 'shop-12', expectedMachines = '3'): Promise<st
   return stdout.trim()
 }
 
-function write(name: string, text: string): string {
-  const path = join(lab().directory, name)
-  writeFileSync(path, text, { mode: 0o600 })
-  return path
-}
+const write = (name: string, text: string): string => putFile(join(lab().directory, name), text, 0o600)
 
 const configured = (token: string): CliRunOptions => ({
   env: { MUSTER_CONFIG: write('muster.yaml', `muster: {token: ${token}, distribution: {kind: none}}\n`) },

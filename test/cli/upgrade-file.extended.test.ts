@@ -13,7 +13,7 @@ import { makeFileSystem } from '../../src/host/os/images/file-system.ts'
 import { addMountPoints } from '../../src/host/os/images/mount-points.ts'
 import { type OsUpdater, startOsUpdater } from '../../src/host/os/os-updater.ts'
 import { UPLOAD_PIECE_BYTES } from '../../src/host/os/sources/upload-requests.ts'
-import { useSharedDirectory } from '../directories.ts'
+import { putFile, useSharedDirectory } from '../directories.ts'
 import { containerOf, rootTree, tarOf, writeDockerArchive } from '../host/os/images/containers.ts'
 import { laptop, type RemoteMember, startMember } from './remote-member.ts'
 import { Screen } from './run.ts'
@@ -125,10 +125,7 @@ const targets = () =>
   member.daemon.orders.flatMap(({ command }) =>
     command.verb === 'upgrade' && !command.dryRun ? [command.target] : [],
   )
-const written = (name: string, bytes: Uint8Array | string): string => {
-  writeFileSync(join(work, name), bytes)
-  return join(work, name)
-}
+const written = (name: string, bytes: Uint8Array | string): string => putFile(join(work, name), bytes)
 
 describe('muster --cluster NAME upgrade FILE', () => {
   it('uploads and rolls out only the OS of a disk image, never its token', async () => {

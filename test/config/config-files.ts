@@ -1,9 +1,9 @@
 /** Creates a test's configuration files in a temporary directory. */
 
 import { createHash } from 'node:crypto'
-import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { chmodSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import { expect } from 'vitest'
 import {
   ConfigError,
@@ -13,6 +13,7 @@ import {
   readConfig,
 } from '../../src/config.ts'
 import { encodeToken, makeToken } from '../../src/core/base/token.ts'
+import { putFile } from '../directories.ts'
 
 const secret = createHash('sha256').update('a secret of the tests').digest()
 
@@ -53,10 +54,7 @@ export function makeFiles(): Files {
     directory,
     path,
     write(name, text, mode = 0o600) {
-      mkdirSync(dirname(path(name)), { recursive: true })
-      writeFileSync(path(name), text)
-      chmodSync(path(name), mode)
-      return path(name)
+      return putFile(path(name), text, mode)
     },
     chmod: (name, mode) => chmodSync(path(name), mode),
     remove: () => rmSync(directory, { recursive: true }),

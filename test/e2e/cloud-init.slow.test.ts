@@ -1,11 +1,11 @@
 /** Debian's cloud-init is unpacked, not installed. */
 import { execFileSync } from 'node:child_process'
-import { chmodSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { chmodSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeAll, expect, it } from 'vitest'
 import { parse } from 'yaml'
 import { read } from '../config/config-files.ts'
-import { useSharedDirectory } from '../directories.ts'
+import { putFile, useSharedDirectory } from '../directories.ts'
 
 const EXAMPLE = join(import.meta.dirname, '../../config/cloud-config.yaml')
 const PACKAGES = [
@@ -40,9 +40,8 @@ it('cloud-init validates the example user data, which uses only known keys', () 
 })
 
 it('cloud-init writes a valid muster configuration from the example user data', () => {
-  const script = join(directory, 'write.py')
-  writeFileSync(
-    script,
+  const script = putFile(
+    join(directory, 'write.py'),
     `import sys, yaml
 from cloudinit.config.cc_write_files import write_files
 files = yaml.safe_load(open(sys.argv[1]))["write_files"]

@@ -1,7 +1,7 @@
 /** A server whose etcd log is damaged, which no restart repairs. */
 import { afterEach, expect, it } from 'vitest'
 import { corruptLog } from '../../lab/machines/etcd-log.ts'
-import { type LabHost, pathOn } from '../../lab/machines/host.ts'
+import { type LabHost, pathOn, succeeded } from '../../lab/machines/host.ts'
 import { STATE_PATH } from '../../lab/machines/lab.ts'
 import { until } from '../../lab/machines/until.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
@@ -18,11 +18,8 @@ import {
 let cluster: Cluster
 afterEach(() => cluster.lab.destroy())
 
-async function sh(host: LabHost, script: string): Promise<string> {
-  const { stdout, stderr, exitCode } = await host.exec(['sh', '-c', script])
-  expect(exitCode, `${script}: ${stderr}`).toBe(0)
-  return stdout
-}
+const sh = async (host: LabHost, script: string): Promise<string> =>
+  (await succeeded(host.exec(['sh', '-c', script]))).stdout
 
 /** Simulates a power cut that leaves garbage in the etcd log. */
 async function damage(host: LabHost): Promise<void> {

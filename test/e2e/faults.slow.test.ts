@@ -1,19 +1,12 @@
-import {
-  chmodSync,
-  cpSync,
-  existsSync,
-  mkdirSync,
-  readdirSync,
-  readFileSync,
-  symlinkSync,
-  writeFileSync,
-} from 'node:fs'
+import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { succeeded } from '../../lab/machines/host.ts'
 import { CONFIG_PATH, STATE_PATH } from '../../lab/machines/lab.ts'
 import { until } from '../../lab/machines/until.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
+import { putFile } from '../directories.ts'
 import { type Cluster, createCluster, genesisOf, keys, logged, TIMEOUT_MS, untilReady } from './cluster.ts'
 
 let cluster: Cluster
@@ -32,11 +25,8 @@ afterAll(() => cluster.lab.destroy())
 
 const newHost = (): Promise<LabHost> => cluster.lab.addHost()
 
-async function sh(host: LabHost, script: string): Promise<string> {
-  const { stdout, stderr, exitCode } = await host.exec(['sh', '-c', script])
-  expect(exitCode, `${script}: ${stderr}`).toBe(0)
-  return stdout
-}
+const sh = async (host: LabHost, script: string): Promise<string> =>
+  (await succeeded(host.exec(['sh', '-c', script]))).stdout
 
 /** Waits until the status shows the problem. */
 async function untilProblem(host: LabHost, code: string): Promise<StatusDocument['problems'][number]> {
@@ -218,8 +208,7 @@ describe('a state directory', () => {
     expect(problem.hint).toContain('muster adopt')
     expect(problem.hint).toContain('muster reset')
     await untilStage(successor, 'blocked')
-    const { exitCode, stderr } = await successor.muster(['adopt'])
-    expect(exitCode, stderr).toBe(0)
+    await succeeded(successor.muster(['adopt']))
     expect(genesisOf(await untilReady([successor]))).toBe(genesis)
     expect(idOf(successor)).toBe(idOf(old))
     const again = await successor.muster(['adopt'])
@@ -244,10 +233,8 @@ async function fill(host: LabHost): Promise<void> {
 }
 
 /** Kills the matching program, but not the pkill command, which contains the same word. */
-async function end(host: LabHost, word: string): Promise<void> {
-  const { exitCode } = await host.exec(['pkill', '-f', `[${word.slice(0, 1)}]${word.slice(1)}`])
-  expect(exitCode).toBe(0)
-}
+const end = (host: LabHost, word: string) =>
+  succeeded(host.exec(['pkill', '-f', `[${word.slice(0, 1)}]${word.slice(1)}`]))
 
 describe('a port conflict', () => {
   it('on TCP makes the daemon exit with 1 and name the port', async () => {
@@ -299,8 +286,7 @@ describe('a missing program:', () => {
       return
     }
     const refuse = `case "$*" in *"type wireguard"*) echo "Error: Unknown device type." >&2; exit 2 ;; esac`
-    writeFileSync(join(directory, tool), `#!/bin/sh\n${refuse}\nexec ${found} "$@"\n`)
-    chmodSync(join(directory, tool), 0o755)
+    putFile(join(directory, tool), `#!/bin/sh\n${refuse}\nexec ${found} "$@"\n`, 0o755)
   }
 
   it.for([

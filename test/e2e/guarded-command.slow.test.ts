@@ -2,6 +2,7 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { succeeded } from '../../lab/machines/host.ts'
 import { DISK_PATH } from '../../lab/machines/lab-machine.ts'
 import { until } from '../../lab/machines/until.ts'
 import {
@@ -50,8 +51,7 @@ describe('a guarded command on three servers', () => {
     timeout: 3 * TIMEOUT_MS,
   }, async () => {
     const [a, b] = [cluster.host(1), cluster.host(2)]
-    const ran = await act(a, ['/bin/true'], '--reboots')
-    expect(ran.exitCode, ran.stderr).toBe(0)
+    await succeeded(act(a, ['/bin/true'], '--reboots'))
     await cluster.lab.halt(a)
     const held = await untilView([b], 'the others see the lock holder', (view) =>
       [...view.values()].every(({ act }) => act?.node === a.name),
@@ -127,8 +127,7 @@ describe('a guarded command on three servers', () => {
     timeout: 2 * TIMEOUT_MS,
   }, async () => {
     await untilFree()
-    const ordered = await act(cluster.host(3), ['/bin/sh', '-c', `echo $$ >>${DISK_PATH}/plain`], '--all')
-    expect(ordered.exitCode, ordered.stderr).toBe(0)
+    await succeeded(act(cluster.host(3), ['/bin/sh', '-c', `echo $$ >>${DISK_PATH}/plain`], '--all'))
     await untilView(hosts, 'all have run it', (seen) =>
       [...seen.values()].every(
         ({ rollout, act: held }) =>
@@ -147,8 +146,7 @@ describe('a guarded command on three servers', () => {
     await untilFree()
     const onDisk = (host: LabHost, name: string): string => join(host.place.stateDirectory, '..', name)
     const script = `cd ${DISK_PATH}; echo >>begun; until [ -e go ]; do sleep 0.1; done`
-    const ordered = await act(cluster.host(1), ['/bin/sh', '-c', script], '--all')
-    expect(ordered.exitCode, ordered.stderr).toBe(0)
+    await succeeded(act(cluster.host(1), ['/bin/sh', '-c', script], '--all'))
     const first = await until(
       'the command runs',
       () => hosts.find((host) => existsSync(onDisk(host, 'begun'))),
@@ -171,8 +169,7 @@ describe('a guarded command on three servers', () => {
     timeout: 2 * TIMEOUT_MS,
   }, async () => {
     await untilFree()
-    const ordered = await act(cluster.host(1), ['/bin/sh', '-c', 'echo no room >&2; exit 100'], '--all')
-    expect(ordered.exitCode, ordered.stderr).toBe(0)
+    await succeeded(act(cluster.host(1), ['/bin/sh', '-c', 'echo no room >&2; exit 100'], '--all'))
     const view = await untilView(hosts, 'it is halted', (seen) =>
       [...seen.values()].every(({ rollout }) => rollout?.state === 'halted'),
     )

@@ -5,6 +5,7 @@ import { execa } from 'execa'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { beginToServe } from '../../lab/boot/install-lan.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { succeeded } from '../../lab/machines/host.ts'
 import { createLan, type Topology } from '../../lab/machines/network.ts'
 import { inNetworkOf } from '../../lab/machines/switch.ts'
 import { run } from '../cli/run.ts'
@@ -71,8 +72,7 @@ it(
     for (const [i, host] of hosts.entries()) {
       const [kind, file] = i === 0 ? ([7, 'unsigned.efi'] as const) : ([0, 'bios.0'] as const)
       expect(await askAsFirmware(host, kind)).toBe(`${file} from ${LAPTOP}`)
-      const loaded = await host.exec(['busybox', 'tftp', '-g', '-l', '/dev/null', '-r', file, LAPTOP])
-      expect(loaded.exitCode, loaded.stderr).toBe(0)
+      await succeeded(host.exec(['busybox', 'tftp', '-g', '-l', '/dev/null', '-r', file, LAPTOP]))
     }
     await startAll(hosts)
     const view = await untilReady(hosts)

@@ -21,10 +21,12 @@ import { execa } from 'execa'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { configuration, newToken } from '../../lab/machines/configuration.ts'
 import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
+import { succeeded } from '../../lab/machines/host.ts'
 import { createLab, type Lab } from '../../lab/machines/lab.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { until } from '../../lab/machines/until.ts'
 import packageJson from '../../package.json' with { type: 'json' }
+import { putFile } from '../directories.ts'
 import { type LabServiceManager, systemdManager } from '../k3s/service-managers.ts'
 import { TIMEOUT_MS } from './cluster.ts'
 
@@ -108,8 +110,7 @@ describe('packaging:', () => {
     mkdirSync(bare)
     execFileSync('tar', ['-xzf', made.npm, '-C', bare])
     const bin = join(directory, 'old-node')
-    mkdirSync(bin)
-    writeFileSync(join(bin, 'node'), '#!/bin/sh\necho v20.19.0\n', { mode: 0o755 })
+    putFile(join(bin, 'node'), '#!/bin/sh\necho v20.19.0\n', 0o755)
     const ran = execaSyncOf(join(bare, 'package/scripts/muster'), `${bin}:${SYSTEM_PATH}`)
     expect(ran).toEqual({
       exitCode: 1,
@@ -312,8 +313,7 @@ describe('on three machines with different installation methods,', () => {
     const shared = join(lab.directory, 'shared')
     for (const file of [made.debian, made.tarball]) cpSync(file, join(shared, basename(file)))
     for (const each of lab.hosts) {
-      const { exitCode, stderr } = await each.exec(['sh', '-ec', OWN_SYSTEM])
-      expect(exitCode, stderr).toBe(0)
+      await succeeded(each.exec(['sh', '-ec', OWN_SYSTEM]))
     }
     const configure = ['install', '-D', '-m', '600', `${SHARED_PATH}/muster.yaml`, '/etc/muster/muster.yaml']
     for (const each of lab.hosts) await each.exec(configure)
@@ -338,8 +338,7 @@ describe('on three machines with different installation methods,', () => {
 
   it('the npm package and the tarball join the same cluster', async () => {
     const project = join(lab.directory, 'host-2/disk/project')
-    mkdirSync(project)
-    writeFileSync(join(project, 'package.json'), '{"private": true}')
+    putFile(join(project, 'package.json'), '{"private": true}')
     const env = { PATH: SYSTEM_PATH, HOME: directory }
     await execa('npm', ['install', '--prefer-offline', made.npm], { cwd: project, env, extendEnv: false })
     host(2).spawn(['sh', '-c', `cd ${DISK_PATH}/project && HOME=/tmp exec npx muster up 2>up.log`])
@@ -361,11 +360,8 @@ describe('on three machines with different installation methods,', () => {
 
   it('one machine can bundle its installed muster for the others', async () => {
     const carried = `${DISK_PATH}/site.tar`
-    const third = async (...argv: string[]): Promise<string> => {
-      const { exitCode, stdout, stderr } = await host(3).exec(argv, { timeoutMs: TIMEOUT_MS })
-      expect(exitCode, stderr).toBe(0)
-      return stdout
-    }
+    const third = async (...argv: string[]): Promise<string> =>
+      (await succeeded(host(3).exec(argv, { timeoutMs: TIMEOUT_MS }))).stdout
     await third('muster', 'bundle', 'make', '--output', carried)
     const name = basename(made.tarball)
     const unpacked = join(directory, name)

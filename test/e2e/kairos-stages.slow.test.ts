@@ -1,18 +1,16 @@
 /** Uses a real image file. kairos-agent is a fake that records its calls. */
-import { chmodSync, copyFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { copyFileSync, mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { expect, it } from 'vitest'
 import { kairosStages } from '../../src/host/os/engines/kairos/stages.ts'
 import { systemShell } from '../../src/host/os/shell.ts'
-import { useEmptyDirectory } from '../directories.ts'
+import { putFile, useEmptyDirectory } from '../directories.ts'
 
 const directory = useEmptyDirectory()
 
-function script(path: string, ...lines: string[]): void {
-  writeFileSync(path, `#!/bin/sh\n${lines.join('\n')}\n`)
-  chmodSync(path, 0o755)
-}
+const script = (path: string, ...lines: string[]): string =>
+  putFile(path, `#!/bin/sh\n${lines.join('\n')}\n`, 0o755)
 
 /** Builds an image that can run only the given agent script. */
 async function imageWith(agent: readonly string[]): Promise<string> {

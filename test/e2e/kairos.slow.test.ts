@@ -2,7 +2,7 @@
  * One image like Kairos' official ones: musl and busybox, without iproute2, WireGuard's tools or Node, and
  * with /usr/local covered by the persistent partition.
  */
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { afterAll, beforeAll, expect, it } from 'vitest'
@@ -14,6 +14,7 @@ import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { until } from '../../lab/machines/until.ts'
 import { isFormed, isMeshed, isReady, type LabView } from '../../lab/machines/view.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
+import { putFile } from '../directories.ts'
 import { TIMEOUT_MS } from './cluster.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
@@ -46,11 +47,10 @@ beforeAll(async () => {
   mkdirSync(join(shared, 'root'))
   await makeKairosRoot(join(shared, 'root'), tarball)
   const example = readFileSync(join(ROOT, 'config/kairos/cloud-config.yaml'), 'utf8')
-  mkdirSync(join(shared, 'oem'))
-  writeFileSync(
+  putFile(
     join(shared, 'oem/90_custom.yaml'),
     example.replace(/token: muster1.*/, `token: ${token}\n  settle: 2s\n  distribution: {kind: none}`),
-    { mode: 0o600 },
+    0o600,
   )
 }, SLOW_MS)
 afterAll(() => lab?.destroy())

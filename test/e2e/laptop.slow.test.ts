@@ -7,6 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
+import { outputOf } from '../../lab/machines/host.ts'
 import { DISK_PATH } from '../../lab/machines/lab-machine.ts'
 import { type Cluster, createCluster, statusOf, TIMEOUT_MS, untilReady, untilSeen } from './cluster.ts'
 import { makeImmutable } from './immutable.ts'
@@ -35,16 +36,11 @@ let members: readonly LabHost[]
 
 const type = (...words: string[]): Promise<ExecResult> =>
   cluster.host(4).muster(words, { env, timeoutMs: TIMEOUT_MS })
-async function done(running: Promise<ExecResult>): Promise<string> {
-  const { exitCode, stdout, stderr } = await running
-  expect(exitCode, stderr).toBe(0)
-  return stdout.trim()
-}
 const onDisk = (host: LabHost, path: string): string => join(host.place.stateDirectory, '..', path)
 
 async function boot(host: LabHost): Promise<void> {
   await makeImmutable(host, true)
-  await done(host.exec(['sh', '-ec', OWN_IMAGE]))
+  await outputOf(host.exec(['sh', '-ec', OWN_IMAGE]))
   await host.startDaemon({ upArguments: [] })
 }
 
@@ -60,8 +56,12 @@ beforeAll(async () => {
   for (const host of members) await boot(host)
   await untilReady(members)
   const key = join(directory, 'me.pem')
-  await done(cluster.host(1).muster(['operator', 'add', await done(type('operator', 'new', key)), '--yes']))
-  await done(type('context', 'add', 'shop', ...members.map(({ address }) => address), '--key', key, '--yes'))
+  await outputOf(
+    cluster.host(1).muster(['operator', 'add', await outputOf(type('operator', 'new', key)), '--yes']),
+  )
+  await outputOf(
+    type('context', 'add', 'shop', ...members.map(({ address }) => address), '--key', key, '--yes'),
+  )
 })
 afterAll(async () => {
   rmSync(directory, { recursive: true })
@@ -69,11 +69,11 @@ afterAll(async () => {
 })
 
 it('a remote operator reads a command’s output from each machine, with the token redacted', async () => {
-  await done(
+  await outputOf(
     type('act', 'run', '--all', '--yes', '--', 'sh', '-c', 'echo I am $(hostname); cat /oem/90_custom.yaml'),
   )
   await cluster.host(1).untilStatus('all have run it', ({ rollout }) => rollout?.state === 'done', TIMEOUT_MS)
-  const output = await done(type('act', 'output'))
+  const output = await outputOf(type('act', 'output'))
   for (const { name } of members)
     expect(output).toMatch(new RegExp(`${name}: .*exit code 0.*\n  I am ${name}\n`))
   expect(output).toContain('token')
@@ -91,7 +91,7 @@ it('a remote dry run gives the same refusal as the real command', async () => {
 it('a remote factory reset of a server requires a safe quorum, and the machine rejoins after a token rotation', async () => {
   const [witness, away, target] = [cluster.host(1), cluster.host(2), cluster.host(3)]
   const before = await statusOf(target)
-  await done(type('token', 'rotate', '--yes'))
+  await outputOf(type('token', 'rotate', '--yes'))
   await untilReady(members)
 
   await away.stop()
@@ -108,7 +108,7 @@ it('a remote factory reset of a server requires a safe quorum, and the machine r
   await away.startDaemon({ upArguments: [] })
   await untilReady(members)
 
-  await done(type('node', 'reset', target.name, '--yes'))
+  await outputOf(type('node', 'reset', target.name, '--yes'))
   await untilSeen(members, 'it reboots', () => existsSync(onDisk(target, 'rebooted')))
   expect(existsSync(onDisk(target, 'oem/factory-reset'))).toBe(true)
   const without = await witness.untilStatus('it has left', ({ act }) => act === null, TIMEOUT_MS)

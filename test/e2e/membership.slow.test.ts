@@ -1,6 +1,7 @@
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { succeeded } from '../../lab/machines/host.ts'
 import { makeOperatorKey } from '../../src/cli/operator/operator-key.ts'
 import { atLeast, defined } from '../defined.ts'
 import { useSharedDirectory } from '../directories.ts'
@@ -54,8 +55,7 @@ describe('in a cluster of three servers and an agent,', () => {
     const apply = ['config', 'apply', file, '--yes']
     const unsigned = await agent.muster(apply)
     expect(unsigned.stderr).toContain('sign it with an operator key')
-    const signed = await agent.muster([...apply, '--key', key])
-    expect(signed.exitCode, signed.stderr).toBe(0)
+    await succeeded(agent.muster([...apply, '--key', key]))
   })
 
   it('a permanently failed server is replaced, and its etcd member is removed', {
@@ -110,8 +110,7 @@ describe('in a cluster of three servers and an agent,', () => {
     }
 
     // The token must not readmit the machine, with its old key or a new one.
-    const reset = await out.muster(['reset', '--yes'])
-    expect(reset.exitCode, reset.stderr).toBe(0)
+    await succeeded(out.muster(['reset', '--yes']))
     await out.stop()
     await out.startDaemon()
     await untilView(

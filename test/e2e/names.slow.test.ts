@@ -1,5 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { succeeded } from '../../lab/machines/host.ts'
 import { type Cluster, createCluster, startAll, TIMEOUT_MS, untilReady, untilSeen } from './cluster.ts'
 
 /** The lab has no DNS server, so unknown names would otherwise take 30 seconds to fail. */
@@ -47,8 +48,7 @@ describe.each([
     expect(await lookUp(one, `${three.name}.lab.muster`)).not.toBe('')
     await one.startDaemon()
     await untilReady(cluster.lab.hosts)
-    const removed = await two.muster(['node', 'remove', three.name, '--yes'])
-    expect(removed.exitCode, removed.stderr).toBe(0)
+    await succeeded(two.muster(['node', 'remove', three.name, '--yes']))
     const name = `${three.name}.lab.muster`
     for (const host of [one, two])
       await untilSeen([host], `${host.name} forgets ${name}`, async () => (await lookUp(host, name)) === '')
@@ -65,8 +65,7 @@ describe.each([
       [one, []],
       [two, ['--state', '/run/lab/disk/state']],
     ] as const) {
-      const reset = await host.muster(['reset', '--yes', ...where])
-      expect(reset.exitCode, reset.stderr).toBe(0)
+      await succeeded(host.muster(['reset', '--yes', ...where]))
       expect(await hostsOf(host)).toBe(before)
     }
   })

@@ -1,6 +1,7 @@
 /** Both relayed machines are behind symmetric NATs. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { succeeded } from '../../lab/machines/host.ts'
 import { createSites, type LabSites } from '../../lab/machines/sites.ts'
 import { nodeOf, pathBetween } from '../../lab/machines/view.ts'
 import {
@@ -50,11 +51,8 @@ describe('a relay machine', { timeout: 3 * TIMEOUT_MS }, () => {
   })
   afterAll(() => cluster.lab.destroy())
 
-  const run = async (host: LabHost, argv: readonly string[], input = ''): Promise<string> => {
-    const { exitCode, stdout, stderr } = await host.exec(argv, { input })
-    expect(exitCode, stderr).toBe(0)
-    return stdout
-  }
+  const run = async (host: LabHost, argv: readonly string[], input = ''): Promise<string> =>
+    (await succeeded(host.exec(argv, { input }))).stdout
   const untilRelayed = () =>
     untilView(cluster.lab.hosts, 'the two are relayed by UDP', (view) =>
       [

@@ -2,6 +2,7 @@
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
+import { outputOf } from '../../lab/machines/host.ts'
 import { useSharedDirectory } from '../directories.ts'
 import { type Cluster, createCluster, startAll, TIMEOUT_MS, untilReady, untilSeen } from './cluster.ts'
 
@@ -12,12 +13,7 @@ let members: readonly LabHost[]
 let laptop: LabHost
 
 const type = (...words: string[]): Promise<ExecResult> => laptop.muster(words, { env, timeoutMs: TIMEOUT_MS })
-const done = async (ran: Promise<ExecResult>): Promise<string> => {
-  const { exitCode, stdout, stderr } = await ran
-  expect(exitCode, stderr).toBe(0)
-  return stdout.trim()
-}
-const newKey = (name: string): Promise<string> => done(type('operator', 'new', join(directory, name)))
+const newKey = (name: string): Promise<string> => outputOf(type('operator', 'new', join(directory, name)))
 const addContext = (name: string, key: string, more: string[]): Promise<ExecResult> =>
   type(
     'context',
@@ -57,9 +53,9 @@ it('remote access works through the life of an operator key, from creation to re
     expect.stringContaining('is not authorized for the cluster'),
   ])
 
-  await done(first.muster(['operator', 'add', operator, '--yes']))
+  await outputOf(first.muster(['operator', 'add', operator, '--yes']))
   const ids = (await Promise.all(members.map((host) => host.status()))).map((status) => status?.self.id ?? '')
-  await done(
+  await outputOf(
     addContext(
       'shop',
       'boss.pem',
@@ -67,24 +63,24 @@ it('remote access works through the life of an operator key, from creation to re
     ),
   )
 
-  expect(await done(type('--cluster', 'shop', 'status'))).toContain('3 of 3 machines')
-  await done(type('--cluster', 'shop', 'snapshot', 'save', 'from-afar'))
-  expect(await done(type('--cluster', 'shop', 'snapshot', 'list'))).toContain('from-afar')
-  await done(type('--cluster', 'shop', 'operator', 'add', guest, '--read-only', '--yes'))
-  expect(await done(type('--cluster', 'shop', 'history'))).toContain(`…${guest.slice(-8)} added`)
-  await done(type('--cluster', 'shop', 'support', join(directory, 'all.tar.gz')))
+  expect(await outputOf(type('--cluster', 'shop', 'status'))).toContain('3 of 3 machines')
+  await outputOf(type('--cluster', 'shop', 'snapshot', 'save', 'from-afar'))
+  expect(await outputOf(type('--cluster', 'shop', 'snapshot', 'list'))).toContain('from-afar')
+  await outputOf(type('--cluster', 'shop', 'operator', 'add', guest, '--read-only', '--yes'))
+  expect(await outputOf(type('--cluster', 'shop', 'history'))).toContain(`…${guest.slice(-8)} added`)
+  await outputOf(type('--cluster', 'shop', 'support', join(directory, 'all.tar.gz')))
 
-  await done(addContext('looks', 'guest.pem', ['--yes']))
-  expect(await done(type('--cluster', 'looks', 'logs', second.name, '--lines', '3'))).not.toBe('')
+  await outputOf(addContext('looks', 'guest.pem', ['--yes']))
+  expect(await outputOf(type('--cluster', 'looks', 'logs', second.name, '--lines', '3'))).not.toBe('')
   expect((await type('--cluster', 'looks', 'node', 'remove', second.name, '--yes')).exitCode).toBe(1)
 
   await cluster.lab.powerOff(first)
   await untilSeen(members.slice(1), 'the machine is unreachable', async () =>
-    (await done(type('--cluster', 'shop', 'status'))).includes('2 of 3 machines') ? true : undefined,
+    (await outputOf(type('--cluster', 'shop', 'status'))).includes('2 of 3 machines') ? true : undefined,
   )
-  expect(await done(type('sites'))).toMatch(/shop .*2 of 3/)
+  expect(await outputOf(type('sites'))).toMatch(/shop .*2 of 3/)
 
-  await done(second.muster(['operator', 'remove', operator, '--yes']))
+  await outputOf(second.muster(['operator', 'remove', operator, '--yes']))
   await untilSeen(members.slice(1), 'every member rejects the key', async () => {
     const { stderr } = await type('--cluster', 'shop', 'status')
     return stderr.includes('was removed') ? true : undefined

@@ -7,6 +7,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { succeeded } from '../../lab/machines/host.ts'
 import type { Lab } from '../../lab/machines/lab.ts'
 import { DISK_PATH } from '../../lab/machines/lab-machine.ts'
 import { createSites } from '../../lab/machines/sites.ts'
@@ -23,10 +24,7 @@ import {
   untilView,
 } from './cluster.ts'
 
-const run = async (host: LabHost, script: string): Promise<void> => {
-  const { exitCode, stderr } = await host.exec(['sh', '-ec', script])
-  expect(exitCode, stderr).toBe(0)
-}
+const run = (host: LabHost, script: string) => succeeded(host.exec(['sh', '-ec', script]))
 
 /** Each machine has its own LAN, with this router in it. No multicast leaves a LAN. */
 async function routed(lab: Lab, router: LabHost, machines: readonly LabHost[]): Promise<void> {

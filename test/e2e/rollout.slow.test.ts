@@ -2,6 +2,7 @@
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { succeeded } from '../../lab/machines/host.ts'
 import { OriginServer } from '../../lab/machines/origin.ts'
 import { until } from '../../lab/machines/until.ts'
 import { type LabView, leaderHost } from '../../lab/machines/view.ts'
@@ -41,13 +42,9 @@ describe('a rollout of the operating system', () => {
       '3',
       ...options,
     ]
-    const ordered = await first().host.muster(['upgrade', ...words, '--yes', '--why', 'a test'])
-    expect(ordered.exitCode, ordered.stderr).toBe(0)
+    await succeeded(first().host.muster(['upgrade', ...words, '--yes', '--why', 'a test']))
   }
-  const goBack = async (why: string): Promise<void> => {
-    const ordered = await first().host.muster(['rollout', 'rollback', '--why', why])
-    expect(ordered.exitCode, ordered.stderr).toBe(0)
-  }
+  const goBack = (why: string) => succeeded(first().host.muster(['rollout', 'rollback', '--why', why]))
   const versions = (): (string | null)[] => hosts.map((host) => machines.running(host))
   const first = (): DatastoreServer => defined(servers[0])
   const isServer = (host: LabHost): boolean => servers.some((server) => server.host === host)

@@ -2,6 +2,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterEach, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { succeeded } from '../../lab/machines/host.ts'
 import { CONFIG_PATH } from '../../lab/machines/lab.ts'
 import { type Cluster, createCluster, logged, statusOf, untilReady, untilSeen } from './cluster.ts'
 
@@ -27,8 +28,7 @@ describe('a former network token', () => {
     await server.startDaemon()
     await untilReady([server])
     const { stdout: pinned } = await server.muster(['token', 'pin', '--config', CONFIG_PATH])
-    const rotated = await server.muster(['token', 'rotate', '--yes'])
-    expect(rotated.exitCode, rotated.stderr).toBe(0)
+    await succeeded(server.muster(['token', 'rotate', '--yes']))
 
     await server.stop()
     await cluster.lab.powerOff(server)
@@ -39,8 +39,7 @@ describe('a former network token', () => {
     await stranger.startDaemon({ upArguments: cluster.upWith('pinned', { token: pinned.trim() }) })
     // The machines discover each other, and the server rejects the outsider.
     await untilSeen([server, stranger], 'they met', () => logged(stranger, 'network.stranger').length > 0)
-    const adopted = await server.muster(['adopt'])
-    expect(adopted.exitCode, adopted.stderr).toBe(0)
+    await succeeded(server.muster(['adopt']))
     const ready = await server.untilStatus('it is ready', ({ self }) => self.stage === 'ready', WAIT_MS)
     expect(ready.nodes.map(({ name }) => name)).toEqual(['node-1'])
     expect((await statusOf(stranger)).cluster.id).toBeNull()
@@ -54,8 +53,7 @@ describe('a former network token', () => {
     const isFirst = (await statusOf(both[0])).self.role === 'server'
     const [server, sleeper] = isFirst ? both : [both[1], both[0]]
     await cluster.lab.powerOff(sleeper)
-    const rotated = await server.muster(['token', 'rotate', '--yes'])
-    expect(rotated.exitCode, rotated.stderr).toBe(0)
+    await succeeded(server.muster(['token', 'rotate', '--yes']))
     const { stdout: pinned } = await server.muster(['token', 'pin'])
     await server.stop()
     await server.startDaemon({ upArguments: cluster.upWith('new', { token: pinned.trim() }) })

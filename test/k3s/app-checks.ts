@@ -3,6 +3,7 @@ import { createHash } from 'node:crypto'
 import { expect, it } from 'vitest'
 import * as z from 'zod'
 import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
+import { succeeded } from '../../lab/machines/host.ts'
 import { logged, untilSeen } from '../e2e/cluster.ts'
 import { localVolume } from '../host/observe/health/kubernetes.ts'
 import { TIMEOUT_MS } from './machines.ts'
@@ -49,10 +50,6 @@ export function appChecks(of: () => AppCluster): void {
     of().server.muster(['app', ...words], { timeoutMs: TIMEOUT_MS })
   const apply = (file: string, text: string, ...more: string[]): Promise<ExecResult> =>
     app('apply', of().share(file, text), ...more)
-  const done = async (ran: Promise<ExecResult>): Promise<ExecResult> => {
-    expect((await ran).exitCode, (await ran).stderr).toBe(0)
-    return await ran
-  }
   const isThere = async (path: string): Promise<boolean> => {
     const { status, text } = await of().call('GET', path)
     return status === 200 && !text.includes('"deletionTimestamp"')
@@ -68,7 +65,7 @@ export function appChecks(of: () => AppCluster): void {
     })
 
   it('an app exists when the command returns, and an update deletes objects only after confirmation', async () => {
-    await done(apply('shop-1.4.yaml', joined(map('hours'), CLAIM)))
+    await succeeded(apply('shop-1.4.yaml', joined(map('hours'), CLAIM)))
     expect([await isThere(`${MAPS}/hours`), await isThere(STOCK)]).toEqual([true, true])
 
     const unasked = await apply('shop-1.5.yaml', map('hours', 'default', '8-20'))
@@ -76,7 +73,7 @@ export function appChecks(of: () => AppCluster): void {
     expect(unasked.stderr).toContain('PersistentVolumeClaim default/stock, with the data on its volume')
     expect(await isThere(STOCK)).toBe(true)
 
-    await done(apply('shop-1.5.yaml', map('hours', 'default', '8-20'), '--yes'))
+    await succeeded(apply('shop-1.5.yaml', map('hours', 'default', '8-20'), '--yes'))
     expect((await of().call('GET', `${MAPS}/hours`)).text).toContain('"open":"8-20"')
     await untilSeen([of().server], 'the claim is deleted', async () => !(await isThere(STOCK)))
     for (const host of of().members)
@@ -95,13 +92,13 @@ export function appChecks(of: () => AppCluster): void {
     )
     await untilProblem('shop', '`selector` does not match')
 
-    await done(apply('shop.yaml', map('hours', 'default', '8-20'), '--yes'))
+    await succeeded(apply('shop.yaml', map('hours', 'default', '8-20'), '--yes'))
     expect((await of().call('GET', `${MAPS}/hours`)).text).toContain('"open":"8-20"')
     await untilProblem('shop', null)
   })
 
   it('every member lists an app with a deleted object as incomplete, and reapplying restores the object', async () => {
-    await done(apply('menu.yaml', map('menu')))
+    await succeeded(apply('menu.yaml', map('menu')))
     await of().call('DELETE', `${MAPS}/menu`)
     for (const host of of().members)
       await untilSeen([host], 'menu is incomplete', async () =>
@@ -109,7 +106,7 @@ export function appChecks(of: () => AppCluster): void {
           (await host.muster(['app', 'list'])).stdout,
         ),
       )
-    const { stdout } = await done(apply('menu.yaml', map('menu')))
+    const { stdout } = await succeeded(apply('menu.yaml', map('menu')))
     expect(stdout).toBe('menu is applied, and got back ConfigMap default/menu')
     expect(await isThere(`${MAPS}/menu`)).toBe(true)
   })
@@ -128,7 +125,7 @@ export function appChecks(of: () => AppCluster): void {
   })
 
   it('`app apply` succeeds if a manifest lists a Namespace after the objects in it', async () => {
-    await done(
+    await succeeded(
       apply(
         'back.yaml',
         joined(map('first', 'back'), 'apiVersion: v1\nkind: Namespace\nmetadata: {name: back}\n'),
@@ -145,34 +142,37 @@ export function appChecks(of: () => AppCluster): void {
     expect(await isThere(TILL)).toBe(true)
     expect(JSON.stringify(await of().server.status())).not.toContain('sesame')
 
-    const { stderr } = await done(app('remove', 'till', '--yes'))
+    const { stderr } = await succeeded(app('remove', 'till', '--yes'))
     expect(stderr).toContain('  Deployment default/till\n')
     expect(await isThere(TILL)).toBe(false)
     await untilProblem('till', null)
     const { apps } = z
       .object({ apps: z.array(z.object({ name: z.string() })) })
-      .parse(JSON.parse((await done(app('list', '--json'))).stdout))
+      .parse(JSON.parse((await succeeded(app('list', '--json'))).stdout))
     expect(apps.map(({ name }) => name)).not.toContain('till')
-    expect((await done(apply('till.yaml', map('till'), '--dry-run'))).stdout).not.toContain('earlier app')
+    expect((await succeeded(apply('till.yaml', map('till'), '--dry-run'))).stdout).not.toContain(
+      'earlier app',
+    )
   })
 
   it('an earlier version can be listed, printed and rolled back to, also after the app was removed', async () => {
     const open = async (): Promise<string> =>
       JSON.parse((await of().call('GET', `${MAPS}/sign`)).text).data.open
     const changes = async (hours: string): Promise<boolean> =>
-      JSON.parse((await done(apply('sign.yaml', map('sign', 'default', hours), '--json'))).stdout).changed
+      JSON.parse((await succeeded(apply('sign.yaml', map('sign', 'default', hours), '--json'))).stdout)
+        .changed
     expect([await changes('1-2'), await changes('3-4'), await changes('3-4')]).toEqual([true, true, false])
-    await done(app('rollback', 'sign'))
+    await succeeded(app('rollback', 'sign'))
     expect(await open()).toBe('1-2')
-    expect((await done(app('history', 'sign'))).stdout).toMatch(
+    expect((await succeeded(app('history', 'sign'))).stdout).toMatch(
       /^3 \(current\) .*root@.*rollback to version 1/m,
     )
-    await done(app('remove', 'sign', '--yes'))
-    expect(`${(await done(app('show', 'sign', '--revision', '2'))).stdout}\n`).toBe(
+    await succeeded(app('remove', 'sign', '--yes'))
+    expect(`${(await succeeded(app('show', 'sign', '--revision', '2'))).stdout}\n`).toBe(
       map('sign', 'default', '3-4'),
     )
     expect((await app('rollback', 'sign', '--to', '9')).stderr).toContain('has no version 9')
-    await done(app('rollback', 'sign', '--to', '2'))
+    await succeeded(app('rollback', 'sign', '--to', '2'))
     expect(await open()).toBe('3-4')
   })
 
@@ -187,11 +187,11 @@ export function appChecks(of: () => AppCluster): void {
       '@-',
       'http://muster/v1/manifests',
     ]
-    await done(server.exec(curl, { input: JSON.stringify({ name: 'page', text: WEB_PAGE }) }))
+    await succeeded(server.exec(curl, { input: JSON.stringify({ name: 'page', text: WEB_PAGE }) }))
     const item = `{name: page, url: "http://127.0.0.1:9/page.yaml", checksum: "${sumOf(WEB_PAGE)}"}`
-    await done(server.muster(['config', 'add', '--yes', 'distribution.manifests', item]))
+    await succeeded(server.muster(['config', 'add', '--yes', 'distribution.manifests', item]))
     await untilProblem('page', 'it is not a manifest')
-    await done(app('remove', 'page', '--yes'))
+    await succeeded(app('remove', 'page', '--yes'))
     await untilProblem('page', null)
   })
 

@@ -1,6 +1,7 @@
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
+import { succeeded } from '../../lab/machines/host.ts'
 import { useSharedDirectory } from '../directories.ts'
 import { type Cluster, startAll } from '../e2e/cluster.ts'
 import { type AppCluster, appChecks, map } from './app-checks.ts'
@@ -32,11 +33,7 @@ afterAll(() => cluster.lab.destroy())
 appChecks(() => apps)
 
 async function succeeds(words: string[], input = ''): Promise<void> {
-  const { exitCode, stderr } = await apps.server.muster(['app', ...words, '--yes'], {
-    input,
-    timeoutMs: TIMEOUT_MS,
-  })
-  expect(exitCode, stderr).toBe(0)
+  await succeeded(apps.server.muster(['app', ...words, '--yes'], { input, timeoutMs: TIMEOUT_MS }))
 }
 const applies = (name: string, text: string): Promise<void> => succeeds(['apply', '-', '--name', name], text)
 

@@ -5,6 +5,7 @@
 import { copyFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect } from 'vitest'
+import { succeeded } from '../../lab/machines/host.ts'
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { historyOf, logged, startAll, statusOf, untilSeen } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster, machineOf } from './clusters.ts'
@@ -31,8 +32,7 @@ describe('three k3s servers and an agent that are all lost', () => {
     const addresses = new Map(
       await Promise.all(hosts.map(async (host) => [host, (await statusOf(host)).self.address] as const)),
     )
-    const saved = await server.host.muster(['snapshot', 'save', 'last'], { timeoutMs: TIMEOUT_MS })
-    expect(saved.exitCode, saved.stderr).toBe(0)
+    await succeeded(server.host.muster(['snapshot', 'save', 'last'], { timeoutMs: TIMEOUT_MS }))
     copyFileSync(
       join(server.host.place.stateDirectory, 'backups/last.backup'),
       join(lab.directory, 'shared/last.backup'),
@@ -59,8 +59,7 @@ describe('three k3s servers and an agent that are all lost', () => {
     expect((await first.call('GET', `${DATA}/kept`)).status).toBe(404)
 
     const order = ['snapshot', 'restore', `${SHARED_PATH}/last.backup`, '--yes', '--why', 'fire']
-    const restored = await first.host.muster(order, { timeoutMs: TIMEOUT_MS })
-    expect(restored.exitCode, restored.stderr).toBe(0)
+    const restored = await succeeded(first.host.muster(order, { timeoutMs: TIMEOUT_MS }))
     await untilSeen(hosts, 'the datastore was restored', async () =>
       (await historyOf(first.host)).some(({ cause }) => cause === 'restored'),
     )

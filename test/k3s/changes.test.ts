@@ -3,6 +3,7 @@ import { statSync } from 'node:fs'
 import { afterAll, beforeAll, describe, expect } from 'vitest'
 import * as z from 'zod'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { succeeded } from '../../lab/machines/host.ts'
 import { OriginServer } from '../../lab/machines/origin.ts'
 import { isReady, type LabView } from '../../lab/machines/view.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
@@ -39,8 +40,7 @@ describe('machines that download their k3s binary', () => {
   /** Runs `muster config apply` on this server. */
   async function apply(server: K3sMachine, name: string, file: ReturnType<typeof configWith>): Promise<void> {
     const [, path = ''] = cluster.upWith(name, file)
-    const { exitCode, stderr } = await server.host.muster(['config', 'apply', path, '--yes', '--why', name])
-    expect(exitCode, stderr).toBe(0)
+    await succeeded(server.host.muster(['config', 'apply', path, '--yes', '--why', name]))
   }
 
   const pids = (): Promise<number[]> =>
@@ -132,8 +132,7 @@ describe('machines that download their k3s binary', () => {
       [server(1).host, [], server(1).host.address],
       [server(0).host, ['--address', name], name],
     ] as const) {
-      const given = await by.muster(['kubeconfig', ...words])
-      expect(given.exitCode, given.stderr).toBe(0)
+      const given = await succeeded(by.muster(['kubeconfig', ...words]))
       expect(given.stdout).toContain(`server: https://${reached}:6443`)
       await laptop.exec(['sh', '-c', `cat >${kubeconfig}`], { input: given.stdout })
       expect(await callApi(laptop, 'GET', '/readyz', { kubeconfig })).toEqual({ status: 200, text: 'ok' })
@@ -241,10 +240,7 @@ describe('machines that download their k3s binary', () => {
     const by = server(0)
     const spare = defined(hosts.find((host) => servers.every((each) => each.host !== host)))
     const order = async (subcommand: string, host: LabHost, ...more: string[]): Promise<void> => {
-      const { exitCode, stderr } = await by.host.muster(['node', subcommand, host.name, ...more], {
-        timeoutMs: TIMEOUT_MS,
-      })
-      expect(exitCode, stderr).toBe(0)
+      await succeeded(by.host.muster(['node', subcommand, host.name, ...more], { timeoutMs: TIMEOUT_MS }))
     }
     await order('promote', spare)
     await expectOneCluster(cluster, hosts, 4)
@@ -274,8 +270,7 @@ describe('machines that download their k3s binary', () => {
       const members = hosts.filter((host) => servers.every((each) => each.host !== host))
       const by = server(0)
       const before = await by.token()
-      const { exitCode, stdout, stderr } = await by.host.muster(['token', 'rotate', '--yes', '--json'])
-      expect(exitCode, stderr).toBe(0)
+      const { stdout } = await succeeded(by.host.muster(['token', 'rotate', '--yes', '--json']))
       const { token } = z.object({ token: z.string() }).parse(JSON.parse(stdout))
       expect(token).not.toBe(cluster.token)
       const inside = await membersOf(by.host, [...servers.map(({ host }) => host), ...members])

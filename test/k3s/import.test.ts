@@ -2,6 +2,7 @@ import { copyFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect } from 'vitest'
 import * as z from 'zod'
+import { succeeded } from '../../lab/machines/host.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { atLeast } from '../defined.ts'
 import { type Cluster, historyOf, startAll, statusOf, untilSeen } from '../e2e/cluster.ts'
@@ -75,8 +76,7 @@ describe('a k3s that muster did not start', () => {
       await old.until('the Service lists its address', async () => (await apiAddressesOf(old)).length === 1)
       await old.stop()
       const before = await filesOf(old)
-      const { stdout, stderr, exitCode } = await muster(...imported)
-      expect(exitCode, stderr).toBe(0)
+      const { stdout } = await succeeded(muster(...imported))
       const { distribution } = Imported.parse(JSON.parse(stdout))
       if (hasNode) expect(distribution?.args).toContain(RANGE)
       else expect(distribution).toBeNull()
@@ -94,8 +94,7 @@ describe('a k3s that muster did not start', () => {
         '--why',
         'the old cluster moves',
       ]
-      const restored = await server.host.muster(order, { timeoutMs: TIMEOUT_MS })
-      expect(restored.exitCode, restored.stderr).toBe(0)
+      const restored = await succeeded(server.host.muster(order, { timeoutMs: TIMEOUT_MS }))
       await untilSeen(hosts, 'the datastore was restored', async () =>
         (await historyOf(server.host)).some(({ cause }) => cause === 'restored'),
       )
@@ -134,13 +133,11 @@ describe('a k3s that muster did not start', () => {
           importing(cluster, `${DISK_PATH}/${name}`).filter((word) => isJson || word !== '--json'),
           { timeoutMs: TIMEOUT_MS },
         )
-      const running = await take('running.backup')
-      expect(running.exitCode, running.stderr).toBe(0)
+      await succeeded(take('running.backup'))
       await second.stop()
       await first.stop()
       const before = await filesOf(first)
-      const alone = await take('alone.backup', false)
-      expect(alone.exitCode, alone.stderr).toBe(0)
+      const alone = await succeeded(take('alone.backup', false))
       expect(alone.stdout).toContain('\n     systemctl disable --now k3s')
       expect(await filesOf(first)).toBe(before)
     },

@@ -2,6 +2,7 @@
 import { renameSync } from 'node:fs'
 import { afterAll, beforeAll, expect } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { succeeded } from '../../lab/machines/host.ts'
 import { commonLeader, isReady } from '../../lab/machines/view.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import { type Cluster, historyOf, startAll, statusOf, untilSeen, untilView, viewOf } from '../e2e/cluster.ts'
@@ -84,8 +85,7 @@ describeNeeds(['node'], 'four machines, three of them servers', () => {
     const dead = server(1)
     // Shorten `replace_after` only now, so that a slow reboot in the previous test cannot cause a replacement.
     const [, path = ''] = cluster.upWith('soon', { more: { promote: 'any', replace_after: '5s' } })
-    const applied = await server(0).muster(['config', 'apply', path, '--yes'])
-    expect(applied.exitCode, applied.stderr).toBe(0)
+    await succeeded(server(0).muster(['config', 'apply', path, '--yes']))
     await cluster.lab.powerOff(dead)
     hosts = others(dead)
     servers = await expectOneCluster(cluster, hosts, 3)
@@ -96,8 +96,7 @@ describeNeeds(['node'], 'four machines, three of them servers', () => {
     await on(dead)
     const isAgent = ({ self }: StatusDocument): boolean => self.role === 'agent' && self.stage === 'ready'
     await dead.untilStatus('it is an agent', isAgent, TIMEOUT_MS)
-    const removed = await server(0).muster(['node', 'remove', dead.name, '--yes'])
-    expect(removed.exitCode, removed.stderr).toBe(0)
+    await succeeded(server(0).muster(['node', 'remove', dead.name, '--yes']))
     await dead.untilStatus(
       'the machine has seen its removal',
       ({ self }) => self.role === 'pending',

@@ -3,6 +3,7 @@ import { createHash } from 'node:crypto'
 import { expect, it } from 'vitest'
 import type { AdminResponse } from '../../lab/kubernetes/administrator.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { succeeded } from '../../lab/machines/host.ts'
 import { STATE_PATH } from '../../lab/machines/lab.ts'
 import { until } from '../../lab/machines/until.ts'
 import { isReady } from '../../lab/machines/view.ts'
@@ -35,10 +36,8 @@ const slowly = <T>(what: string, poll: () => Promise<T>) =>
   until(what, poll, { timeoutMs: TIMEOUT_MS, everyMs: 1_000 })
 
 export function manifestChecks(of: () => ManifestCluster): void {
-  const muster = async (host: LabHost, ...words: string[]): Promise<void> => {
-    const { exitCode, stderr } = await host.muster(words, { timeoutMs: TIMEOUT_MS })
-    expect(exitCode, stderr).toBe(0)
-  }
+  const muster = (host: LabHost, ...words: string[]) =>
+    succeeded(host.muster(words, { timeoutMs: TIMEOUT_MS }))
   const fileOn = async (host: LabHost): Promise<string> =>
     (await host.exec(['cat', manifestPath(manifestDirectory(of().kind, null), 'shop')])).stdout.trim()
   const untilPlaced = (hosts: readonly LabHost[], version: number): Promise<unknown> =>

@@ -2,6 +2,7 @@
 import { statSync } from 'node:fs'
 import { afterAll, beforeAll, expect } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { succeeded } from '../../lab/machines/host.ts'
 import { OriginServer } from '../../lab/machines/origin.ts'
 import { isReady } from '../../lab/machines/view.ts'
 import { type Cluster, logged, untilView } from '../e2e/cluster.ts'
@@ -22,10 +23,7 @@ describeNeeds(['node'], 'machines without k3s, of which one has internet', () =>
   /** The environments that make the first or the later k3s release muster's default. */
   let env: { first: Record<string, string>; later: Record<string, string> }
 
-  async function muster(...words: string[]): Promise<void> {
-    const { exitCode, stderr } = await cluster.host(1).muster([...words, '--yes'])
-    expect(exitCode, stderr).toBe(0)
-  }
+  const muster = (...words: string[]) => succeeded(cluster.host(1).muster([...words, '--yes']))
   const untilAllRun = (version: string) =>
     untilView(
       hosts,
@@ -109,8 +107,7 @@ describeNeeds(['node'], 'a machine whose first configuration names a version tha
         ({ message, hint }) => message.includes('404') && hint.includes('muster k3s upgrade VERSION'),
       ),
     )
-    const { exitCode, stderr } = await host.muster(['k3s', 'upgrade', version, '--yes'])
-    expect(exitCode, stderr).toBe(0)
+    await succeeded(host.muster(['k3s', 'upgrade', version, '--yes']))
     await expectOneCluster(cluster, [host], 1)
   })
 })

@@ -7,6 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect } from 'vitest'
 import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
+import { succeeded } from '../../lab/machines/host.ts'
 import { CONFIG_PATH, STATE_PATH } from '../../lab/machines/lab.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { OriginServer, type Published } from '../../lab/machines/origin.ts'
@@ -42,8 +43,7 @@ describeNeeds(['node'], 'three machines without internet access', () => {
 
   /** Builds a bundle in the office, copies it to the site, and returns its path on the machines. */
   async function carry(name: string, config: string, ...more: string[]): Promise<string> {
-    const made = await office.muster(['bundle', 'make', config, '--output', `${DISK_PATH}/${name}`, ...more])
-    expect(made.exitCode, made.stderr).toBe(0)
+    await succeeded(office.muster(['bundle', 'make', config, '--output', `${DISK_PATH}/${name}`, ...more]))
     const { directory } = cluster.lab
     copyFileSync(join(directory, `host-${office.index}/disk`, name), join(directory, 'shared', name))
     return `${SHARED_PATH}/${name}`
@@ -95,8 +95,7 @@ describeNeeds(['node'], 'three machines without internet access', () => {
       })
       expect(full).toMatchObject({ exitCode: 1, stderr: expect.stringContaining('not enough space') })
       await host(1).exec(['umount', '--lazy', content])
-      const loaded = await load(host(1), path)
-      expect(loaded.exitCode, loaded.stderr).toBe(0)
+      await succeeded(load(host(1), path))
 
       await expectOneCluster(cluster, hosts, 3)
       for (const each of hosts) {
@@ -114,8 +113,7 @@ describeNeeds(['node'], 'three machines without internet access', () => {
     const path = await carry('next.tar', config)
     const loaded = await load(host(2), path)
     expect(loaded.stdout, loaded.stderr).toContain(`To upgrade to k3s ${next.version}`)
-    const applied = await host(2).muster(['config', 'apply', config, '--yes'])
-    expect(applied.exitCode, applied.stderr).toBe(0)
+    await succeeded(host(2).muster(['config', 'apply', config, '--yes']))
     await untilView(
       hosts,
       `all ready with ${next.version}`,
@@ -135,8 +133,7 @@ describeNeeds(['node'], 'three machines without internet access', () => {
     expect(system.version).toBe('v2')
     const loaded = await load(host(3), path)
     expect(loaded.stdout, loaded.stderr).toContain('muster upgrade bundle:os-v2.img')
-    const ordered = await host(3).muster(['upgrade', 'bundle:os-v2.img', '--named', 'v2', '--yes'])
-    expect(ordered.exitCode, ordered.stderr).toBe(0)
+    await succeeded(host(3).muster(['upgrade', 'bundle:os-v2.img', '--named', 'v2', '--yes']))
     await untilView(
       hosts,
       'all run v2, and are ready',

@@ -1,6 +1,7 @@
 /** An older k3s may be unable to read newer data, so an OS rollback can also restore a datastore snapshot. */
 import { join } from 'node:path'
 import { describe, expect } from 'vitest'
+import { succeeded } from '../../lab/machines/host.ts'
 import { DISK_PATH } from '../../lab/machines/lab-machine.ts'
 import { OriginServer } from '../../lab/machines/origin.ts'
 import { until } from '../../lab/machines/until.ts'
@@ -69,8 +70,7 @@ describe('three servers whose OS images contain k3s', () => {
       const origin = await OriginServer.start(lab)
       const { url } = await origin.publish(image.path, 'v2.img')
       const named = `${url}@sha256:${image.digest}`
-      const begun = await order('upgrade', named, '--named', 'v2', '--snapshot', '--yes')
-      expect(begun.exitCode, begun.stderr).toBe(0)
+      await succeeded(order('upgrade', named, '--named', 'v2', '--snapshot', '--yes'))
       await untilDone(1)
       await write('after')
 
@@ -78,8 +78,7 @@ describe('three servers whose OS images contain k3s', () => {
       expect(refused.exitCode).toBe(1)
       expect(refused.stderr).toContain('may not be able to read the datastore')
       expect(refused.stderr).toContain('--restore-snapshot')
-      const back = await order('rollout', 'rollback', '--restore-snapshot')
-      expect(back.exitCode, back.stderr).toBe(0)
+      await succeeded(order('rollout', 'rollback', '--restore-snapshot'))
       await untilDone(2)
       expect(hosts.map((host) => machines.running(host))).toEqual(hosts.map(() => 'v1'))
       const [server] = await expectOneCluster(cluster, hosts, 3)

@@ -1,6 +1,7 @@
 /** The tests build on each other. */
 import { afterAll, beforeAll, describe, expect } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { succeeded } from '../../lab/machines/host.ts'
 import { type Cluster, historyOf, startAll, statusOf, untilView } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster, machineOf } from './clusters.ts'
 import { itNeeds } from './tested-program.ts'
@@ -45,15 +46,13 @@ describe('three servers, two of which are lost', () => {
         const codes = seen.get(left().index)?.problems.map(({ code }) => code) ?? []
         return ['leader.none', 'datastore-lost'].every((code) => codes.includes(code))
       })
-      const shown = await left().muster(['recover', '--dry-run'])
-      expect(shown.exitCode, shown.stderr).toBe(0)
+      const shown = await succeeded(left().muster(['recover', '--dry-run']))
       expect(shown.stdout).toContain('The cluster can be recovered')
       expect(shown.stdout).toContain(`the datastore continues from the data of ${before.self.name}`)
       for (const host of lost()) expect(shown.stdout).toContain(host.name)
       expect((await statusOf(left())).cluster.era).toBe(before.cluster.era)
 
-      const done = await left().muster(['recover', '--yes', '--why', 'fire'])
-      expect(done.exitCode, done.stderr).toBe(0)
+      await succeeded(left().muster(['recover', '--yes', '--why', 'fire']))
       await expectOneCluster(cluster, [left()], 1)
       const after = await statusOf(left())
       expect(after.cluster).toMatchObject({ id: before.cluster.id, state: 'formed' })

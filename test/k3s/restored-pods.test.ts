@@ -4,17 +4,13 @@ import { checkRestoreInPlace } from '../../lab/k3s/restore-checks.ts'
 import { supplyAddOns, WITH_ADD_ONS, WITHOUT_METRICS } from '../../lab/k3s/with-add-ons.ts'
 import { startFakePod } from '../../lab/kubernetes/fake-pod.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { outputOf } from '../../lab/machines/host.ts'
 import { until } from '../../lab/machines/until.ts'
 import { createCluster, logged, startAll } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster, serversOf } from './clusters.ts'
 import { TIMEOUT_MS } from './machines.ts'
 import { itNeeds, testedK3s } from './tested-program.ts'
 
-async function outputOf(running: ReturnType<LabHost['exec']>): Promise<string> {
-  const { exitCode, stdout, stderr } = await running
-  expect(exitCode, stderr).toBe(0)
-  return stdout.trim()
-}
 const muster = (host: LabHost, ...words: string[]) => outputOf(host.muster(words, { timeoutMs: TIMEOUT_MS }))
 const shell = (host: LabHost, script: string) => outputOf(host.exec(['sh', '-ec', script]))
 const eventually = <T>(what: string, check: () => Promise<T>) =>

@@ -12,6 +12,7 @@ import {
   WITH_ADD_ONS,
   WITHOUT_METRICS,
 } from '../../lab/k3s/with-add-ons.ts'
+import { succeeded } from '../../lab/machines/host.ts'
 import { until } from '../../lab/machines/until.ts'
 import { DRIVER_PATH } from '../../lab/slots/defects.ts'
 import { SLOTS_SETTINGS } from '../../lab/slots/slot-machines.ts'
@@ -58,9 +59,7 @@ let requests: Request[] = []
 
 export async function kubectl(line: string, input = ''): Promise<string> {
   const words = [testedK3s.binary ?? '', 'kubectl', ...line.split(' ')]
-  const { exitCode, stdout, stderr } = await site.cluster.host(1).exec(words, { input })
-  expect(exitCode, stderr).toBe(0)
-  return stdout
+  return (await succeeded(site.cluster.host(1).exec(words, { input }))).stdout
 }
 
 export const eventually = <T>(what: string, poll: () => Promise<T>) =>

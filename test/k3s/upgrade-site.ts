@@ -3,6 +3,7 @@ import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { succeeded } from '../../lab/machines/host.ts'
 import { OriginServer } from '../../lab/machines/origin.ts'
 import { until } from '../../lab/machines/until.ts'
 import { applyDefect } from '../../lab/slots/defects.ts'
@@ -71,9 +72,7 @@ export class UpgradeSite {
     const view = await viewOf(this.hosts)
     const server =
       this.hosts.find(({ index }) => view.get(index)?.self.role === 'server') ?? this.cluster.host(1)
-    const { exitCode, stdout, stderr } = await server.muster(words, { timeoutMs: TIMEOUT_MS })
-    expect(exitCode, stderr).toBe(0)
-    return stdout
+    return (await succeeded(server.muster(words, { timeoutMs: TIMEOUT_MS }))).stdout
   }
 
   /** Waits until the status of every machine meets the condition, and returns the result for the first. */

@@ -4,7 +4,7 @@ import { execa } from 'execa'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { installK0s } from '../../lab/k0s/install.ts'
 import { bootstrapToken, joinToken } from '../../src/host/distribution/k0s/tokens.ts'
-import { useSharedDirectory } from '../directories.ts'
+import { putFile, useSharedDirectory } from '../directories.ts'
 
 const root = useSharedDirectory()
 const k0s = join(root, 'k0s')
@@ -44,8 +44,7 @@ describe('the fake k0s', () => {
   )
 
   it('fails to start if the token file is empty or missing', async () => {
-    const file = join(root, 'empty')
-    writeFileSync(file, '')
+    const file = putFile(join(root, 'empty'), '')
     expect((await run('controller', ...own, '--token-file', file)).stderr).toContain('is empty')
     expect((await run('controller', ...own, '--token-file', join(root, 'none'))).stderr).toContain(
       'not found',

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { createServer } from 'node:https'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -9,6 +9,7 @@ import { makeAuthorities, saveAuthorities } from '../../lab/k3s/authorities.ts'
 import { installK3s } from '../../lab/k3s/install.ts'
 import { createAuthority, sign } from '../../lab/kubernetes/pki.ts'
 import { k3sExitReason } from '../../src/host/distribution/k3s/exit-reason.ts'
+import { putFile } from '../directories.ts'
 
 const root = mkdtempSync(join(tmpdir(), 'muster-k3s-fake-'))
 const k3s = join(root, 'k3s')
@@ -39,10 +40,8 @@ describe('the fake k3s', () => {
   })
 
   it('warns about an unknown config.yaml key on a server, and rejects it on an agent', async () => {
-    const config = join(root, 'config.yaml')
-    writeFileSync(config, 'no-such-key: 1\n')
-    mkdirSync(`${config}.d`)
-    writeFileSync(join(`${config}.d`, '50.yaml'), 'cluster-cidr: [nonsense]\n')
+    const config = putFile(join(root, 'config.yaml'), 'no-such-key: 1\n')
+    putFile(join(`${config}.d`, '50.yaml'), 'cluster-cidr: [nonsense]\n')
     const server = await run('server', '--config', config)
     expect(server.stderr).toContain('Unknown flag --no-such-key found in config.yaml, skipping')
     // This error shows that the server continued with the drop-in file.

@@ -4,6 +4,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { outputOf } from '../../lab/machines/host.ts'
 import { createLab, type Lab } from '../../lab/machines/lab.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import type { MusterProgram } from '../../lab/machines/program.ts'
@@ -13,11 +14,7 @@ import { until } from '../../lab/machines/until.ts'
 /** A placeholder for muster that only waits for SIGTERM. */
 const IDLE: MusterProgram = { argv: ['sh', '-c', 'exec sleep 1000'], bundle: null }
 
-async function text(host: LabHost, ...argv: string[]): Promise<string> {
-  const { stdout, stderr, exitCode } = await host.exec(argv)
-  expect(exitCode, stderr).toBe(0)
-  return stdout.trim()
-}
+const text = (host: LabHost, ...argv: string[]): Promise<string> => outputOf(host.exec(argv))
 
 async function reaches(from: LabHost, to: LabHost): Promise<boolean> {
   return (await from.exec(['ping', '-c1', '-W1', to.address])).exitCode === 0

@@ -3,6 +3,7 @@ import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
+import { succeeded } from '../../lab/machines/host.ts'
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { bringRelease, LEVEL_15_RELEASE, type Released, release } from '../../lab/machines/released.ts'
 import { SLOTS_SETTINGS, type SlotMachines, slotMachines } from '../../lab/slots/slot-machines.ts'
@@ -28,11 +29,6 @@ const type = (...words: string[]): Promise<ExecResult> =>
 /** Each context has the address of one member. The first member runs 0.2.0. */
 const at = (index: number, ...words: string[]): Promise<ExecResult> =>
   type('--cluster', `node-${index}`, ...words)
-async function done(running: Promise<ExecResult>): Promise<ExecResult> {
-  const result = await running
-  expect(result.exitCode, result.stderr).toBe(0)
-  return result
-}
 
 beforeAll(async () => {
   made = await release(LEVEL_15_RELEASE)
@@ -52,8 +48,8 @@ beforeAll(async () => {
   })
   for (const host of members) await machines.start(host)
   await untilReady(members)
-  const { stdout: key } = await done(type('operator', 'new', '/run/me.pem'))
-  await done(cluster.host(2).muster(['operator', 'add', key.trim(), '--yes']))
+  const { stdout: key } = await succeeded(type('operator', 'new', '/run/me.pem'))
+  await succeeded(cluster.host(2).muster(['operator', 'add', key.trim(), '--yes']))
   for (const { name, address } of members)
     await untilSeen(members, `${name} knows the key`, async () => {
       const { exitCode } = await type('context', 'add', name, address, '--key', '/run/me.pem', '--yes')
@@ -68,7 +64,7 @@ afterAll(async () => {
 
 it('a remote operator changes settings through old and new servers, and is told which machine blocks a higher format level', async () => {
   for (const index of [1, 2]) {
-    await done(at(index, 'config', 'set', 'max_nodes', `1${index}`, '--yes'))
+    await succeeded(at(index, 'config', 'set', 'max_nodes', `1${index}`, '--yes'))
     expect((await at(index, 'level', 'raise', '--yes')).stderr).toContain('muster on node-1 is too old')
   }
 })
@@ -76,8 +72,10 @@ it('a remote operator changes settings through old and new servers, and is told 
 it('a remote upgrade uploads a file only once, and the 0.2.0 server downloads it from its peers', {
   timeout: 6 * TIMEOUT_MS,
 }, async () => {
-  expect((await done(at(2, 'upgrade', IMAGE, '--dry-run'))).stderr).toContain('sent 9 MiB of 9 MiB')
-  expect((await done(at(3, 'upgrade', IMAGE, '--yes'))).stderr).toContain('the cluster has this file already')
+  expect((await succeeded(at(2, 'upgrade', IMAGE, '--dry-run'))).stderr).toContain('sent 9 MiB of 9 MiB')
+  expect((await succeeded(at(3, 'upgrade', IMAGE, '--yes'))).stderr).toContain(
+    'the cluster has this file already',
+  )
   for (const host of members)
     await untilSeen(members, `${host.name} runs it`, () => machines.running(host) === 'v2')
 })
@@ -92,7 +90,9 @@ it('`level raise` warns about a fallback OS slot with an old muster, and a rollb
   await untilSeen(members, 'all have reported their slots', async () =>
     (await statusOf(cluster.host(2))).nodes.every(({ os }) => os.levels !== undefined),
   )
-  expect((await done(at(2, 'level', 'raise', '--yes'))).stderr).toContain('The other slot of node-1 may have')
+  expect((await succeeded(at(2, 'level', 'raise', '--yes'))).stderr).toContain(
+    'The other slot of node-1 may have',
+  )
   expect((await at(2, 'rollout', 'rollback', '--os', '--yes')).stderr).toContain(
     'the previous image of node-1 is not',
   )

@@ -3,6 +3,7 @@ import { readdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { succeeded } from '../../lab/machines/host.ts'
 import { bringRelease, LEVEL_15_RELEASE, release } from '../../lab/machines/released.ts'
 import {
   cachedProgram,
@@ -18,11 +19,8 @@ import { expectNoneRefused, testMixedCluster, untilMotto, withShop } from './mix
 
 testMixedCluster(LEVEL_15_RELEASE, 15)
 
-async function typed(host: LabHost, ...words: string[]): Promise<string> {
-  const { exitCode, stdout, stderr } = await host.muster(words, { timeoutMs: TIMEOUT_MS })
-  expect(exitCode, stderr).toBe(0)
-  return stdout
-}
+const typed = async (host: LabHost, ...words: string[]): Promise<string> =>
+  (await succeeded(host.muster(words, { timeoutMs: TIMEOUT_MS }))).stdout
 
 const untilReported = (host: LabHost, text: RegExp) =>
   host.untilStatus(

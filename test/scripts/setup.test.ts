@@ -1,10 +1,10 @@
 import { spawnSync } from 'node:child_process'
-import { cpSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { cpSync, existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
 import packageJson from '../../package.json' with { type: 'json' }
 import { parseSource } from '../architecture/source.ts'
-import { useEmptyDirectory } from '../directories.ts'
+import { putFile, useEmptyDirectory } from '../directories.ts'
 
 const SETUP = join(import.meta.dirname, '../../scripts/setup.mjs')
 
@@ -31,10 +31,7 @@ const INSTALLS = `
 
 describe('scripts/setup.mjs', () => {
   const root = useEmptyDirectory()
-  const write = (path: string, text: string): void => {
-    mkdirSync(dirname(join(root, path)), { recursive: true })
-    writeFileSync(join(root, path), text)
-  }
+  const write = (path: string, text: string): string => putFile(join(root, path), text)
   const writePackages = (path: string, packages: object): void => write(path, JSON.stringify({ packages }))
   const setUp = (...flags: string[]) =>
     spawnSync(process.execPath, [...flags, join(root, 'scripts/setup.mjs')], {

@@ -1,12 +1,12 @@
 /** Uses real root file systems, with a script as a fake muster. */
 import { execFileSync } from 'node:child_process'
-import { chmodSync, copyFileSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { copyFileSync, mkdirSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { otherProviderProblem } from '../../../src/host/os/kairos/other-provider.ts'
 import { stagedImageError } from '../../../src/host/os/rollout-step/staged-image-check.ts'
 import { type Shell, systemShell } from '../../../src/host/os/shell.ts'
-import { useEmptyDirectory } from '../../directories.ts'
+import { putFile, useEmptyDirectory } from '../../directories.ts'
 
 const directory = useEmptyDirectory()
 let log: string[]
@@ -27,8 +27,7 @@ function rootWith(script: string | null, isStarted = true): string {
   for (const name of ['tr', 'cat', 'true', 'sed', 'tail', 'grep', 'env'])
     symlinkSync('sh', join(root, 'bin', name))
   if (script !== null) {
-    writeFileSync(join(root, MUSTER), `#!/bin/sh\n${script}\n`)
-    chmodSync(join(root, MUSTER), 0o755)
+    putFile(join(root, MUSTER), `#!/bin/sh\n${script}\n`, 0o755)
   }
   if (isStarted) {
     mkdirSync(dirname(join(root, WANTED)), { recursive: true })
@@ -37,10 +36,7 @@ function rootWith(script: string | null, isStarted = true): string {
   return root
 }
 
-function put(root: string, file: string, text: string): void {
-  mkdirSync(dirname(join(root, file)), { recursive: true })
-  writeFileSync(join(root, file), text)
-}
+const put = (root: string, file: string, text: string): string => putFile(join(root, file), text)
 
 /** @param here what is wrong with the running system */
 async function check(
@@ -166,8 +162,7 @@ it('an OS image check that also fails on the running system does not reject the 
 })
 
 it('an OS image that cannot be inspected is accepted, with a log message', async () => {
-  const path = join(directory, 'packed')
-  writeFileSync(path, 'no file system')
+  const path = putFile(join(directory, 'packed'), 'no file system')
   expect(await check(path)).toBeNull()
   expect(log).toHaveLength(1)
 })

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import { readFileSync, writeFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { gzipSync, zstdCompressSync } from 'node:zlib'
 import { packTar } from 'modern-tar'
@@ -16,6 +16,7 @@ import { imageWarnings } from '../../../src/features/backups/takeover.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { run } from '../../cli/run.ts'
+import { putFile } from '../../directories.ts'
 
 const lab = useDaemon()
 const settings: ClusterSettings = {
@@ -32,10 +33,8 @@ const FORMER = {
   architectures: ['amd64'],
 }
 
-function fileWith(name: string, content: string | Uint8Array): string {
-  writeFileSync(join(lab().directory, name), content)
-  return join(lab().directory, name)
-}
+const fileWith = (name: string, content: string | Uint8Array): string =>
+  putFile(join(lab().directory, name), content)
 const tarOf = (files: Record<string, unknown>) =>
   packTar(
     Object.entries(files).map(([name, value]) => {

@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto'
-import { readFileSync, writeFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { gzipSync } from 'node:zlib'
 import { packTar } from 'modern-tar'
@@ -24,15 +24,13 @@ import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/ap
 import { useDaemon } from '../../cli/daemon.ts'
 import { run } from '../../cli/run.ts'
 import { errorsOf, read, TOKEN } from '../../config/config-files.ts'
+import { putFile } from '../../directories.ts'
 
 const lab = useDaemon()
 const body = 'apiVersion: v2\nname: till\nversion: 1.5.0\n'
 const ARCHIVE = gzipSync(await packTar([{ header: { name: 'till/Chart.yaml', size: body.length }, body }]))
 
-function file(name: string, content: string | Buffer): string {
-  writeFileSync(join(lab().directory, name), content)
-  return join(lab().directory, name)
-}
+const file = (name: string, content: string | Buffer): string => putFile(join(lab().directory, name), content)
 const configText = (entry: string, kind = 'k3s'): string =>
   `muster: {token: ${TOKEN}, distribution: {kind: ${kind}, manifests: [${entry}]}}`
 const config = (entry: string, kind?: string): string[] => [file('muster.yaml', configText(entry, kind))]

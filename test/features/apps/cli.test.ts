@@ -1,5 +1,4 @@
 import { createHash } from 'node:crypto'
-import { writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
@@ -15,6 +14,7 @@ import { bindRoutes } from '../../../src/host/api/routing.ts'
 import { PeerCallError } from '../../../src/host/net/rpc/protocol.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { type CliRunOptions, type CommandResult, run, Screen } from '../../cli/run.ts'
+import { putFile } from '../../directories.ts'
 
 const lab = useDaemon()
 const sumOf = (content: string | Buffer): string => createHash('sha256').update(content).digest('hex')
@@ -34,10 +34,7 @@ const settings: ClusterSettings = {
 const app = (words: readonly string[], runOptions?: CliRunOptions): Promise<CommandResult> =>
   run(['app', ...words, '--socket', lab().socket], runOptions)
 
-function fileWith(name: string, text: string): string {
-  writeFileSync(join(lab().directory, name), text)
-  return join(lab().directory, name)
-}
+const fileWith = (name: string, text: string): string => putFile(join(lab().directory, name), text)
 
 async function served(body: string | Buffer): Promise<string> {
   const server = createServer((_, response) => response.end(body))

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import { statSync, utimesSync, writeFileSync } from 'node:fs'
+import { statSync, utimesSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { manifestObjects } from '../../../src/config.ts'
@@ -9,7 +9,7 @@ import { ReadBack } from '../../../src/features/apps/read-back.ts'
 import { shownReason } from '../../../src/features/apps/refusals.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
-import { testDirectory } from '../../directories.ts'
+import { putFile, testDirectory } from '../../directories.ts'
 
 const WRITTEN = new Date('2026-01-02T03:00:00.500Z')
 const MAP = 'apiVersion: v1\nkind: ConfigMap\nmetadata: {name: hours, namespace: shop}\n'
@@ -23,8 +23,7 @@ const CREATE = 'POST /api/v1/namespaces/shop/configmaps'
  */
 function serverWith(kind: KubernetesKind, text: string | Buffer, given: Record<string, object | string>) {
   const directory = testDirectory()
-  const path = join(directory, 'shop.yaml')
-  writeFileSync(path, text)
+  const path = putFile(join(directory, 'shop.yaml'), text)
   utimesSync(path, WRITTEN, WRITTEN)
   const answers: Record<string, object | string> = {
     'GET /api/v1': { resources: [{ name: 'configmaps', kind: 'ConfigMap', namespaced: true }] },

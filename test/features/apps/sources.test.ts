@@ -1,11 +1,10 @@
-import { mkdirSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import type { Context } from '../../../src/cli/framework/context.ts'
 import { valuesOf } from '../../../src/config/manifest/read-manifest.ts'
 import { manifestFrom, type SourceOptions } from '../../../src/features/apps/cli/manifest-source.ts'
 import { inNamespace, namespaceName } from '../../../src/features/apps/cli/namespace.ts'
-import { testDirectory } from '../../directories.ts'
+import { putFile, testDirectory } from '../../directories.ts'
 
 const HEAD = 'apiVersion: v1\nkind: ConfigMap\n'
 const map = (name: string): string => `${HEAD}metadata:\n  name: ${name}\n`
@@ -16,8 +15,7 @@ async function read(files: Record<string, string>, paths = ['.'], options: Sourc
   const root = testDirectory()
   const pathOf = (name: string): string => join(root, 'shop', name)
   for (const [name, text] of Object.entries(files)) {
-    mkdirSync(dirname(pathOf(name)), { recursive: true })
-    writeFileSync(pathOf(name), text)
+    putFile(pathOf(name), text)
   }
   const notes: string[] = []
   const env = { PATH: root, MUSTER_CONFIG: join(root, 'missing.yaml') }

@@ -9,7 +9,7 @@ import { backupProblems } from '../../../src/features/backups/backup-problems.ts
 import { type BackupSettings, type Backups, startBackups } from '../../../src/features/backups/backups.ts'
 import { prepareRestore } from '../../../src/features/backups/node-backups.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
-import { testDirectory } from '../../directories.ts'
+import { putFile, testDirectory } from '../../directories.ts'
 import { eventually } from '../../eventually.ts'
 import { GENESIS, SECRETS, snapshotIn, token } from './fixtures.ts'
 
@@ -65,10 +65,8 @@ function setUp(
     },
     content: {
       find: async (sha256) => (sha256 === sumOf(shop) ? join(directory, 'shop.yaml') : null),
-      ensure: async ({ sha256 }) => {
-        writeFileSync(join(directory, sha256), images.find((text) => sumOf(text) === sha256) ?? '')
-        return join(directory, sha256)
-      },
+      ensure: async ({ sha256 }) =>
+        putFile(join(directory, sha256), images.find((text) => sumOf(text) === sha256) ?? ''),
       withhold: (sha256) => void withheld.add(sha256),
       adoptLocal: async (path) => {
         const text = readFileSync(path, 'utf8')

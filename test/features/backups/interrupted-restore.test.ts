@@ -1,5 +1,5 @@
-import { chmodSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { existsSync, mkdirSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { digest } from '../../../src/core/base/ids.ts'
 import {
@@ -12,7 +12,7 @@ import { type K0sPaths, k0sPaths } from '../../../src/host/distribution/k0s/path
 import { k3sDistro } from '../../../src/host/distribution/k3s/k3s.ts'
 import { serverPassword } from '../../../src/host/distribution/k3s/tokens.ts'
 import { type Marker, readMarker } from '../../../src/host/distribution/marker.ts'
-import { testDirectory } from '../../directories.ts'
+import { putFile, testDirectory } from '../../directories.ts'
 import { k3sOrder } from '../../host/distribution/k3s/fixtures.ts'
 
 const [OWN, OTHER, BACKUP] = ['a1', 'b2', 'ba'].map((byte) => digest(byte.repeat(32))) as [
@@ -21,19 +21,13 @@ const [OWN, OTHER, BACKUP] = ['a1', 'b2', 'ba'].map((byte) => digest(byte.repeat
   Marker['genesis'],
 ]
 
-function write(path: string, text: string): void {
-  mkdirSync(dirname(path), { recursive: true })
-  writeFileSync(path, text)
-}
-
 const markerText = (marker: Marker): string => JSON.stringify({ version: 1, ...marker })
 
 describe('a k3s server’s data', () => {
   function setUp(marker: Marker) {
     const server = join(testDirectory(), 'server')
-    const path = join(server, 'muster.json')
-    write(path, markerText(marker))
-    write(join(server, 'db/data'), 'of before')
+    const path = putFile(join(server, 'muster.json'), markerText(marker))
+    putFile(join(server, 'db/data'), 'of before')
     const undo = (wanted: Marker): Promise<void> => undoRestore(server, readMarker(path), wanted)
     return { server, path, undo, data: () => readFileSync(join(server, 'db/data'), 'utf8') }
   }
@@ -41,7 +35,7 @@ describe('a k3s server’s data', () => {
   it('is put back after an interrupted restore, even by a later attempt', async () => {
     const { server, undo, data } = setUp({ genesis: OWN, epoch: 1 })
     await copyAside(server, copyNameBeforeRestore({ genesis: OWN, epoch: 2 }))
-    write(join(server, 'db/data'), 'half of a backup')
+    putFile(join(server, 'db/data'), 'half of a backup')
     await undo({ genesis: OWN, epoch: 3 })
     expect(data()).toBe('of before')
   })
@@ -49,11 +43,11 @@ describe('a k3s server’s data', () => {
   it('is not reverted if the restore finished or the saved copy belongs to another cluster', async () => {
     const { server, path, undo, data } = setUp({ genesis: OWN, epoch: 1 })
     await copyAside(server, copyNameBeforeRestore({ genesis: OWN, epoch: 2 }))
-    write(join(server, 'db/data'), 'of today')
-    write(path, markerText({ genesis: OWN, epoch: 2 }))
+    putFile(join(server, 'db/data'), 'of today')
+    putFile(path, markerText({ genesis: OWN, epoch: 2 }))
     await undo({ genesis: OWN, epoch: 3 })
     expect(data()).toBe('of today')
-    write(path, markerText({ genesis: OTHER, epoch: 1 }))
+    putFile(path, markerText({ genesis: OTHER, epoch: 1 }))
     await undo({ genesis: OTHER, epoch: 2 })
     expect(data()).toBe('of today')
   })
@@ -70,14 +64,14 @@ describe('a k3s server’s data', () => {
     })
     const { paths } = distro
     for (const name of ['server-ca.crt', 'client.crt', 'client.key'])
-      write(join(paths.server, 'tls/etcd', name), 'a certificate')
+      putFile(join(paths.server, 'tls/etcd', name), 'a certificate')
     const order = k3sOrder()
     const program = { path: '/nowhere/k3s', version: 'v1.33.10+k3s1' } as Parameters<typeof distro.save>[1]
     const save = (more: Partial<typeof order>): Promise<unknown> =>
       distro.save({ ...order, ...more }, program, root, '')
-    write(join(paths.state, 'server-token'), 'K10c4::server:of before\n')
+    putFile(join(paths.state, 'server-token'), 'K10c4::server:of before\n')
     await expect(save({})).rejects.toThrow(/newest token/)
-    write(join(paths.state, 'server-token'), serverPassword(order.secret ?? new Uint8Array(), order.made))
+    putFile(join(paths.state, 'server-token'), serverPassword(order.secret ?? new Uint8Array(), order.made))
     await expect(save({ renews: false })).rejects.toThrow(/newest token/)
   })
 })
@@ -92,10 +86,10 @@ describe('a k0s server’s data', () => {
       dataDirectory: join(root, 'data'),
       binDirectory: null,
     })
-    write(join(paths.etcd, 'member/snap/db'), 'of before')
-    write(paths.marker, markerText({ genesis: OWN, epoch: 1 }))
-    write(join(root, 'backups/open', BACKUP, 'snapshot'), 'an archive')
-    write(join(root, 'backups/open', BACKUP, 'secrets.json'), '{}')
+    putFile(join(paths.etcd, 'member/snap/db'), 'of before')
+    putFile(paths.marker, markerText({ genesis: OWN, epoch: 1 }))
+    putFile(join(root, 'backups/open', BACKUP, 'snapshot'), 'an archive')
+    putFile(join(root, 'backups/open', BACKUP, 'secrets.json'), '{}')
     mkdirSync(paths.state, { recursive: true })
     // `k0s restore` also restores the ownership marker of the backup's cluster.
     const program = join(root, 'k0s')
@@ -105,8 +99,7 @@ describe('a k0s server’s data', () => {
       `echo '${marker}' > ${paths.marker}`,
       `echo of the backup > ${paths.etcd}/member/snap/db`,
     ]
-    write(program, `#!/bin/sh\n${lines.join('\n')}\n`)
-    chmodSync(program, 0o755)
+    putFile(program, `#!/bin/sh\n${lines.join('\n')}\n`, 0o755)
     /** Runs a restore, and cuts the power after `steps` steps. */
     const restore = (epoch: number, steps = Number.POSITIVE_INFINITY): Promise<void> => {
       let left = steps

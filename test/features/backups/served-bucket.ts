@@ -1,12 +1,11 @@
 /** A fake S3 server, and a backup destination that uses it. */
 import { once } from 'node:events'
-import { writeFileSync } from 'node:fs'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { onTestFinished } from 'vitest'
 import { S3_CREDENTIALS, S3Fake } from '../../../lab/s3/bucket.ts'
 import type { S3Destination } from '../../../src/features/backups/s3-destination.ts'
-import { testDirectory } from '../../directories.ts'
+import { putFile, testDirectory } from '../../directories.ts'
 import { placeAt } from './destination-at.ts'
 
 export interface ServedBucket {
@@ -23,7 +22,6 @@ export async function bucketAt(path = '/backups/shop 12/', host = '127.0.0.1'): 
   await once(bucket.server, 'listening')
   onTestFinished(() => void bucket.server.close())
   const { port } = bucket.server.address() as AddressInfo
-  const keys = join(testDirectory(), 'keys')
-  writeFileSync(keys, S3_CREDENTIALS)
+  const keys = putFile(join(testDirectory(), 'keys'), S3_CREDENTIALS)
   return { bucket, port, keys, s3: placeAt(`http://${host}:${port}${path}`, keys) }
 }

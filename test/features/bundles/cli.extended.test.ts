@@ -14,6 +14,7 @@ import { type Content, startContent } from '../../../src/host/downloads/content.
 import { offerImage } from '../../../src/host/os/sources/image-offer.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { type CommandResult, documentOf, run, VERSION } from '../../cli/run.ts'
+import { putFile } from '../../directories.ts'
 import {
   containerOf,
   digestOf,
@@ -76,8 +77,7 @@ function configure(
     download: { [arch]: { url: at('/k3s'), checksum: digestOf(PROGRAM) } },
     images: images ?? [{ url: at('/images.tar'), checksum: digestOf(IMAGES) }],
   }
-  writeFileSync(path, stringify({ muster: { token: TOKEN, distribution, os } }), { mode: 0o600 })
-  return path
+  return putFile(path, stringify({ muster: { token: TOKEN, distribution, os } }), 0o600)
 }
 
 const bundlePath = (name = 'bundle'): string => join(lab().directory, `${name}.tar`)
@@ -169,8 +169,7 @@ describe('muster bundle make', () => {
     const without = await make(config)
     expect(without).toMatchObject({ code: 1, stderr: expect.stringContaining('no URL for shop.tar') })
     const folder = join(lab().directory, 'downloads')
-    mkdirSync(folder)
-    writeFileSync(join(folder, 'k3s'), 'another version')
+    putFile(join(folder, 'k3s'), 'another version')
     writeFileSync(join(folder, 'shop.tar'), IMAGES)
     expect(await make(config, '--from', folder)).toMatchObject({ code: 0 })
   })

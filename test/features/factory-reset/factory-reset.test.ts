@@ -1,13 +1,13 @@
 import { randomBytes } from 'node:crypto'
-import { existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { existsSync, mkdirSync, readdirSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { encodeToken, makeToken, pinToken, type Token } from '../../../src/core/base/token.ts'
 import { MARK_FORGOTTEN } from '../../../src/core/membership/factory-reset.ts'
 import { type FactoryReset, startFactoryReset } from '../../../src/features/factory-reset/factory-reset.ts'
 import { systemShell } from '../../../src/host/os/shell.ts'
 import { rejoinToken } from '../../../src/host/state/rejoin.ts'
-import { testDirectory } from '../../directories.ts'
+import { putFile, testDirectory } from '../../directories.ts'
 import { readyStatus } from '../../host/api/fixtures.ts'
 
 const MARK = '0badcafe'
@@ -37,8 +37,7 @@ afterEach(() => part?.stop())
 async function start(files: readonly string[], bootId = 'first boot'): Promise<FactoryReset> {
   await part?.stop()
   for (const file of files) {
-    mkdirSync(dirname(join(root, file)), { recursive: true })
-    writeFileSync(join(root, file), '')
+    putFile(join(root, file), '')
   }
   part = startFactoryReset({
     root,

@@ -1,6 +1,6 @@
 /** Failover cases that test/k3s/failover-checks.ts does not cover on complete clusters. */
 import { once } from 'node:events'
-import { readFileSync, writeFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { type AddressInfo, createServer } from 'node:net'
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished } from 'vitest'
@@ -16,7 +16,7 @@ import { shortenConntrackTimeout } from '../../../src/host/distribution/failover
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
 import { podSchema } from '../../../src/host/distribution/kubernetes/schemas.ts'
 import { degradedAppsIn } from '../../../src/host/distribution/kubernetes/short-apps.ts'
-import { testDirectory } from '../../directories.ts'
+import { putFile, testDirectory } from '../../directories.ts'
 
 const noVolumes = async () => []
 const metadata = (name: string) => ({ name, namespace: 'default', resourceVersion: '1' })
@@ -303,8 +303,7 @@ it.each([
   'the conntrack SYN timeout is shortened only from its default, and only for failover (was %j, failover %s, now %j)',
   async (before, isOn, after) => {
     const directory = testDirectory()
-    const knob = join(directory, 'timeout')
-    writeFileSync(knob, before)
+    const knob = putFile(join(directory, 'timeout'), before)
     const asked = Promise.withResolvers<void>()
     const loop = shortenConntrackTimeout(() => {
       asked.resolve()

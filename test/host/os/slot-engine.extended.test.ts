@@ -1,10 +1,9 @@
 /** Engines that start real programs are in slot-engine.slow.test.ts. */
-import { chmodSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { ExecTool } from '../../../src/host/os/engines/exec.ts'
 import { systemShell } from '../../../src/host/os/shell.ts'
-import { useSharedDirectory } from '../../directories.ts'
+import { putFile, useSharedDirectory } from '../../directories.ts'
 import { BootcFake, OstreeFake, RpmOstreeFake } from './engines/deployments.ts'
 import { failedWith } from './engines/fake.ts'
 import { K3osFake, KairosAgentFake, RaucFake, RosFake, SnapFake, TalosFake } from './engines/fakes.ts'
@@ -103,9 +102,7 @@ it('the Kairos EFI partition is remounted read-only after staging runs out of sp
 describe('the `exec` OS upgrade backend reports an error if the user’s program', () => {
   const directory = useSharedDirectory()
   const start = async (script: string): Promise<ExecTool> => {
-    const program = join(directory, 'program')
-    writeFileSync(program, `#!/bin/sh\n${script}\n`)
-    chmodSync(program, 0o755)
+    const program = putFile(join(directory, 'program'), `#!/bin/sh\n${script}\n`, 0o755)
     return ExecTool.start(program, systemShell({ env: process.env, notes: directory }))
   }
 

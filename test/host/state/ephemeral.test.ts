@@ -1,8 +1,7 @@
-import { mkdirSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { whyEphemeral } from '../../../src/host/state/ephemeral.ts'
-import { useEmptyDirectory } from '../../directories.ts'
+import { putFile, useEmptyDirectory } from '../../directories.ts'
 
 const DISK = '36 1 8:1 / / rw,relatime - ext4 /dev/sda1 rw'
 const STATE = '/var/lib/muster'
@@ -10,10 +9,7 @@ const STATE = '/var/lib/muster'
 describe('a state directory', () => {
   const root = useEmptyDirectory()
 
-  const put = (path: string, text: string): void => {
-    mkdirSync(dirname(join(root, path)), { recursive: true })
-    writeFileSync(join(root, path), text)
-  }
+  const put = (path: string, text: string): string => putFile(join(root, path), text)
   const mounts = (...lines: string[]): void => put('proc/self/mountinfo', `${lines.join('\n')}\n`)
 
   it('on a disk counts as persistent', () => {

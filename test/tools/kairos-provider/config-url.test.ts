@@ -6,7 +6,7 @@ import { afterEach, beforeEach, expect, it } from 'vitest'
 import { readConfig } from '../../../src/config.ts'
 import { answerEvent, type PluginResponse } from '../../../src/tools/kairos-provider/provider.ts'
 import { muster, TOKEN } from '../../config/config-files.ts'
-import { testDirectory } from '../../directories.ts'
+import { putFile, testDirectory } from '../../directories.ts'
 
 let root: string
 let server: Server
@@ -42,13 +42,8 @@ async function boot(...fetched: string[]): Promise<PluginResponse> {
     run: async () => 0,
   })
 }
-const write = (...lines: string[]): void => {
-  mkdirSync(join(root, 'oem'), { recursive: true })
-  writeFileSync(
-    join(root, 'oem/90_custom.yaml'),
-    ['#cloud-config', `config_url: ${url}`, ...lines].join('\n'),
-  )
-}
+const write = (...lines: string[]): string =>
+  putFile(join(root, 'oem/90_custom.yaml'), ['#cloud-config', `config_url: ${url}`, ...lines].join('\n'))
 const read = () => readConfig({ files: [], env: {}, flags: {}, root }).settings
 
 it('the Kairos provider starts muster with the cached configuration if `config_url` is unreachable at boot', async () => {

@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process'
-import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { existsSync, readFileSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
 import fc from 'fast-check'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
@@ -12,7 +12,7 @@ import {
   type ProviderMachine,
 } from '../../../src/tools/kairos-provider/provider.ts'
 import { muster, TOKEN } from '../../config/config-files.ts'
-import { useEmptyDirectory } from '../../directories.ts'
+import { putFile, useEmptyDirectory } from '../../directories.ts'
 
 const WITH_TOKEN = '#cloud-config\np2p:\n  network_token: secret-token\n'
 const root = useEmptyDirectory()
@@ -33,10 +33,7 @@ const machine = (): ProviderMachine => ({
     return exitCode
   },
 })
-const make = (path: string, text = ''): void => {
-  mkdirSync(dirname(join(root, path)), { recursive: true })
-  writeFileSync(join(root, path), text)
-}
+const make = (path: string, text = ''): string => putFile(join(root, path), text)
 /** Calls the provider as go-pluggable does. */
 const ask = (name: string, data: unknown = null): Promise<PluginResponse> =>
   answerEvent(

@@ -5,7 +5,7 @@ import { execFileSync } from 'node:child_process'
 import { closeSync, mkdirSync, openSync, readFileSync, rmSync, writeFileSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
-import { useEmptyDirectory } from '../../directories.ts'
+import { putFile, useEmptyDirectory } from '../../directories.ts'
 
 const MAC = '52:54:00:00:00:07'
 const SECTORS = 8_192
@@ -95,8 +95,7 @@ it('the installer ignores the hidden multipath device of an NVMe drive', () => {
 
 it('the installer finds a USB stick that appears late, and does not treat it as a target disk', () => {
   addDisk('sdb', '', { at: 'late' })
-  mkdirSync(join(root, 'late/sdb2'))
-  writeFileSync(join(root, 'late/sdb2/uevent'), 'DEVNAME=sdb2\nPARTNAME=muster-image\n')
+  putFile(join(root, 'late/sdb2/uevent'), 'DEVNAME=sdb2\nPARTNAME=muster-image\n')
   const plugIn = 'mv late sys/block/sdb; mkdir sys/class/block; ln -s ../../block/sdb/sdb2 sys/class/block/'
   expect(run(`find_stick || echo none; ${plugIn}; find_stick && echo "$stick"; own_disks`)).toBe(
     'none\ndev/sdb2\n',

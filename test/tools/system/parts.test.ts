@@ -1,28 +1,24 @@
 /** Tests the parts of an OS image that do not come from Debian packages. */
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { globSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { globSync, readFileSync, statSync } from 'node:fs'
 import { createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { readDiskConfig } from '../../../src/config/image/disk-config.ts'
 import { encodeToken, makeToken } from '../../../src/core/base/token.ts'
 import { kubernetesFor } from '../../../src/tools/system/kubernetes.ts'
 import { PINNED_NODE } from '../../../src/tools/system/node.ts'
 import { placeMuster } from '../../../src/tools/system/own-muster.ts'
-import { useEmptyDirectory } from '../../directories.ts'
+import { putFile, useEmptyDirectory } from '../../directories.ts'
 
 const { signal } = new AbortController()
 const sha256 = (text: string): string => createHash('sha256').update(text).digest('hex')
 
 const directory = useEmptyDirectory()
 
-function saved(path: string, text = '', mode = 0o600): string {
-  mkdirSync(dirname(join(directory, path)), { recursive: true })
-  writeFileSync(join(directory, path), text, { mode })
-  return join(directory, path)
-}
+const saved = (path: string, text = '', mode = 0o600): string => putFile(join(directory, path), text, mode)
 
 it('the Node.js release pinned for OS images matches package-lock.json on both architectures', () => {
   const lock = JSON.parse(readFileSync(join(import.meta.dirname, '../../../package-lock.json'), 'utf8'))

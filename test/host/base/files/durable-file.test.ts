@@ -1,8 +1,8 @@
-import { statSync, writeFileSync } from 'node:fs'
+import { statSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { makeDirectoryDurably } from '../../../../src/host/base/files/durable-file.ts'
-import { useSharedDirectory } from '../../../directories.ts'
+import { putFile, useSharedDirectory } from '../../../directories.ts'
 
 const root = useSharedDirectory()
 const modeOf = (path: string) => statSync(path).mode & 0o777
@@ -22,8 +22,7 @@ describe('makeDirectoryDurably', () => {
   })
 
   it('fails if the path or one of its parents is a file', async () => {
-    const file = join(root, 'file')
-    writeFileSync(file, '')
+    const file = putFile(join(root, 'file'), '')
     await expect(makeDirectoryDurably(file)).rejects.toMatchObject({ code: 'EEXIST' })
     await expect(makeDirectoryDurably(join(file, 'below/it'))).rejects.toMatchObject({ code: 'ENOTDIR' })
   })

@@ -1,6 +1,5 @@
 // @module-tag tinyproxy-bin
 // @module-tag curl
-import { writeFileSync } from 'node:fs'
 import { createServer, type RequestListener } from 'node:http'
 import { createServer as createHttpsServer } from 'node:https'
 import { connect, createServer as createTcpServer } from 'node:net'
@@ -13,7 +12,7 @@ import { freePort } from '../../../../lab/machines/free-port.ts'
 import { errorText } from '../../../../src/core/base/error-text.ts'
 import { outboundVariables, type Variables } from '../../../../src/host/base/outbound/settings.ts'
 import { fetchText } from '../../../../src/host/downloads/fetch-text.ts'
-import { testDirectory } from '../../../directories.ts'
+import { putFile, testDirectory } from '../../../directories.ts'
 import { listen, PROXY_SOURCE, startTinyproxy } from './tinyproxy.ts'
 
 /** Starts a proxy, and HTTP and HTTPS servers that respond with the route that a request took. */
@@ -21,8 +20,7 @@ async function setUp(hosts = ['127.0.0.1', 'localhost']) {
   const authority = await createAuthority('shop')
   const { crt: cert, key } = await sign(authority, { commonName: 'origin', hosts, uses: ['server'] })
   const directory = testDirectory()
-  const ca = join(directory, 'ca.pem')
-  writeFileSync(ca, authority.crt)
+  const ca = putFile(join(directory, 'ca.pem'), authority.crt)
   const respond: RequestListener = ({ socket }, response) =>
     response.end(socket.remoteAddress === PROXY_SOURCE ? 'proxied' : 'direct')
   const proxy = await startTinyproxy()

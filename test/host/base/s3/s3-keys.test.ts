@@ -1,14 +1,9 @@
-import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { keysWarning, readKeys } from '../../../../src/host/base/s3/s3-keys.ts'
-import { testDirectory } from '../../../directories.ts'
+import { putFile, testDirectory } from '../../../directories.ts'
 
-function file(text: string | Buffer): string {
-  const path = join(testDirectory(), 'keys')
-  writeFileSync(path, text)
-  return path
-}
+const file = (text: string | Buffer): string => putFile(join(testDirectory(), 'keys'), text)
 
 const ID = 'AKIAIOSFODNN7EXAMPLE'
 const SECRET = 'wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY'

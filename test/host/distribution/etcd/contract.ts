@@ -2,7 +2,7 @@
  * Tests the etcd distribution with real members. The formation tests share one cluster and run in order. Every other
  * test has its own machine.
  */
-import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, describe, expect, it } from 'vitest'
 import { blankLog } from '../../../../lab/machines/etcd-log.ts'
@@ -10,6 +10,7 @@ import { until } from '../../../../lab/machines/until.ts'
 import { digest } from '../../../../src/core/base/ids.ts'
 import { connectEtcd } from '../../../../src/host/distribution/etcd/client.ts'
 import { issueCredentials } from '../../../../src/host/distribution/etcd/pki.ts'
+import { putFile } from '../../../directories.ts'
 import {
   CLIENT_PORT,
   commandLine,
@@ -284,8 +285,7 @@ export function machineContract(
   describe('etcd data', () => {
     const put = (node: EtcdLabMember, marker: object | string, log = '0.wal'): string => {
       const wal = join(node.directory, 'data/etcd/member/wal')
-      mkdirSync(wal, { recursive: true })
-      writeFileSync(join(wal, log), 'precious')
+      putFile(join(wal, log), 'precious')
       const text = typeof marker === 'string' ? marker : JSON.stringify({ version: 1, ...marker })
       writeFileSync(join(node.directory, 'data/marker.json'), text)
       return join(wal, log)
@@ -459,8 +459,7 @@ export function machineContract(
 
     it('a state directory that is a file', async () => {
       const { lab, node } = machine()
-      const directory = join(lab.root, `${node.self.name}-file`)
-      writeFileSync(directory, '')
+      const directory = putFile(join(lab.root, `${node.self.name}-file`), '')
       node.start({ directory }).apply('initialise')
       expect(await node.untilProblem('datastore.directory-unusable')).toContain(directory)
     })

@@ -8,7 +8,6 @@ import {
   rmSync,
   statSync,
   symlinkSync,
-  writeFileSync,
 } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
@@ -21,7 +20,7 @@ import { type K0sPaths, k0sPaths } from '../../../../src/host/distribution/k0s/p
 import { checkPorts } from '../../../../src/host/distribution/k0s/start-checks.ts'
 import type { ArtefactStore } from '../../../../src/host/distribution/kubernetes/program/fetch.ts'
 import { writeMarker } from '../../../../src/host/distribution/marker.ts'
-import { useEmptyDirectory } from '../../../directories.ts'
+import { putFile, useEmptyDirectory } from '../../../directories.ts'
 import { eventually } from '../../../eventually.ts'
 import { k3sOrder, MACHINE, member } from '../k3s/fixtures.ts'
 
@@ -40,11 +39,7 @@ beforeEach(() => {
   paths = k0sPaths(options)
 })
 
-function put(path: string, text = 'precious'): string {
-  mkdirSync(dirname(path), { recursive: true })
-  writeFileSync(path, text)
-  return path
-}
+const put = (path: string, text = 'precious'): string => putFile(path, text)
 const orderOf = (more: Partial<KubernetesOrder<'k0s'>> = {}): KubernetesOrder<'k0s'> => ({
   ...k3sOrder(),
   kind: 'k0s',

@@ -1,5 +1,5 @@
-import { mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { readFileSync, statSync } from 'node:fs'
+import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
@@ -17,7 +17,7 @@ import type { K3sPaths } from '../../../../src/host/distribution/k3s/paths.ts'
 import { checkOrder } from '../../../../src/host/distribution/k3s/start-checks.ts'
 import { agentPassword, serverPassword } from '../../../../src/host/distribution/k3s/tokens.ts'
 import { movedFileWarnings } from '../../../../src/host/distribution/kubernetes/managed-files.ts'
-import { useEmptyDirectory } from '../../../directories.ts'
+import { putFile, useEmptyDirectory } from '../../../directories.ts'
 import { CA_HASH, k3sOrder, MACHINE, member, pathsIn } from './fixtures.ts'
 
 const root = useEmptyDirectory()
@@ -30,10 +30,6 @@ beforeEach(() => {
 })
 
 const bob = member('bob', '10.86.0.2')
-const put = (path: string, text: string): void => {
-  mkdirSync(dirname(path), { recursive: true })
-  writeFileSync(path, text)
-}
 
 describe('the configuration of k3s', () => {
   it.each(['initialise', 'join', 'run'] as const)('never contains cluster-init when told to %s', (action) => {
@@ -176,7 +172,7 @@ describe('k3s configuration and token files', () => {
   })
 
   it('written by the user are moved aside, with a note', async () => {
-    put(paths.config, 'cluster-init: true\n')
+    putFile(paths.config, 'cluster-init: true\n')
     await write(k3sOrder())
     expect(read(`${paths.config}.before-muster`)).toBe('cluster-init: true')
     expect(await movedFileWarnings('k3s', paths.config)).toMatchObject([
@@ -204,11 +200,11 @@ describe('the check before k3s starts', () => {
   })
 
   it('rejects drop-in files that set reserved keys or cannot be parsed', async () => {
-    put(join(`${paths.config}.d`, 'old.yaml'), 'cluster-init: true\n')
+    putFile(join(`${paths.config}.d`, 'old.yaml'), 'cluster-init: true\n')
     await expect(check()).rejects.toMatchObject(code('reserved-argument'))
-    put(join(`${paths.config}.d`, 'old.yaml'), '[nonsense\n')
+    putFile(join(`${paths.config}.d`, 'old.yaml'), '[nonsense\n')
     await expect(check()).rejects.toMatchObject(code('unreadable-config'))
-    put(join(`${paths.config}.d`, 'old.yaml'), '--disable=traefik\n')
+    putFile(join(`${paths.config}.d`, 'old.yaml'), '--disable=traefik\n')
     await expect(check()).rejects.toMatchObject({
       ...code('unreadable-config'),
       message: expect.stringContaining('YAML map'),
@@ -246,7 +242,7 @@ describe('inspecting the k3s data directory', () => {
     ['manifests/own.yaml', { isPresent: false, hasLog: false }],
     ['db/etcd/tombstone', { isPresent: false, isTombstone: true }],
   ])('with only the file %s returns %j', (file, state) => {
-    put(join(paths.server, file), 'x')
+    putFile(join(paths.server, file), 'x')
     expect(readData(paths)).toMatchObject({ marker: null, ...state })
   })
 })

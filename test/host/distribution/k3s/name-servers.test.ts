@@ -1,10 +1,10 @@
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { beforeEach, expect, it } from 'vitest'
 import { PodNameServers } from '../../../../src/host/distribution/k3s/name-servers.ts'
 import type { PodReference } from '../../../../src/host/distribution/kubernetes/pods.ts'
 import { type Pod, podSchema } from '../../../../src/host/distribution/kubernetes/schemas.ts'
-import { useEmptyDirectory } from '../../../directories.ts'
+import { putFile, useEmptyDirectory } from '../../../directories.ts'
 
 const GOOGLE = 'nameserver 8.8.8.8\n'
 const OF_PODS = 'agent/etc/resolv.conf'
@@ -15,10 +15,7 @@ const root = useEmptyDirectory()
 let servers: PodNameServers
 let evicted: string[]
 
-function put(path: string, text: string): void {
-  mkdirSync(dirname(join(root, path)), { recursive: true })
-  writeFileSync(join(root, path), text)
-}
+const put = (path: string, text: string): string => putFile(join(root, path), text)
 const ofPods = (): string => readFileSync(join(root, OF_PODS), 'utf8').replace(/^#.*\n/gm, '')
 
 const pod = (name: string): Pod =>

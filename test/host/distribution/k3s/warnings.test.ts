@@ -1,5 +1,5 @@
-import { existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { existsSync, readFileSync, statSync } from 'node:fs'
+import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
@@ -11,7 +11,7 @@ import { k3sWarnings } from '../../../../src/host/distribution/k3s/warnings.ts'
 import { OutputErrors } from '../../../../src/host/distribution/kubernetes/problems/output-errors.ts'
 import { imagePath } from '../../../../src/host/distribution/kubernetes/program/images.ts'
 import { LOG_SCAN_DELAY_MS } from '../../../../src/host/distribution/timing.ts'
-import { useEmptyDirectory } from '../../../directories.ts'
+import { putFile, useEmptyDirectory } from '../../../directories.ts'
 import { k3sOrder, MACHINE, pathsIn } from './fixtures.ts'
 
 const OLD = 'v1.21.3+k3s1'
@@ -25,10 +25,6 @@ beforeEach(() => {
   paths = pathsIn(root)
 })
 
-const put = (path: string, text: string): void => {
-  mkdirSync(dirname(path), { recursive: true })
-  writeFileSync(path, text)
-}
 const write = (order = k3sOrder(), version: string | null = NEW): Promise<void> => {
   const around = { machine: MACHINE, target: null, version }
   const configuration = k3sConfig(order, { ...around, paths, endpoint: null, isRooted: false })
@@ -53,15 +49,14 @@ describe('the embedded k3s registry', () => {
     ['{"mirrors": {"docker.io": {}}}', []],
     ['mirrors: {"*": {}}\n', []],
   ])('keeps the user’s registries.yaml %j and reports the warnings %j', async (text, codes) => {
-    put(paths.registries, text)
+    putFile(paths.registries, text)
     await write(SHARING)
     expect(readFileSync(paths.registries, 'utf8')).toBe(text)
     expect((await k3sWarnings(SHARING, paths, NEW)).map(({ code }) => code)).toEqual(codes)
   })
 
   it('checks the registries file that the user passes to k3s', async () => {
-    const named = join(root, 'mine.yaml')
-    put(named, 'configs: {}\n')
+    const named = putFile(join(root, 'mine.yaml'), 'configs: {}\n')
     const { settings } = SHARING
     const server = { ...settings.server, args: [`--private-registry=${named}`] }
     const order = k3sOrder({ settings: { ...settings, server } })
@@ -89,8 +84,7 @@ it('servers with an old k3s note that it does not support `muster token rotate`'
 })
 
 it('the k3s passwd file is backdated, because k3s does not start if it is newer than the datastore', async () => {
-  const passwd = join(paths.server, 'cred/passwd')
-  put(passwd, 'a,node,node,k3s:agent\n')
+  const passwd = putFile(join(paths.server, 'cred/passwd'), 'a,node,node,k3s:agent\n')
   await write()
   expect(statSync(passwd).mtimeMs).toBe(0)
   expect(readFileSync(passwd, 'utf8')).toContain('k3s:agent')

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto'
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { objectsIn } from '../../../../lab/kubernetes/deploy.ts'
 import { millis } from '../../../../src/core/base/ids.ts'
@@ -15,15 +15,13 @@ import {
 import { startManifestGuard } from '../../../../src/host/distribution/manifests/guard.ts'
 import { ManifestReconciler } from '../../../../src/host/distribution/manifests/manifest-reconciler.ts'
 import { type Content, startContent } from '../../../../src/host/downloads/content.ts'
+import { putFile } from '../../../directories.ts'
 
 function disk(kind: KubernetesKind) {
   const root = mkdtempSync(join(tmpdir(), 'muster manifests '))
   onTestFinished(() => rmSync(root, { recursive: true }))
   const directory = manifestDirectory(kind, root)
-  const write = (name: string, text: string): void => {
-    mkdirSync(dirname(manifestPath(directory, name)), { recursive: true })
-    writeFileSync(manifestPath(directory, name), text)
-  }
+  const write = (name: string, text: string): string => putFile(manifestPath(directory, name), text)
   /** Returns what Kubernetes would do with the file: apply it, leave the objects alone or, for k0s, delete them. */
   const seen = (name: string): string => {
     const path = manifestPath(directory, name)
@@ -289,8 +287,7 @@ test('a desired state that arrives during daemon shutdown writes no manifest', a
 
 test('an unwritable manifest directory is reported and retried', async () => {
   const { reconciler, content, directory, logged } = await server('k3s')
-  mkdirSync(dirname(directory.path), { recursive: true })
-  writeFileSync(directory.path, '')
+  putFile(directory.path, '')
   const planned = [await content.adoptText('shop', ONE)]
   reconciler.apply({
     kind: 'k3s',

@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process'
-import { chmodSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { beforeEach, describe, expect, it } from 'vitest'
@@ -13,7 +13,7 @@ import {
   systemdUnit,
   type UnitSettings,
 } from '../../../../src/host/distribution/service/unit.ts'
-import { useEmptyDirectory } from '../../../directories.ts'
+import { putFile, useEmptyDirectory } from '../../../directories.ts'
 
 const run = promisify(execFile)
 
@@ -28,8 +28,7 @@ let argumentsFile: string
 beforeEach(() => {
   const binary = join(root, 'k3s')
   argumentsFile = join(root, 'told')
-  writeFileSync(binary, `#!/bin/sh\nprintf '%s\\n' "$@" "$MOTTO" >${argumentsFile}\n`)
-  chmodSync(binary, 0o755)
+  putFile(binary, `#!/bin/sh\nprintf '%s\\n' "$@" "$MOTTO" >${argumentsFile}\n`, 0o755)
   place = {
     program: K3S,
     role: 'server',
@@ -100,8 +99,7 @@ describe('the systemd unit of k3s', () => {
 describe('the OpenRC script of k3s', () => {
   /** Like openrc-run: reads the script, then calls its functions. */
   const asOpenrc = (then: string): Promise<unknown> => {
-    const script = join(root, 'k3s.initd')
-    writeFileSync(script, openrcScript(place))
+    const script = putFile(join(root, 'k3s.initd'), openrcScript(place))
     return run('/bin/sh', ['-e', '-c', `need() { :; }; use() { :; }; want() { :; }; . ${script}; ${then}`])
   }
 

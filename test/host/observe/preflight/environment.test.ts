@@ -1,10 +1,10 @@
-import { mkdirSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { mkdirSync } from 'node:fs'
+import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../../../src/core/base/settings.ts'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
 import { checkEnvironment } from '../../../../src/host/observe/preflight/environment.ts'
-import { useEmptyDirectory } from '../../../directories.ts'
+import { putFile, useEmptyDirectory } from '../../../directories.ts'
 import { freePort } from '../../net/p2p/peers.ts'
 
 const cluster: ClusterSettings = {
@@ -21,10 +21,7 @@ const TODAY = Date.UTC(2027, 0, 1)
 
 const root = useEmptyDirectory()
 
-const write = (path: string, text: string): void => {
-  mkdirSync(dirname(join(root, path)), { recursive: true })
-  writeFileSync(join(root, path), text)
-}
+const write = (path: string, text: string): string => putFile(join(root, path), text)
 const codes = async (now = TODAY, peers: readonly string[] = []): Promise<string[]> =>
   (await checkEnvironment({ cluster, peers }, { root, now: () => now })).flatMap(({ problems }) =>
     problems.map(({ code }) => code),

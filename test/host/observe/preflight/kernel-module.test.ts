@@ -6,14 +6,13 @@ import {
   kubernetesModuleProblems,
   lacksKernelModule,
 } from '../../../../src/host/observe/preflight/kernel-module.ts'
-import { useEmptyDirectory } from '../../../directories.ts'
+import { putFile, useEmptyDirectory } from '../../../directories.ts'
 
 const root = useEmptyDirectory()
 
 const kernelWith = (builtIn: string, loadable: string): void => {
   const modules = join(root, 'lib/modules', release())
-  mkdirSync(modules, { recursive: true })
-  writeFileSync(join(modules, 'modules.builtin'), builtIn)
+  putFile(join(modules, 'modules.builtin'), builtIn)
   writeFileSync(join(modules, 'modules.dep'), loadable)
 }
 
@@ -40,8 +39,7 @@ it.each([
   'the preflight check names the missing kernel modules for Kubernetes, and their package on %j',
   async (system, name) => {
     kernelWith('kernel/fs/overlay.ko\nkernel/net/bridge.ko\n', 'kernel/drivers/net/veth.ko.xz:\n')
-    mkdirSync(join(root, 'etc'))
-    writeFileSync(join(root, 'etc/os-release'), system)
+    putFile(join(root, 'etc/os-release'), system)
     const [problem] = await kubernetesModuleProblems(root)
     expect(problem?.message).toMatch(/needs: br_netfilter, .*xt_comment, .*nft_compat$/)
     expect(problem?.hint).toContain(`install ${name}-${release()}`)

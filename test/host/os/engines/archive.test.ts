@@ -1,10 +1,10 @@
 import { execFileSync } from 'node:child_process'
-import { existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { withLayout } from '../../../../src/host/os/engines/oci-layout.ts'
 import { systemShell } from '../../../../src/host/os/shell.ts'
-import { testDirectory } from '../../../directories.ts'
+import { putFile, testDirectory } from '../../../directories.ts'
 import { BootcFake, RpmOstreeFake } from './deployments.ts'
 import { by, type FakeOs, type ToolFake } from './fake.ts'
 import { KairosAgentFake } from './fakes.ts'
@@ -38,8 +38,7 @@ it('an OCI archive is unpacked into a private directory that is removed afterwar
 }, async () => {
   const directory = testDirectory()
   const archive = join(directory, 'os.tar')
-  mkdirSync(join(directory, 'image'))
-  writeFileSync(join(directory, 'image/index.json'), '{}')
+  putFile(join(directory, 'image/index.json'), '{}')
   execFileSync('tar', ['-cf', archive, '-C', join(directory, 'image'), '.'])
   const place = join(directory, 'cache')
   // Simulate a directory that a killed daemon left behind.

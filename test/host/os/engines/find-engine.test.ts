@@ -1,10 +1,10 @@
-import { chmodSync, rmSync, writeFileSync } from 'node:fs'
+import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import type { OsFacts } from '../../../../src/core/plan/os.ts'
 import { type OsUpdater, startOsUpdater } from '../../../../src/host/os/os-updater.ts'
 import type { SlotsSettings } from '../../../../src/host/os/slot-settings.ts'
-import { testDirectory } from '../../../directories.ts'
+import { putFile, testDirectory } from '../../../directories.ts'
 import { eventually } from '../../../eventually.ts'
 
 let directory: string
@@ -45,8 +45,7 @@ it('slot detection reports a temporary error and retries, then applies the pendi
   if (program === undefined || locked === undefined || state === undefined) throw new Error('no paths')
   const fake = join(import.meta.dirname, 'exec-fake.ts')
   const later = `if [ -e '${locked}' ]; then echo 'the disk is not there yet' >&2; exit 75; fi`
-  writeFileSync(program, `#!/bin/sh\n${later}\nexec '${process.execPath}' '${fake}' '${state}' "$@"\n`)
-  chmodSync(program, 0o755)
+  putFile(program, `#!/bin/sh\n${later}\nexec '${process.execPath}' '${fake}' '${state}' "$@"\n`, 0o755)
   writeFileSync(locked, '')
   const slots = { A: { digest: 'one', version: 'v1' }, B: { digest: null, version: 'v0' } }
   writeFileSync(state, JSON.stringify({ booted: 'A', next: 'A', once: null, failed: null, slots }))

@@ -1,10 +1,11 @@
 /** Set KAIROS_AGENT_BIN=/path/to/kairos-agent and run as root to test with the real agent too. */
 
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { fileIn } from '../../../../lab/machines/real-program.ts'
+import { putFile } from '../../../directories.ts'
 import { leaveOut } from '../../../left-out.ts'
 import type { ToolFake } from './fake.ts'
 import { KairosAgentFake } from './fakes.ts'
@@ -36,10 +37,7 @@ mount --bind "$1" "$0/kairos-agent" && cd "$0" && shift && exec chroot . /kairos
 
 function realAgent(path: string): Agent {
   const root = mkdtempSync(join(tmpdir(), 'muster-kairos-agent-'))
-  const write = (at: string, text: string): void => {
-    mkdirSync(dirname(join(root, at)), { recursive: true })
-    writeFileSync(join(root, at), text)
-  }
+  const write = (at: string, text: string): string => putFile(join(root, at), text)
   for (const each of ['proc', 'tmp', 'oem']) mkdirSync(join(root, each))
   write('kairos-agent', '')
   write('cmdline', 'root=LABEL=COS_ACTIVE cos-img/filename=/cOS/active.img\n')

@@ -13,18 +13,16 @@ import {
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { extractLayer } from '../../../../src/host/os/images/layers.ts'
-import { testDirectory } from '../../../directories.ts'
+import { putFile, testDirectory } from '../../../directories.ts'
 import { digestOf } from './containers.ts'
 
 it('layer extraction follows a symlink from a lower layer, as `COPY --link` layers require', async () => {
   const work = testDirectory()
   const tree = join(work, 'tree')
-  mkdirSync(join(tree, 'usr/lib+64'), { recursive: true })
-  writeFileSync(join(tree, 'usr/lib+64/old'), 'old')
+  putFile(join(tree, 'usr/lib+64/old'), 'old')
   symlinkSync('/usr/lib+64', join(tree, 'lib.64'))
   const upper = join(work, 'upper')
-  mkdirSync(join(upper, 'lib.64/deep'), { recursive: true })
-  writeFileSync(join(upper, 'lib.64/deep/new'), 'new')
+  putFile(join(upper, 'lib.64/deep/new'), 'new')
   linkSync(join(upper, 'lib.64/deep/new'), join(upper, 'lib.64/same'))
   writeFileSync(join(upper, 'lib.64/.wh.old'), '')
   symlinkSync('lib.64/deep', join(upper, 'points'))

@@ -16,6 +16,7 @@ import {
 } from '../../../../src/host/os/images/prepare-image.ts'
 import { PLAIN_REGISTRY, type RegistrySettings } from '../../../../src/host/os/images/registry/reference.ts'
 import { atLeast, defined } from '../../../defined.ts'
+import { putFile } from '../../../directories.ts'
 import {
   type BuiltContainer,
   bootableTree,
@@ -133,8 +134,7 @@ describe('a bootable OS image is prepared', () => {
   })
 
   it('from several layers with overwrites, whiteouts, opaque directories and type changes', async () => {
-    mkdirSync(join(tree, 'opt/old'), { recursive: true })
-    writeFileSync(join(tree, 'opt/old/file'), 'old')
+    putFile(join(tree, 'opt/old/file'), 'old')
     mkdirSync(join(tree, 'opt/kind'), { recursive: true })
     const lower = tarOf(tree)
     rmSync(join(tree, 'opt'), { recursive: true })
@@ -243,8 +243,7 @@ describe('OS image preparation rejects', () => {
   it('a missing source, and a file that is not an image', async () => {
     await refused(wanted('file:/nowhere/image'), 'MUSTER_E_SLOT_SOURCE')
     await refused(wanted('ocidir:/nowhere'), 'MUSTER_E_SLOT_SOURCE')
-    const text = join(work, 'text')
-    writeFileSync(text, 'no file system')
+    const text = putFile(join(work, 'text'), 'no file system')
     await refused(wanted(`file:${text}`), 'MUSTER_E_SLOT_IMAGE')
     await refused(wanted(`ocifile:${text}`), 'MUSTER_E_SLOT_IMAGE')
   })
@@ -285,8 +284,7 @@ describe('OS image preparation rejects', () => {
     const root = rootTree(join(work, 'root'))
     symlinkSync(outside, join(root, 'out'))
     const upper = join(work, 'upper')
-    mkdirSync(upper)
-    writeFileSync(join(upper, 'file'), 'planted')
+    putFile(join(upper, 'file'), 'planted')
     for (const name of ['out/file', '../outside/file']) {
       const layer = tarOf(upper, '-P', `--transform=s,^\\./file,${name},`)
       const own = containerOf([tarOf(root), layer])
@@ -468,9 +466,8 @@ describe('pulling an OS image over TLS', () => {
     await using _ = { [Symbol.asyncDispose]: end }
     const [registry, mirror] = atLeast(2, all)
     publish(registry, built, 'v1')
-    const both = join(work, 'both.pem')
-    writeFileSync(
-      both,
+    const both = putFile(
+      join(work, 'both.pem'),
       `${await readFile(registry.caFile, 'utf8')}\n${await readFile(mirror.caFile, 'utf8')}`,
     )
     const access = reaching(registry, { mirror: mirror.host, caFile: both })

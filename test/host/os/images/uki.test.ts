@@ -6,7 +6,7 @@ import { expect, it } from 'vitest'
 import { namesInUki } from '../../../../src/host/os/images/uki.ts'
 import { stagedImageError } from '../../../../src/host/os/rollout-step/staged-image-check.ts'
 import { systemShell } from '../../../../src/host/os/shell.ts'
-import { useEmptyDirectory } from '../../../directories.ts'
+import { putFile, useEmptyDirectory } from '../../../directories.ts'
 
 const directory = useEmptyDirectory()
 
@@ -30,9 +30,7 @@ function programWith(sections: Readonly<Record<string, Buffer>>): string {
     parts.push(raw)
     at += 40
   }
-  const path = join(directory, 'active.efi')
-  writeFileSync(path, Buffer.concat(parts))
-  return path
+  return putFile(join(directory, 'active.efi'), Buffer.concat(parts))
 }
 
 /** Like AuroraBoot: cpio in Zstandard, with names from the root. */
@@ -80,8 +78,7 @@ it('a unified kernel image is rejected if it lacks muster while the running imag
 })
 
 it('the UKI reader rejects files that are not unified kernel images', async () => {
-  const path = join(directory, 'x.efi')
-  writeFileSync(path, 'no program')
+  const path = putFile(join(directory, 'x.efi'), 'no program')
   await expect(namesInUki(path, ['x'])).rejects.toThrow(/not a unified kernel image/)
   await expect(namesInUki(programWith({ '.linux': Buffer.from('x') }), ['x'])).rejects.toThrow(
     /not a unified kernel image/,

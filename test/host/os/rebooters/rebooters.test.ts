@@ -1,10 +1,10 @@
 import { execFileSync } from 'node:child_process'
-import { readFileSync, writeFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
 import { findRebooters, watchRebooters } from '../../../../src/host/os/rebooters/rebooters.ts'
 import type { Shell } from '../../../../src/host/os/shell.ts'
-import { testDirectory } from '../../../directories.ts'
+import { putFile, testDirectory } from '../../../directories.ts'
 
 interface Made {
   readonly active: readonly string[]
@@ -137,8 +137,7 @@ it.each([
   'the suggested command for %s disables its reboots and keeps its other settings',
   async (unit, path, text, kept) => {
     const directory = testDirectory()
-    const copy = join(directory, 'file')
-    writeFileSync(copy, `${text}${kept}\n`)
+    const copy = putFile(join(directory, 'file'), `${text}${kept}\n`)
     const files = (): Record<string, string> => ({ [path]: readFileSync(copy, 'utf8') })
     const [found] = await findRebooters(machineWith({ active: [unit], files: files() }).shell)
     const [line = ''] = (found?.off ?? '').split(' && ')

@@ -1,9 +1,9 @@
-import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { rmSync } from 'node:fs'
+import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { isOtherMachine, renewedHardwareIds } from '../../../../src/core/membership/hardware-ids.ts'
 import { machineFingerprint, machineHardwareIds } from '../../../../src/host/state/identity/fingerprint.ts'
-import { useEmptyDirectory } from '../../../directories.ts'
+import { putFile, useEmptyDirectory } from '../../../directories.ts'
 
 const UUID = '4c4c4544-0042-3510-8052-b4c04f4b4d32'
 const MACHINE_ID = '8d2c1f0e9b7a46d5a3c2e1f009876543'
@@ -11,10 +11,7 @@ const MACHINE_ID = '8d2c1f0e9b7a46d5a3c2e1f009876543'
 describe('the fingerprint of a machine', () => {
   const root = useEmptyDirectory()
 
-  const put = (path: string, text: string): void => {
-    mkdirSync(dirname(join(root, path)), { recursive: true })
-    writeFileSync(join(root, path), text)
-  }
+  const put = (path: string, text: string): string => putFile(join(root, path), text)
   const putUuid = (text: string): void => put('sys/class/dmi/id/product_uuid', text)
 
   it('is stable and ignores the case of the DMI UUID', () => {
@@ -68,10 +65,7 @@ describe('the hardware IDs of a machine without DMI', () => {
   /** Creates the sysfs files of a single-board computer. */
   function board(parts: { serial?: string; mac?: string; card?: string }) {
     rmSync(root, { recursive: true })
-    const put = (path: string, text: string): void => {
-      mkdirSync(dirname(join(root, path)), { recursive: true })
-      writeFileSync(join(root, path), text)
-    }
+    const put = (path: string, text: string): string => putFile(join(root, path), text)
     put('etc/machine-id', MACHINE_ID)
     put('sys/class/net/lo/address', '00:00:00:00:00:00')
     // Virtual interfaces get a new MAC address at every boot.

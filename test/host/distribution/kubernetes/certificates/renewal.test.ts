@@ -1,12 +1,11 @@
-import { mkdirSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { createAuthority, sign } from '../../../../../lab/kubernetes/pki.ts'
 import type { DistributionOrder } from '../../../../../src/core/plan/orders.ts'
 import { CertificateRenewal } from '../../../../../src/host/distribution/kubernetes/certificates/renewal.ts'
 import { InvalidCertificateWatch } from '../../../../../src/host/distribution/kubernetes/certificates/void-watch.ts'
 import type { ServiceManager } from '../../../../../src/host/distribution/service/service.ts'
-import { useEmptyDirectory } from '../../../../directories.ts'
+import { putFile, useEmptyDirectory } from '../../../../directories.ts'
 import { k3sOrder } from '../../k3s/fixtures.ts'
 
 const DAY_MS = 24 * 60 * 60 * 1_000
@@ -22,9 +21,7 @@ beforeEach(() => {
 /** Issues a certificate, as k3s does at start-up. */
 async function start(file = 'server/tls/client-admin.crt'): Promise<void> {
   const { crt } = await sign(await createAuthority('ca'), { commonName: 'admin', uses: ['client'] })
-  const path = join(data, file)
-  mkdirSync(dirname(path), { recursive: true })
-  writeFileSync(path, crt)
+  putFile(join(data, file), crt)
 }
 
 function renewalOf(order: DistributionOrder | null, manager: ServiceManager = 'systemd') {

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { beforeEach, expect, it } from 'vitest'
 import { plainKubernetes } from '../../../../../src/core/kubernetes/settings.ts'
 import { checkCgroups } from '../../../../../src/host/distribution/kubernetes/machine/cgroups.ts'
-import { useEmptyDirectory } from '../../../../directories.ts'
+import { putFile, useEmptyDirectory } from '../../../../directories.ts'
 import { k3sOrder, pathsIn } from '../../k3s/fixtures.ts'
 
 const root = useEmptyDirectory()
@@ -32,8 +32,7 @@ it('a machine with cgroup v1 accepts the upgrade if a kubelet flag or file allow
   const taken = ['--kubelet-arg=fail-cgroupv1=false']
   await expect(step('v1.34.3+k3s1', 'v1.35.1+k3s1', taken)).resolves.toBeUndefined()
   const configurations = join(pathsIn(root).data, 'agent/etc/kubelet.conf.d')
-  mkdirSync(configurations, { recursive: true })
-  writeFileSync(join(configurations, '00-defaults.conf'), 'failCgroupV1: true\n')
+  putFile(join(configurations, '00-defaults.conf'), 'failCgroupV1: true\n')
   await expect(step('v1.34.3+k3s1', 'v1.35.1+k3s1')).rejects.toMatchObject(refusal)
   writeFileSync(join(configurations, '10-mine.conf'), 'failCgroupV1: false\n')
   await expect(step('v1.34.3+k3s1', 'v1.35.1+k3s1')).resolves.toBeUndefined()

@@ -1,7 +1,6 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import {
-  chmodSync,
   copyFileSync,
   existsSync,
   mkdirSync,
@@ -27,7 +26,7 @@ import {
   writeSnapshot,
   writeStarted,
 } from '../../../../../src/host/distribution/kubernetes/start/last-start.ts'
-import { useEmptyDirectory } from '../../../../directories.ts'
+import { putFile, useEmptyDirectory } from '../../../../directories.ts'
 import { pathsIn } from '../../k3s/fixtures.ts'
 
 const DAY_MS = 24 * 60 * 60 * 1_000
@@ -99,12 +98,7 @@ describe('k0s backups before a rollout', () => {
     '#!/bin/sh\nwhile [ "$1" != --save-path ]; do shift; done\necho data >"$2/k0s_backup_1.tar.gz"\n'
   const FAILS =
     '#!/bin/sh\nwhile [ "$1" != --save-path ]; do shift; done\necho half >"$2/k0s_backup_0.part"\nexit 1\n'
-  const program = (text: string): string => {
-    const path = join(root, 'k0s')
-    writeFileSync(path, text)
-    chmodSync(path, 0o755)
-    return path
-  }
+  const program = (text: string): string => putFile(join(root, 'k0s'), text, 0o755)
 
   it('are pruned to the last two, and interrupted attempts are removed', async () => {
     const paths = k0sPlacesOf({
@@ -150,8 +144,7 @@ describe('snapshots that k3s makes before rollouts', () => {
 
 describe('the unpacked files of a k3s version', () => {
   it('are extracted before the first start, but not while another version may be running', async () => {
-    const program = join(root, 'k3s')
-    writeFileSync(program, '#!/bin/sh\necho "$@" >> "$3/asked"; mkdir "$3/data"\n', { mode: 0o755 })
+    const program = putFile(join(root, 'k3s'), '#!/bin/sh\necho "$@" >> "$3/asked"; mkdir "$3/data"\n', 0o755)
     const { signal } = new AbortController()
     for (let time = 0; time < 2; time++) await unpackAhead(program, root, signal)
     expect(readFileSync(join(root, 'asked'), 'utf8')).toBe(`ctr --data-dir ${root}\n`)

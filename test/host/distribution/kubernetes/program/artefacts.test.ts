@@ -1,5 +1,4 @@
 import { createHash } from 'node:crypto'
-import { chmodSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
 import { type KubernetesSettings, plainKubernetes } from '../../../../../src/core/kubernetes/settings.ts'
@@ -14,7 +13,7 @@ import {
 } from '../../../../../src/host/distribution/kubernetes/program/fetch.ts'
 import { Preparations } from '../../../../../src/host/distribution/kubernetes/program/preparation.ts'
 import type { LastStart } from '../../../../../src/host/distribution/kubernetes/start/last-start.ts'
-import { testDirectory } from '../../../../directories.ts'
+import { putFile, testDirectory } from '../../../../directories.ts'
 import { eventually } from '../../../../eventually.ts'
 import { pathsIn } from '../../k3s/fixtures.ts'
 
@@ -50,9 +49,7 @@ describe('a preinstalled k3s binary', () => {
   it('is offered to peers once it is known to match the settings', async () => {
     const root = testDirectory()
     const text = "#!/bin/sh\necho 'k3s version v1.33.10+k3s1 (0123)'\n"
-    const local = join(root, 'named')
-    writeFileSync(local, text)
-    chmodSync(local, 0o755)
+    const local = putFile(join(root, 'named'), text, 0o755)
     const sha256 = createHash('sha256').update(text).digest('hex')
     const offered = vi.fn<ArtefactStore['offer']>().mockResolvedValue()
     const store: ArtefactStore = {

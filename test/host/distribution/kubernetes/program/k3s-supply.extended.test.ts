@@ -1,6 +1,6 @@
 /** Runs in-process machines with real, connected content stores and a release mirror on loopback. */
-import { chmodSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { mkdirSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import type { HostProblem } from '../../../../../src/core/base/problem.ts'
 import { K3S_FILES } from '../../../../../src/core/kubernetes/k3s-release.ts'
@@ -21,6 +21,7 @@ import {
   type ProgramSources,
 } from '../../../../../src/host/distribution/kubernetes/program/program.ts'
 import { writeStarted } from '../../../../../src/host/distribution/kubernetes/start/last-start.ts'
+import { putFile } from '../../../../directories.ts'
 import { makeNodes, type Nodes, sha256, type TestOrigin } from '../../../downloads/nodes.ts'
 import { CA_HASH, k3sOrder, member, pathsIn } from '../../k3s/fixtures.ts'
 
@@ -93,12 +94,8 @@ interface Machine {
   program: InstalledProgram | null
 }
 
-function put({ root }: Pick<Machine, 'root'>, bytes: Buffer): void {
-  const path = join(root, 'path/k3s')
-  mkdirSync(dirname(path), { recursive: true })
-  writeFileSync(path, bytes)
-  chmodSync(path, 0o755)
-}
+const put = ({ root }: Pick<Machine, 'root'>, bytes: Buffer): string =>
+  putFile(join(root, 'path/k3s'), bytes, 0o755)
 
 async function machine(name: string, traits: Traits = {}): Promise<Machine> {
   const { role = 'server', tested = TESTED, isOffline = false, own, bin = null } = traits

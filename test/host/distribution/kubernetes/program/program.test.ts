@@ -1,13 +1,5 @@
 import { createHash } from 'node:crypto'
-import {
-  chmodSync,
-  existsSync,
-  mkdirSync,
-  readdirSync,
-  readFileSync,
-  readlinkSync,
-  writeFileSync,
-} from 'node:fs'
+import { existsSync, readdirSync, readFileSync, readlinkSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { gzipSync } from 'node:zlib'
 import { beforeEach, describe, expect, it } from 'vitest'
@@ -28,7 +20,7 @@ import {
   type ProgramSources,
 } from '../../../../../src/host/distribution/kubernetes/program/program.ts'
 import { ContentError } from '../../../../../src/host/downloads/errors.ts'
-import { useEmptyDirectory } from '../../../../directories.ts'
+import { putFile, useEmptyDirectory } from '../../../../directories.ts'
 import { pathsIn } from '../../k3s/fixtures.ts'
 
 const root = useEmptyDirectory()
@@ -44,12 +36,7 @@ beforeEach(() => {
 const script = (version: string): string => `#!/bin/sh\necho 'k3s version ${version} (0123)'\n`
 const sha256 = (text: string): string => createHash('sha256').update(text).digest('hex')
 
-function put(path: string, text: string | Uint8Array, mode = 0o755): string {
-  mkdirSync(dirname(path), { recursive: true })
-  writeFileSync(path, text)
-  chmodSync(path, mode)
-  return path
-}
+const put = (path: string, text: string | Uint8Array, mode = 0o755): string => putFile(path, text, mode)
 
 type Ensure = ArtefactStore['ensure']
 const storeOf = (ensure: Ensure): ArtefactStore => ({
