@@ -60,8 +60,9 @@ const machine: Project = {
   globalSetup: IS_PRIVILEGED ? 'test/e2e/packages.ts' : [],
   // These tests mostly wait, but some slow ones use a whole core.
   maxWorkers: suite === 'quick' ? availableParallelism() : suite === 'extended' ? 4 : 3,
-  testTimeout: 300_000,
-  hookTimeout: 300_000,
+  // Each wait has a shorter timeout with a better error message.
+  testTimeout: 1_200_000,
+  hookTimeout: 1_200_000,
 }
 
 const isReal = [process.env.K3S_BIN, process.env.K0S_BIN].some((path) => path !== undefined && path !== '')

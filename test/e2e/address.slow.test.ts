@@ -2,15 +2,7 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { ADDRESS_LEASE_MS, ADDRESS_PROMISE_MS } from '../../src/core/base/timing.ts'
-import {
-  type Cluster,
-  createCluster,
-  startAll,
-  TIMEOUT_MS,
-  untilReady,
-  untilSeen,
-  untilView,
-} from './cluster.ts'
+import { type Cluster, createCluster, startAll, untilReady, untilSeen, untilView } from './cluster.ts'
 
 const ADDRESS = '10.77.9.9'
 
@@ -24,7 +16,7 @@ beforeAll(async () => {
   client = await cluster.lab.addHost()
   await startAll(servers)
   await untilReady(servers)
-}, TIMEOUT_MS)
+})
 afterAll(() => cluster.lab.destroy())
 
 /** Returns the holder of the address once all these hosts agree on it. */

@@ -43,7 +43,7 @@ describe('a cluster with an S3 backup bucket', () => {
     upArguments = cluster.upWith('with-backups', { more: { backups } })
     await Promise.all(hosts.map((host) => host.startDaemon({ upArguments })))
     view = await untilReady(hosts)
-  }, 2 * TIMEOUT_MS)
+  })
   afterAll(() => cluster.lab.destroy())
 
   const addressesOf = (host: LabHost): string[] => {
@@ -68,9 +68,7 @@ describe('a cluster with an S3 backup bucket', () => {
   const listed = async (): Promise<PartOf<typeof BACKUP_ROUTES.backups, 'answer', 'output'>> =>
     JSON.parse(await ask('list', '--json')) as PartOf<typeof BACKUP_ROUTES.backups, 'answer', 'output'>
 
-  it('takes a scheduled backup on exactly one server', {
-    timeout: 2 * TIMEOUT_MS,
-  }, async () => {
+  it('takes a scheduled backup on exactly one server', async () => {
     const { backups } = await untilSeen(hosts, 'all locations have a backup', async () => {
       const list = await listed()
       return list.backups[0]?.places.length === hosts.length + 1 ? list : null
@@ -79,9 +77,7 @@ describe('a cluster with an S3 backup bucket', () => {
     expect(hosts.flatMap((host) => logged(host, 'backup.saved'))).toHaveLength(1)
   })
 
-  it('stores a verified copy of a manual backup on every server and in the bucket', {
-    timeout: 2 * TIMEOUT_MS,
-  }, async () => {
+  it('stores a verified copy of a manual backup on every server and in the bucket', async () => {
     await write('motto', 'one token')
     await ask('save', 'first')
     const { backups, silent } = await listed()
@@ -97,7 +93,7 @@ describe('a cluster with an S3 backup bucket', () => {
     expect(again.stderr).toContain('there is already a backup called first')
   })
 
-  it('restores a backup on all servers after confirmation', { timeout: 3 * TIMEOUT_MS }, async () => {
+  it('restores a backup on all servers after confirmation', async () => {
     await write('motto', 'two tokens')
     await write('later', 'written since')
     const unasked = await cluster.host(1).muster(['snapshot', 'restore', 'first'])
@@ -123,7 +119,7 @@ describe('a cluster with an S3 backup bucket', () => {
     expect(logged(cluster.host(1), 'datastore.restored')).toHaveLength(1)
   })
 
-  it('is recovered from the bucket after all machines are lost', { timeout: 4 * TIMEOUT_MS }, async () => {
+  it('is recovered from the bucket after all machines are lost', async () => {
     const before = genesisOf(view)
     await Promise.all(hosts.map((host) => cluster.lab.powerOff(host)))
     for (const host of hosts) {

@@ -27,9 +27,7 @@ const isCloned = (host: LabHost) =>
     TIMEOUT_MS,
   )
 
-it('a clone of a server’s disk starts no datastore, and joins as a new machine after `muster reset`', {
-  timeout: 3 * TIMEOUT_MS,
-}, async () => {
+it('a clone of a server’s disk starts no datastore, and joins as a new machine after `muster reset`', async () => {
   const { lab } = cluster
   const servers = [...lab.hosts]
   const original = cluster.host(2)

@@ -48,7 +48,7 @@ describe('the demo on loopback addresses', () => {
     expect(report.notChecked.join()).toContain('WireGuard')
     expect(existsSync(directory)).toBe(false)
     expect(processesWith(directory)).toEqual([])
-  }, 600_000)
+  })
 
   it('cleans up when it is interrupted', async () => {
     const demo = start('--loopback', '--json')

@@ -31,7 +31,7 @@ beforeAll(async () => {
   cluster.host(5).spawn([process.execPath, '-e', RECEIVER])
   await startAll(hosts)
   await untilReady(hosts)
-}, 600_000)
+})
 afterAll(() => cluster.lab.destroy())
 
 interface WebhookEvent {
@@ -56,9 +56,7 @@ function receivedEvents(): WebhookEvent[] {
 
 const IN_TIME_MS = 120_000
 
-it('the webhook is notified within two minutes when a server and an agent go down, and again when they return', {
-  timeout: 900_000,
-}, async () => {
+it('the webhook is notified within two minutes when a server and an agent go down, and again when they return', async () => {
   const view = await untilReady(hosts)
   const off = ['server', 'agent'].map((role) => {
     const host = hosts.find(({ index }) => view.get(index)?.self.role === role)
@@ -85,7 +83,7 @@ it('the webhook is notified within two minutes when a server and an agent go dow
   ).toEqual(['problem.gone', 'server.back'])
 })
 
-it('the webhook is notified when quorum is lost and regained', { timeout: 900_000 }, async () => {
+it('the webhook is notified when quorum is lost and regained', async () => {
   const [one, two, three, four] = [cluster.host(1), cluster.host(2), cluster.host(3), cluster.host(4)]
   const before = receivedEvents().length
   await cluster.lab.cut([one, cluster.host(5)], [two], [three], [four])

@@ -20,7 +20,7 @@ beforeAll(async () => {
     discovery: { mdns: false },
     more: { settle: '0s' },
   })
-}, TIMEOUT_MS)
+})
 afterAll(() => cluster.lab.destroy())
 
 const newHost = (): Promise<LabHost> => cluster.lab.addHost()
@@ -126,9 +126,7 @@ describe('a state directory', () => {
     expect(stderr).toMatch(/hint: free some space/)
   })
 
-  it('that fills up pauses the node with a problem, until space is freed', {
-    timeout: 3 * TIMEOUT_MS,
-  }, async () => {
+  it('that fills up pauses the node with a problem, until space is freed', async () => {
     const host = await newHost()
     const late = await newHost()
     await sh(host, `mkdir ${STATE_PATH} && mount -t tmpfs -o size=1m tmpfs ${STATE_PATH}`)
@@ -162,9 +160,7 @@ describe('a state directory', () => {
     expect(status.waitingFor.join()).toContain('an operator')
   })
 
-  it('with a damaged state blocks the node; the file is kept, and the datastore is not touched', {
-    timeout: 2 * TIMEOUT_MS,
-  }, async () => {
+  it('with a damaged state blocks the node; the file is kept, and the datastore is not touched', async () => {
     const host = await newHost()
     const upArguments = cluster.upWith('etcd', { distribution: 'etcd' })
     await host.startDaemon({ upArguments })
@@ -193,9 +189,7 @@ describe('a state directory', () => {
     expect(await keys.get(host, [address], 'kept')).toBe('through the damage')
   })
 
-  it('from another machine blocks the node until `muster adopt`', {
-    timeout: 2 * TIMEOUT_MS,
-  }, async () => {
+  it('from another machine blocks the node until `muster adopt`', async () => {
     const old = await newHost()
     const successor = await newHost()
     await old.startDaemon()
@@ -251,7 +245,7 @@ describe('a port conflict', () => {
     await untilReady([host])
   })
 
-  it('on UDP is reported until the port is free', { timeout: 2 * TIMEOUT_MS }, async () => {
+  it('on UDP is reported until the port is free', async () => {
     const host = await newHost()
     host.spawn([process.execPath, '-e', `require('dgram').createSocket('udp4').bind(51871)`])
     await until('it is bound', async () => (await sh(host, 'ss -lun')).includes(':51871'))
@@ -294,9 +288,6 @@ describe('a missing program:', () => {
     { tool: 'wireguard-go', code: 'mesh.no-wireguard', hint: 'install wireguard-go' },
   ])(
     '$tool is reported with an installation hint, and the node continues once it is installed',
-    {
-      timeout: 3 * TIMEOUT_MS,
-    },
     async ({ tool, code, hint }) => {
       const host = await newHost()
       const directory = pathWithout(tool)
@@ -309,7 +300,7 @@ describe('a missing program:', () => {
     },
   )
 
-  it('etcd is reported with an installation hint', { timeout: 3 * TIMEOUT_MS }, async () => {
+  it('etcd is reported with an installation hint', async () => {
     const host = await newHost()
     // Hide only /usr/bin/etcd, the one path that muster checks.
     const cover = [

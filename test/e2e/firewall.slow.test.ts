@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
-import { createCluster, startAll, TIMEOUT_MS, untilReady, untilView } from './cluster.ts'
+import { createCluster, startAll, untilReady, untilView } from './cluster.ts'
 
 /** Drops incoming packets that match the nftables rule. */
 async function drop(host: LabHost, rule: string): Promise<void> {
@@ -18,7 +18,7 @@ it('a firewall that blocks a peer is reported on both machines, before bootstrap
     distribution: 'etcd',
     more: { settle: '10m' },
   })
-  test.onTestFinished(() => lab.destroy(), TIMEOUT_MS)
+  test.onTestFinished(() => lab.destroy())
   const [first, second, third] = [host(1), host(2), host(3)]
   const untilReported = (what: string, hosts: readonly [LabHost, string][]) =>
     untilView(
@@ -46,4 +46,4 @@ it('a firewall that blocks a peer is reported on both machines, before bootstrap
   ])
   await open(second)
   await untilReady(lab.hosts)
-}, 600_000)
+})

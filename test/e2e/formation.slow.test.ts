@@ -11,7 +11,6 @@ import {
   genesisOf,
   logged,
   startAll,
-  TIMEOUT_MS,
   untilReady,
   untilSeen,
   untilView,
@@ -19,7 +18,7 @@ import {
 
 async function make({ onTestFinished }: TestContext, options: ClusterOptions): Promise<Cluster> {
   const cluster = await createCluster(options)
-  onTestFinished(() => cluster.lab.destroy(), TIMEOUT_MS)
+  onTestFinished(() => cluster.lab.destroy())
   return cluster
 }
 
@@ -40,9 +39,7 @@ const isOlder = (since: Date | null, ms: number): boolean =>
 const LONG_MS = 6_000
 
 describe('three machines', () => {
-  it('that start seconds apart form exactly one cluster and one datastore', {
-    timeout: 2 * TIMEOUT_MS,
-  }, async (test) => {
+  it('that start seconds apart form exactly one cluster and one datastore', async (test) => {
     const { lab, host } = await make(test, { name: 'in-turn', hosts: 3, distribution: 'etcd' })
     await host(3).startDaemon()
     await untilView([host(3)], 'alone for seconds', (view) =>
@@ -56,7 +53,7 @@ describe('three machines', () => {
     await expectBootstrappedOnce(lab.hosts, await untilReady(lab.hosts))
   })
 
-  it('with one host name join under unique names', { timeout: 2 * TIMEOUT_MS }, async (test) => {
+  it('with one host name join under unique names', async (test) => {
     const { lab } = await make(test, { name: 'twins', hosts: 3, hostName: () => 'twin' })
     await startAll(lab.hosts)
     const view = await untilReady(lab.hosts)
@@ -71,9 +68,7 @@ describe('three machines', () => {
 
 // These tests mostly wait, so they run concurrently.
 describe.concurrent('with five expected machines,', () => {
-  it('two or three report that they are waiting, and the fourth triggers bootstrap', {
-    timeout: 3 * TIMEOUT_MS,
-  }, async (test) => {
+  it('two or three report that they are waiting, and the fourth triggers bootstrap', async (test) => {
     const { lab, host } = await make(test, { name: 'too-few', hosts: 5, expect: 5 })
     await startAll([host(1), host(2)])
     const few = (count: number, text: string) => (view: LabView) =>
@@ -102,9 +97,7 @@ describe.concurrent('with five expected machines,', () => {
     expect(all.get(5)?.self.role).toBe('agent')
   })
 
-  it('a 1|4 partition lets four bootstrap, and the fifth joins when it heals', {
-    timeout: 3 * TIMEOUT_MS,
-  }, async (test) => {
+  it('a 1|4 partition lets four bootstrap, and the fifth joins when it heals', async (test) => {
     const { lab, host } = await make(test, { name: 'cut-1-4', hosts: 5, expect: 5 })
     const [alone, ...four] = lab.hosts
     if (alone === undefined) throw new Error('no hosts')
@@ -121,9 +114,7 @@ describe.concurrent('with five expected machines,', () => {
     expect(all.get(1)?.self.role).toBe('agent')
   })
 
-  it('a 2|3 partition prevents bootstrap until it heals', {
-    timeout: 3 * TIMEOUT_MS,
-  }, async (test) => {
+  it('a 2|3 partition prevents bootstrap until it heals', async (test) => {
     const { lab, host } = await make(test, { name: 'cut-2-3', hosts: 5, expect: 5 })
     const sides = [
       [host(1), host(2)],

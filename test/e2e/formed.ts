@@ -3,15 +3,7 @@ import { afterAll, beforeAll, expect } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import type { Lab } from '../../lab/machines/lab.ts'
 import type { LabView } from '../../lab/machines/view.ts'
-import {
-  type Cluster,
-  createCluster,
-  genesisOf,
-  logged,
-  startAll,
-  TIMEOUT_MS,
-  untilReady,
-} from './cluster.ts'
+import { type Cluster, createCluster, genesisOf, logged, startAll, untilReady } from './cluster.ts'
 
 interface Formed {
   readonly lab: Lab
@@ -31,7 +23,7 @@ export function formedCluster(): () => Formed {
     cluster = await createCluster({ name: 'formed', hosts: 3, distribution: 'etcd' })
     await startAll(cluster.lab.hosts)
     formed = await untilReady(cluster.lab.hosts)
-  }, 2 * TIMEOUT_MS)
+  })
   afterAll(() => cluster.lab.destroy())
 
   return () => {

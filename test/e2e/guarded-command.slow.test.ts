@@ -25,7 +25,7 @@ describe('a guarded command on three servers', () => {
     hosts = [...cluster.lab.hosts]
     await startAll(hosts)
     await untilReady(hosts)
-  }, 2 * TIMEOUT_MS)
+  })
   afterAll(async () => {
     await cluster.lab.destroy()
   })
@@ -38,7 +38,7 @@ describe('a guarded command on three servers', () => {
   const act = (host: LabHost, words: readonly string[], ...options: string[]) =>
     host.muster(['act', 'run', ...options, '--', ...words])
 
-  it('returns its exit code after releasing the disruption lock', { timeout: 2 * TIMEOUT_MS }, async () => {
+  it('returns its exit code after releasing the disruption lock', async () => {
     const a = cluster.host(1)
     const ran = await act(a, ['/bin/sh', '-c', 'exit 5'], '--json')
     expect(ran.exitCode, ran.stderr).toBe(5)
@@ -47,9 +47,7 @@ describe('a guarded command on three servers', () => {
     expect(lines).toEqual(['run', 'ran'])
   })
 
-  it('holds the disruption lock across a reboot until its machine is healthy', {
-    timeout: 3 * TIMEOUT_MS,
-  }, async () => {
+  it('holds the disruption lock across a reboot until its machine is healthy', async () => {
     const [a, b] = [cluster.host(1), cluster.host(2)]
     await succeeded(act(a, ['/bin/true'], '--reboots'))
     await cluster.lab.halt(a)
@@ -67,7 +65,7 @@ describe('a guarded command on three servers', () => {
     expect(await causes(b)).not.toContain('unguarded')
   })
 
-  it('is distinguished in the history from an unguarded reboot', { timeout: 3 * TIMEOUT_MS }, async () => {
+  it('is distinguished in the history from an unguarded reboot', async () => {
     const [a, b] = [cluster.host(1), cluster.host(2)]
     await cluster.lab.halt(b)
     await cluster.lab.powerOn(b)
@@ -123,9 +121,7 @@ describe('a guarded command on three servers', () => {
     expect(await causes(cluster.host(1))).toContain('errand-done')
   })
 
-  it('without a reboot moves to the next machine once the current one is healthy', {
-    timeout: 2 * TIMEOUT_MS,
-  }, async () => {
+  it('without a reboot moves to the next machine once the current one is healthy', async () => {
     await untilFree()
     await succeeded(act(cluster.host(3), ['/bin/sh', '-c', `echo $$ >>${DISK_PATH}/plain`], '--all'))
     await untilView(hosts, 'all have run it', (seen) =>
@@ -140,9 +136,7 @@ describe('a guarded command on three servers', () => {
     expect(lines.map((found) => found?.length)).toEqual([1, 1, 1])
   })
 
-  it('keeps running while its daemon restarts', {
-    timeout: 2 * TIMEOUT_MS,
-  }, async () => {
+  it('keeps running while its daemon restarts', async () => {
     await untilFree()
     const onDisk = (host: LabHost, name: string): string => join(host.place.stateDirectory, '..', name)
     const script = `cd ${DISK_PATH}; echo >>begun; until [ -e go ]; do sleep 0.1; done`
@@ -165,9 +159,7 @@ describe('a guarded command on three servers', () => {
     expect(hosts.map((host) => readFileSync(onDisk(host, 'begun'), 'utf8'))).toEqual(['\n', '\n', '\n'])
   })
 
-  it('halts the rollout when it fails on one machine', {
-    timeout: 2 * TIMEOUT_MS,
-  }, async () => {
+  it('halts the rollout when it fails on one machine', async () => {
     await untilFree()
     await succeeded(act(cluster.host(1), ['/bin/sh', '-c', 'echo no room >&2; exit 100'], '--all'))
     const view = await untilView(hosts, 'it is halted', (seen) =>

@@ -73,14 +73,12 @@ describe('with a malicious peer that has the token, and an outsider that has ano
     }
     expect((await statusOf(first)).cluster.id).toBeNull()
     await third.startDaemon()
-  }, 2 * TIMEOUT_MS)
+  })
   afterAll(() => cluster.lab.destroy())
 
   const liarsWords = async (): Promise<string> => (await liar.exec(['cat', `${DISK_PATH}/liar.log`])).stdout
 
-  it('three machines form one cluster, and the malicious peer does not become a server', {
-    timeout: 2 * TIMEOUT_MS,
-  }, async () => {
+  it('three machines form one cluster, and the malicious peer does not become a server', async () => {
     const view = await untilView(
       founders,
       'three of three ready',
@@ -97,7 +95,7 @@ describe('with a malicious peer that has the token, and an outsider that has ano
     }
   })
 
-  it('every forged message is rejected, counted and logged', { timeout: 2 * TIMEOUT_MS }, async () => {
+  it('every forged message is rejected, counted and logged', async () => {
     for (const what of REFUSED) {
       await untilSeen(founders, `${what} is refused`, () => founders.some((host) => wasRefused(host, what)))
     }
@@ -108,9 +106,7 @@ describe('with a malicious peer that has the token, and an outsider that has ano
     }
   })
 
-  it('oversized, malformed and flooding frames and a forged leader record are counted and logged', {
-    timeout: 2 * TIMEOUT_MS,
-  }, async () => {
+  it('oversized, malformed and flooding frames and a forged leader record are counted and logged', async () => {
     for (const host of founders) {
       for (const event of BROKEN) {
         await untilSeen(founders, `${event} on ${host.name}`, async () => (await counted(host, event)) > 0)
@@ -119,9 +115,7 @@ describe('with a malicious peer that has the token, and an outsider that has ano
     }
   })
 
-  it('the outsider sees no members, and the members log its address', {
-    timeout: 2 * TIMEOUT_MS,
-  }, async () => {
+  it('the outsider sees no members, and the members log its address', async () => {
     const status = await stranger.untilStatus(
       'the outsider reports a token mismatch',
       ({ problems }) => problems.some((problem) => problem.code === 'network.peer-refused'),
@@ -137,9 +131,7 @@ describe('with a malicious peer that has the token, and an outsider that has ano
     }
   })
 
-  it('the cluster still admits a late machine, with no crash and no second bootstrap', {
-    timeout: 2 * TIMEOUT_MS,
-  }, async () => {
+  it('the cluster still admits a late machine, with no crash and no second bootstrap', async () => {
     const late = await cluster.lab.addHost()
     await late.startDaemon()
     const honest = [...founders, late]

@@ -39,7 +39,7 @@ describe('a cluster of immutable systems', () => {
   })
   afterAll(() => cluster.lab.destroy())
 
-  it('forms, and each machine keeps its identity across a reboot', { timeout: 4 * TIMEOUT_MS }, async () => {
+  it('forms, and each machine keeps its identity across a reboot', async () => {
     const { hosts } = cluster.lab
     await Promise.all(hosts.map(start))
     genesis = genesisOf(await untilReady(hosts))
@@ -60,9 +60,7 @@ describe('a cluster of immutable systems', () => {
     }
   })
 
-  it('blocks a machine that boots the Kairos recovery system, and reports why', {
-    timeout: 2 * TIMEOUT_MS,
-  }, async () => {
+  it('blocks a machine that boots the Kairos recovery system, and reports why', async () => {
     const host = cluster.host(2)
     const others = cluster.lab.hosts.filter((each) => each !== host)
     await cluster.lab.powerOff(host)
@@ -83,9 +81,7 @@ describe('a cluster of immutable systems', () => {
     expect(genesisOf(view)).toBe(genesis)
   })
 
-  it('shows a server in muster’s recovery system as "in recovery", and readmits it after a reboot', {
-    timeout: 4 * TIMEOUT_MS,
-  }, async () => {
+  it('shows a server in muster’s recovery system as "in recovery", and readmits it after a reboot', async () => {
     const { hosts } = cluster.lab
     const host = cluster.host(2)
     const boot = async (initrd: string): Promise<void> => {

@@ -11,7 +11,7 @@ import { inNetworkOf } from '../../lab/machines/switch.ts'
 import { run } from '../cli/run.ts'
 import { useSharedDirectory } from '../directories.ts'
 import { machineTree } from '../host/os/images/containers.ts'
-import { type Cluster, createCluster, startAll, TIMEOUT_MS, untilReady } from './cluster.ts'
+import { type Cluster, createCluster, startAll, untilReady } from './cluster.ts'
 
 /** The laptop's network interface, which is the lab's bridge. */
 const NIC = 'br0'
@@ -34,7 +34,7 @@ beforeAll(async () => {
   image = join(directory, 'shop.img')
   const made = await run(['image', 'make', machineTree(join(directory, 'root')), config, '--output', image])
   expect(made.code, made.stderr).toBe(0)
-}, 2 * TIMEOUT_MS)
+})
 afterAll(() => cluster?.lab.destroy())
 
 /**
@@ -63,56 +63,48 @@ const interfaceOf = async (host: LabHost): Promise<string> =>
 const serve = (...more: readonly string[]) => beginToServe(laptop, image, '--interface', NIC, ...more)
 const IS_SERVING = 'switch the machines on'
 
-it(
-  '`image serve` gives firmware an address and a boot file, and tracks each machine until it has joined',
-  async () => {
-    const { hosts } = cluster.lab
+it('`image serve` gives firmware an address and a boot file, and tracks each machine until it has joined', async () => {
+  const { hosts } = cluster.lab
+  await using serving = serve('--dhcp')
+  await serving.until(IS_SERVING)
+  for (const [i, host] of hosts.entries()) {
+    const [kind, file] = i === 0 ? ([7, 'unsigned.efi'] as const) : ([0, 'bios.0'] as const)
+    expect(await askAsFirmware(host, kind)).toBe(`${file} from ${LAPTOP}`)
+    await succeeded(host.exec(['busybox', 'tftp', '-g', '-l', '/dev/null', '-r', file, LAPTOP]))
+  }
+  await startAll(hosts)
+  const view = await untilReady(hosts)
+  for (const host of hosts) {
+    const self = view.get(host.index)?.self
+    const nic = await interfaceOf(host)
+    await serving.until(`is in the cluster: ${self?.name}, ${self?.role} ${self?.address}`)
+    const output = serving.text.split('\n').filter((line) => line.startsWith(nic))
+    expect(output[0]).toContain(`is requesting a network boot (${host.index === 1 ? 'UEFI' : 'BIOS'})`)
+    expect(output.at(-1)).toContain(`is in the cluster: ${self?.name}`)
+  }
+  expect(serving.text).toContain('lab is a cluster of 3 machines')
+
+  // A second DHCP server would hand out the same addresses.
+  const second = await cluster.host(1).muster(['image', 'serve', image, '--interface', 'eth0', '--dhcp'])
+  expect(second).toMatchObject({
+    exitCode: 1,
+    stderr: expect.stringContaining(`a DHCP server already, ${LAPTOP}`),
+  })
+})
+
+it('`image serve` does not reuse an address that it leased in an earlier run', async () => {
+  const [asking, installed] = [cluster.host(1), cluster.host(2)]
+  const offered = async (host: LabHost, ...more: readonly string[]): Promise<string> => {
     await using serving = serve('--dhcp')
     await serving.until(IS_SERVING)
-    for (const [i, host] of hosts.entries()) {
-      const [kind, file] = i === 0 ? ([7, 'unsigned.efi'] as const) : ([0, 'bios.0'] as const)
-      expect(await askAsFirmware(host, kind)).toBe(`${file} from ${LAPTOP}`)
-      await succeeded(host.exec(['busybox', 'tftp', '-g', '-l', '/dev/null', '-r', file, LAPTOP]))
-    }
-    await startAll(hosts)
-    const view = await untilReady(hosts)
-    for (const host of hosts) {
-      const self = view.get(host.index)?.self
-      const nic = await interfaceOf(host)
-      await serving.until(`is in the cluster: ${self?.name}, ${self?.role} ${self?.address}`)
-      const output = serving.text.split('\n').filter((line) => line.startsWith(nic))
-      expect(output[0]).toContain(`is requesting a network boot (${host.index === 1 ? 'UEFI' : 'BIOS'})`)
-      expect(output.at(-1)).toContain(`is in the cluster: ${self?.name}`)
-    }
-    expect(serving.text).toContain('lab is a cluster of 3 machines')
-
-    // A second DHCP server would hand out the same addresses.
-    const second = await cluster.host(1).muster(['image', 'serve', image, '--interface', 'eth0', '--dhcp'])
-    expect(second).toMatchObject({
-      exitCode: 1,
-      stderr: expect.stringContaining(`a DHCP server already, ${LAPTOP}`),
-    })
-  },
-  TIMEOUT_MS,
-)
-
-it(
-  '`image serve` does not reuse an address that it leased in an earlier run',
-  async () => {
-    const [asking, installed] = [cluster.host(1), cluster.host(2)]
-    const offered = async (host: LabHost, ...more: readonly string[]): Promise<string> => {
-      await using serving = serve('--dhcp')
-      await serving.until(IS_SERVING)
-      return await askAsFirmware(host, 0, '$ip', ...more)
-    }
-    // That machine answers no ping at this address, and a new client even asks for it.
-    const first = await offered(installed)
-    const second = await offered(asking, '-r', first, '-x', '0x3d:ff0001')
-    expect(second).toMatch(/^10\.77\./)
-    expect(second).not.toBe(first)
-  },
-  TIMEOUT_MS,
-)
+    return await askAsFirmware(host, 0, '$ip', ...more)
+  }
+  // That machine answers no ping at this address, and a new client even asks for it.
+  const first = await offered(installed)
+  const second = await offered(asking, '-r', first, '-x', '0x3d:ff0001')
+  expect(second).toMatch(/^10\.77\./)
+  expect(second).not.toBe(first)
+})
 
 it.each(['reading the disk', IS_SERVING])(
   '`image serve` deletes its temporary files if it is stopped after it prints "%s"',
@@ -138,5 +130,4 @@ it.each(['reading the disk', IS_SERVING])(
     ])
     expect(stdout).toBe('')
   },
-  TIMEOUT_MS,
 )

@@ -1,11 +1,11 @@
 import { expect, it } from 'vitest'
 import { createSites } from '../../lab/machines/sites.ts'
 import { pathBetween } from '../../lab/machines/view.ts'
-import { createCluster, genesisOf, startAll, TIMEOUT_MS, untilReady, untilView } from './cluster.ts'
+import { createCluster, genesisOf, startAll, untilReady, untilView } from './cluster.ts'
 
-it('sites behind symmetric IPv4 NATs connect directly over IPv6, and a site without IPv6 is relayed', {
-  timeout: 4 * TIMEOUT_MS,
-}, async ({ onTestFinished }) => {
+it('sites behind symmetric IPv4 NATs connect directly over IPv6, and a site without IPv6 is relayed', async ({
+  onTestFinished,
+}) => {
   const [SERVER, ONE, OTHER, SIX_ALONE, FOUR_ALONE] = [1, 2, 3, 4, 5] as const
   const sites = await createSites([
     { nat: null, six: 'too', machines: [SERVER] },
@@ -16,7 +16,7 @@ it('sites behind symmetric IPv4 NATs connect directly over IPv6, and a site with
   ])
   const discovery = { peers: [sites.addressOf(SERVER), `[${sites.ipv6Of(SERVER)}]`] }
   const cluster = await createCluster({ name: 'six', hosts: 5, topology: sites, discovery })
-  onTestFinished(() => cluster.lab.destroy(), TIMEOUT_MS)
+  onTestFinished(() => cluster.lab.destroy())
   await startAll(cluster.lab.hosts)
   genesisOf(await untilReady(cluster.lab.hosts))
   const neighbours = [

@@ -48,14 +48,12 @@ describe('a nine-machine cluster with one configured peer address and no multica
     const found = founders.find((host) => formed.get(host.index)?.self.role === 'agent')
     if (found === undefined) throw new Error('all of them are servers')
     agent = found
-  }, 2 * TIMEOUT_MS)
+  })
   afterAll(() => cluster.lab.destroy())
 
   const discovery = (peer: LabHost) => ({ mdns: false, peers: [peer.address] })
 
-  it('admits a machine that knows only an agent and finds the leader through the DHT', {
-    timeout: 2 * TIMEOUT_MS,
-  }, async () => {
+  it('admits a machine that knows only an agent and finds the leader through the DHT', async () => {
     const late = await cluster.lab.addHost()
     const { exitCode, stderr } = await late.exec(['sh', '-c', FAKE_MEMORY, 'sh', DISK_PATH])
     expect(exitCode, stderr).toBe(0)
@@ -82,9 +80,7 @@ describe('a nine-machine cluster with one configured peer address and no multica
     expect(admitted.at(-1)?.node).toBe(own)
   })
 
-  it('admits a token pinned to it, but not a token pinned to another cluster', {
-    timeout: 3 * TIMEOUT_MS,
-  }, async () => {
+  it('admits a token pinned to it, but not a token pinned to another cluster', async () => {
     const pin = async (genesis: string): Promise<string> => {
       const result = await agent.muster(['token', 'pin', '--token-file', '-', '--genesis', genesis], {
         input: `${cluster.token}\n`,
@@ -121,7 +117,7 @@ describe('a nine-machine cluster with one configured peer address and no multica
   })
 })
 
-it('a machine joins using only mDNS discovery', { timeout: 2 * TIMEOUT_MS }, async ({ onTestFinished }) => {
+it('a machine joins using only mDNS discovery', async ({ onTestFinished }) => {
   const { lab, host } = await createCluster({
     name: 'multicast',
     hosts: 2,

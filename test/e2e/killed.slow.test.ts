@@ -58,9 +58,7 @@ describe('a cluster whose daemons are killed at each step of formation', () => {
   })
   afterAll(() => cluster.lab.destroy())
 
-  it('bootstraps exactly once, and every machine keeps its ID and address', {
-    timeout: 4 * TIMEOUT_MS,
-  }, async () => {
+  it('bootstraps exactly once, and every machine keeps its ID and address', async () => {
     const { hosts } = cluster.lab
     const addresses = new Map<string, Set<string>>()
     const geneses = new Set<string>()

@@ -1,19 +1,11 @@
 import { expect, it } from 'vitest'
 import { createSites } from '../../lab/machines/sites.ts'
 import { pathBetween } from '../../lab/machines/view.ts'
-import {
-  createCluster,
-  expectServes,
-  genesisOf,
-  startAll,
-  TIMEOUT_MS,
-  untilReady,
-  untilView,
-} from './cluster.ts'
+import { createCluster, expectServes, genesisOf, startAll, untilReady, untilView } from './cluster.ts'
 
-it('three sites with high latency and 10% packet loss form a cluster with a working datastore', {
-  timeout: 4 * TIMEOUT_MS,
-}, async ({ onTestFinished }) => {
+it('three sites with high latency and 10% packet loss form a cluster with a working datastore', async ({
+  onTestFinished,
+}) => {
   // Each path crosses two routers, and each router drops 5%.
   const line = { nat: 'port-restricted', delayMs: 40, lossPercent: 5 } as const
   const sites = await createSites([
@@ -27,7 +19,7 @@ it('three sites with high latency and 10% packet loss form a cluster with a work
     ...{ name: 'lossy', hosts: 4, topology: sites, discovery },
     distribution: 'etcd',
   })
-  onTestFinished(() => cluster.lab.destroy(), TIMEOUT_MS)
+  onTestFinished(() => cluster.lab.destroy())
   await startAll(cluster.lab.hosts)
   const view = await untilReady(cluster.lab.hosts)
   genesisOf(view)

@@ -39,7 +39,7 @@ describe('in a cluster of three servers and an agent,', () => {
     const found = hosts.find((host) => roleOf(host) === 'agent')
     if (found === undefined || servers.length !== 3) throw new Error('not three servers and an agent')
     agent = found
-  }, 2 * TIMEOUT_MS)
+  })
   afterAll(() => cluster.lab.destroy())
 
   const server = (index: number): LabHost => defined(servers[index])
@@ -50,7 +50,7 @@ describe('in a cluster of three servers and an agent,', () => {
     expect(stderr).toContain('hint:')
   })
 
-  it('a command with an operator signature is accepted on the agent', { timeout: TIMEOUT_MS }, async () => {
+  it('a command with an operator signature is accepted on the agent', async () => {
     const [, file = ''] = cluster.upWith('changed', { more: { max_nodes: 50 } })
     const apply = ['config', 'apply', file, '--yes']
     const unsigned = await agent.muster(apply)
@@ -58,9 +58,7 @@ describe('in a cluster of three servers and an agent,', () => {
     await succeeded(agent.muster([...apply, '--key', key]))
   })
 
-  it('a permanently failed server is replaced, and its etcd member is removed', {
-    timeout: 3 * TIMEOUT_MS,
-  }, async () => {
+  it('a permanently failed server is replaced, and its etcd member is removed', async () => {
     const dead = server(0)
     await cluster.lab.powerOff(dead)
     const rest = hosts.filter((host) => host !== dead)
@@ -85,9 +83,7 @@ describe('in a cluster of three servers and an agent,', () => {
     expect(causes).toEqual(expect.arrayContaining(['datastore-left', 'left', 'promote', 'joined']))
   })
 
-  it('a revoked node is disconnected within ten seconds and cannot rejoin', {
-    timeout: 2 * TIMEOUT_MS,
-  }, async () => {
+  it('a revoked node is disconnected within ten seconds and cannot rejoin', async () => {
     const [out, ...others] = atLeast(
       1,
       hosts.filter((host) => host !== server(0)),

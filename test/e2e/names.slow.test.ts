@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { succeeded } from '../../lab/machines/host.ts'
-import { type Cluster, createCluster, startAll, TIMEOUT_MS, untilReady, untilSeen } from './cluster.ts'
+import { type Cluster, createCluster, startAll, untilReady, untilSeen } from './cluster.ts'
 
 /** The lab has no DNS server, so unknown names would otherwise take 30 seconds to fail. */
 const SHORT_DNS_TIMEOUT = { env: { RES_OPTIONS: 'timeout:1 attempts:1' } }
@@ -22,10 +22,10 @@ describe.each([
     cluster = await createCluster({ name: 'names', hosts: 3, ownDirectories })
     before = await hostsOf(cluster.host(1))
     await startAll(cluster.lab.hosts)
-  }, 2 * TIMEOUT_MS)
+  })
   afterAll(() => cluster.lab.destroy())
 
-  it('resolve each other by name', { timeout: 2 * TIMEOUT_MS }, async () => {
+  it('resolve each other by name', async () => {
     const { hosts } = cluster.lab
     const view = await untilReady(hosts)
     for (const { self } of view.values()) {
@@ -40,9 +40,7 @@ describe.each([
     }
   })
 
-  it('still resolve names while the daemon is stopped, and drop the name of a removed machine', {
-    timeout: 2 * TIMEOUT_MS,
-  }, async () => {
+  it('still resolve names while the daemon is stopped, and drop the name of a removed machine', async () => {
     const [one, two, three] = [1, 2, 3].map((index) => cluster.host(index)) as [LabHost, LabHost, LabHost]
     await one.kill9()
     expect(await lookUp(one, `${three.name}.lab.muster`)).not.toBe('')
@@ -55,9 +53,7 @@ describe.each([
     await untilSeen([three], 'it has no names itself', async () => (await hostsOf(three)) === before)
   })
 
-  it('get their original /etc/hosts back after a reset, with or without a daemon', {
-    timeout: 2 * TIMEOUT_MS,
-  }, async () => {
+  it('get their original /etc/hosts back after a reset, with or without a daemon', async () => {
     const [one, two] = [cluster.host(1), cluster.host(2)]
     await two.stop()
     expect(await hostsOf(two)).toContain('.lab.muster # muster0\n')

@@ -1,7 +1,7 @@
 import { it } from 'vitest'
 import { createSites } from '../../lab/machines/sites.ts'
 import { pathBetween } from '../../lab/machines/view.ts'
-import { createCluster, genesisOf, startAll, TIMEOUT_MS, untilReady, untilView } from './cluster.ts'
+import { createCluster, genesisOf, startAll, untilReady, untilView } from './cluster.ts'
 
 it('a machine that can connect only to port 443 takes part in bootstrap and the mesh', async (test) => {
   const sites = await createSites([
@@ -16,10 +16,10 @@ it('a machine that can connect only to port 443 takes part in bootstrap and the 
     discovery: { peers: [sites.addressOf(1), `${sites.addressOf(1)}:443`] },
     more: { listen: ['0.0.0.0', '0.0.0.0:443'] },
   })
-  test.onTestFinished(() => lab.destroy(), TIMEOUT_MS)
+  test.onTestFinished(() => lab.destroy())
   await startAll(lab.hosts)
   genesisOf(await untilReady(lab.hosts))
   await untilView(lab.hosts, 'it has paths to both', (view) =>
     [1, 2].every((other) => pathBetween(view, 3, other)?.path === 'relayed'),
   )
-}, 600_000)
+})

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { createSites } from '../../lab/machines/sites.ts'
 import { isFormed } from '../../lab/machines/view.ts'
-import { createCluster, genesisOf, startAll, TIMEOUT_MS, untilReady, untilView } from './cluster.ts'
+import { createCluster, genesisOf, startAll, untilReady, untilView } from './cluster.ts'
 
 it('one public site and two sites behind NAT form a cluster from one configured address', async (test) => {
   const sites = await createSites([
@@ -16,7 +16,7 @@ it('one public site and two sites behind NAT form a cluster from one configured 
     topology: sites,
     discovery: { peers: [sites.addressOf(1)] },
   })
-  test.onTestFinished(() => lab.destroy(), TIMEOUT_MS)
+  test.onTestFinished(() => lab.destroy())
   expect(host(2).address).toBe(host(3).address)
   await startAll(lab.hosts)
   const formed = await untilView(lab.hosts, 'one cluster', (view) => isFormed(view, 3))
@@ -25,4 +25,4 @@ it('one public site and two sites behind NAT form a cluster from one configured 
   await untilView(lab.hosts, 'direct paths in the mesh, also between the two NAT sites', (view) =>
     [...view.values()].every(({ nodes }) => nodes.every(({ path }) => path === 'direct' || path === 'self')),
   )
-}, 600_000)
+})

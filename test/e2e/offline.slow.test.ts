@@ -15,7 +15,6 @@ import {
   expectServes,
   logged,
   startAll,
-  TIMEOUT_MS,
   untilReady,
   untilView,
 } from './cluster.ts'
@@ -41,15 +40,13 @@ beforeAll(async () => {
   const download = { [ARCH]: await origin.publish(archive, `${RELEASE}.tar.gz`) }
   cluster.upWith('muster', { settings: { download } })
   for (const host of hosts) await host.exec(['mount', '--bind', '/dev/null', '/usr/bin/etcd'])
-}, TIMEOUT_MS)
+})
 afterAll(async () => {
   rmSync(scratch, { recursive: true })
   await cluster?.lab.destroy()
 })
 
-it('offline machines form their datastore with an etcd that one of them imports from a bundle', {
-  timeout: 2 * TIMEOUT_MS,
-}, async () => {
+it('offline machines form their datastore with an etcd that one of them imports from a bundle', async () => {
   const { lab } = cluster
   const made = await office.muster(['bundle', 'make', CONFIG_PATH, '--output', `${DISK_PATH}/site.tar`])
   expect(made.exitCode, made.stderr).toBe(0)

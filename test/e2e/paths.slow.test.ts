@@ -7,7 +7,6 @@ import {
   createCluster,
   startAll,
   statusOf,
-  TIMEOUT_MS,
   untilReady,
   untilSeen,
   untilView,
@@ -16,7 +15,7 @@ import {
 /** Each site's last machine. */
 const [FULL_CONE, DOUBLE, SYMMETRIC, TCP_ONLY] = [3, 4, 5, 6] as const
 
-describe('machines behind NAT routers', { timeout: 4 * TIMEOUT_MS }, () => {
+describe('machines behind NAT routers', () => {
   let sites: LabSites
   let cluster: Cluster
   beforeAll(async () => {
@@ -31,7 +30,7 @@ describe('machines behind NAT routers', { timeout: 4 * TIMEOUT_MS }, () => {
     cluster = await createCluster({ name: 'paths', hosts: 6, topology: sites, discovery })
     await startAll(cluster.lab.hosts)
     await untilReady(cluster.lab.hosts)
-  }, 2 * TIMEOUT_MS)
+  })
   afterAll(() => cluster.lab.destroy())
 
   it('have direct paths where their routers allow it, and relayed ones elsewhere', async () => {

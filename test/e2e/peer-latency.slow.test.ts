@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { createSites } from '../../lab/machines/sites.ts'
 import { pathBetween } from '../../lab/machines/view.ts'
-import { createCluster, startAll, TIMEOUT_MS, untilReady, untilView } from './cluster.ts'
+import { createCluster, startAll, untilReady, untilView } from './cluster.ts'
 
 it('two nearby sites report their direct latency, not the latency through a distant relay', async (test) => {
   const delayMs = 60
@@ -12,7 +12,7 @@ it('two nearby sites report their direct latency, not the latency through a dist
   ])
   const discovery = { peers: [sites.addressOf(1)] }
   const { lab } = await createCluster({ name: 'far', hosts: 3, topology: sites, discovery })
-  test.onTestFinished(() => lab.destroy(), TIMEOUT_MS)
+  test.onTestFinished(() => lab.destroy())
   await startAll(lab.hosts)
   await untilReady(lab.hosts)
   const view = await untilView(lab.hosts, 'the sites measure a low latency', (view) => {
@@ -20,7 +20,7 @@ it('two nearby sites report their direct latency, not the latency through a dist
     return path === 'direct' && rttMs !== undefined && rttMs < delayMs
   })
   expect(pathBetween(view, 2, 1)?.rttMs).toBeGreaterThan(2 * delayMs - 20)
-}, 600_000)
+})
 
 it('the high-latency machine among four is reported and stays an agent', async (test) => {
   const sites = await createSites([
@@ -34,7 +34,7 @@ it('the high-latency machine among four is reported and stays an agent', async (
     // A machine may join after bootstrap on a busy host, and such machines are not promoted by default.
     more: { promote: 'any' },
   })
-  test.onTestFinished(() => lab.destroy(), TIMEOUT_MS)
+  test.onTestFinished(() => lab.destroy())
   await startAll(lab.hosts)
   await untilReady(lab.hosts)
   const view = await untilView(lab.hosts, 'its high latency is reported', (seen) =>
@@ -49,7 +49,7 @@ it('the high-latency machine among four is reported and stays an agent', async (
     'server',
   ])
   expect(view.get(4)?.self.role).toBe('agent')
-}, 600_000)
+})
 
 it('etcd starts with a longer heartbeat interval if the servers have high latency between them', async (test) => {
   const apart = (machine: number) => ({ nat: null, delayMs: 40, machines: [machine] })
@@ -59,11 +59,11 @@ it('etcd starts with a longer heartbeat interval if the servers have high latenc
     ...{ name: 'pace', hosts: 3, topology: sites, discovery },
     distribution: 'etcd',
   })
-  test.onTestFinished(() => lab.destroy(), TIMEOUT_MS)
+  test.onTestFinished(() => lab.destroy())
   await startAll(lab.hosts)
   await untilReady(lab.hosts)
   for (const host of lab.hosts) {
     const { stdout } = await host.exec(['sh', '-c', 'tr "\\0" " " <"/proc/$(pgrep -xo etcd)/cmdline"'])
     expect(stdout).toContain('--heartbeat-interval=250 ')
   }
-}, 600_000)
+})

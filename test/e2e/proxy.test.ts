@@ -4,11 +4,11 @@ import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { outputOf } from '../../lab/machines/remote-site.ts'
 import { createCluster, TIMEOUT_MS, untilReady, untilSeen } from './cluster.ts'
 
-it('machines that can connect only to an HTTP proxy form a cluster through a rendezvous, and an operator reaches it the same way', {
-  timeout: 3 * TIMEOUT_MS,
-}, async ({ onTestFinished }) => {
+it('machines that can connect only to an HTTP proxy form a cluster through a rendezvous, and an operator reaches it the same way', async ({
+  onTestFinished,
+}) => {
   const cluster = await createCluster({ name: 'proxy', hosts: 4, expect: 2 })
-  onTestFinished(() => cluster.lab.destroy(), TIMEOUT_MS)
+  onTestFinished(() => cluster.lab.destroy())
   const [gateway, office, machines] = [cluster.host(1), cluster.host(2), [3, 4].map(cluster.host)]
   cluster.lab.share('tinyproxy.conf', 'Port 3128\nBasicAuth shop hunter2\nPidFile "/run/tinyproxy.pid"\n')
   gateway.spawn(['sh', '-c', `exec tinyproxy -d -c ${SHARED_PATH}/tinyproxy.conf > /dev/null`])

@@ -2,7 +2,7 @@
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { commonLeader } from '../../lab/machines/view.ts'
-import { type Cluster, createCluster, statusOf, TIMEOUT_MS, untilReady, untilView } from './cluster.ts'
+import { type Cluster, createCluster, statusOf, untilReady, untilView } from './cluster.ts'
 
 /** libp2p treats documentation ranges as private. No traffic leaves the lab. */
 const publicAddress = ({ index }: LabHost): string => `44.0.0.${index}`
@@ -21,7 +21,7 @@ beforeAll(async () => {
   const upArguments = cluster.upWith('public', { discovery })
   await Promise.all(hosts.map((host) => host.startDaemon({ upArguments })))
   await untilReady(hosts)
-}, TIMEOUT_MS)
+})
 afterAll(() => cluster.lab.destroy())
 
 it('machines exchange their public addresses, and keep a leader when the only configured peer fails', async () => {

@@ -53,7 +53,7 @@ beforeAll(async () => {
   await keys.put(live, await etcdOf(live), 'motto', 'one token')
   await muster(live, 'snapshot save last')
   expect(await muster(live, 'snapshot recover --yes', 1)).toContain('found no backup of an earlier cluster')
-}, TIMEOUT_MS)
+})
 afterAll(() => cluster.lab.destroy())
 
 it('a recovery drill restores the data, but does not use the shared address, bucket or webhook of the original', async () => {

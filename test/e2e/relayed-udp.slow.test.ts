@@ -4,15 +4,7 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { succeeded } from '../../lab/machines/host.ts'
 import { createSites, type LabSites } from '../../lab/machines/sites.ts'
 import { nodeOf, pathBetween } from '../../lab/machines/view.ts'
-import {
-  type Cluster,
-  createCluster,
-  startAll,
-  statusOf,
-  TIMEOUT_MS,
-  untilSeen,
-  untilView,
-} from './cluster.ts'
+import { type Cluster, createCluster, startAll, statusOf, untilSeen, untilView } from './cluster.ts'
 
 const [RELAY, ONE, OTHER] = [1, 2, 3] as const
 /**
@@ -37,7 +29,7 @@ const LEFT = ['muster-relay-7946', 'muster-muster0'].map(
   (name) => `table ip ${name} { chain in { type filter hook input priority 0; udp dport 7946 drop; }; }`,
 )
 
-describe('a relay machine', { timeout: 3 * TIMEOUT_MS }, () => {
+describe('a relay machine', () => {
   let sites: LabSites
   let cluster: Cluster
   beforeAll(async () => {

@@ -1,14 +1,14 @@
 import { expect, it } from 'vitest'
 import { type LabView, pathBetween } from '../../lab/machines/view.ts'
-import { createCluster, startAll, TIMEOUT_MS, untilReady, untilView } from './cluster.ts'
+import { createCluster, startAll, untilReady, untilView } from './cluster.ts'
 
 const MESH_PORT = 51_871
 
-it('a cluster forms its datastore over a relayed path, and switches to a direct path when possible', {
-  timeout: 3 * TIMEOUT_MS,
-}, async ({ onTestFinished }) => {
+it('a cluster forms its datastore over a relayed path, and switches to a direct path when possible', async ({
+  onTestFinished,
+}) => {
   const { lab, host } = await createCluster({ name: 'relayed', hosts: 3, distribution: 'etcd' })
-  onTestFinished(() => lab.destroy(), TIMEOUT_MS)
+  onTestFinished(() => lab.destroy())
   const [one, two] = [host(1), host(2)]
   const rules = `table inet wall {
     chain in { type filter hook input priority 0; ip saddr ${two.address} udp dport ${MESH_PORT} drop; }
@@ -39,11 +39,9 @@ it('a cluster forms its datastore over a relayed path, and switches to a direct 
   await untilReady(lab.hosts)
 })
 
-it('two machines that lose their direct path relay UDP through the third', {
-  timeout: 2 * TIMEOUT_MS,
-}, async ({ onTestFinished }) => {
+it('two machines that lose their direct path relay UDP through the third', async ({ onTestFinished }) => {
   const { lab, host } = await createCluster({ name: 'apart', hosts: 3 })
-  onTestFinished(() => lab.destroy(), TIMEOUT_MS)
+  onTestFinished(() => lab.destroy())
   await startAll(lab.hosts)
   const view = await untilReady(lab.hosts)
   const [one, two] = [host(1), host(2)]

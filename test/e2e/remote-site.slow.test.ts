@@ -14,7 +14,7 @@ import { admit } from '../../src/cli/image/access.ts'
 import { accessOf, FirstContext, saveRelayedContext } from '../../src/cli/image/first-context.ts'
 import { clusterIn } from '../../src/cli/image/serve.ts'
 import { readDiskConfig } from '../../src/config/image/disk-config.ts'
-import { createCluster, startAll, TIMEOUT_MS, untilReady, untilSeen } from './cluster.ts'
+import { createCluster, startAll, untilReady, untilSeen } from './cluster.ts'
 
 /**
  * Saves contexts with the code of `image build` and of `image serve`, in separate files. The lab's machines get the
@@ -35,13 +35,14 @@ async function prepareInOffice(lab: Lab) {
   return { built: built.contexts, served: served.contexts }
 }
 
-it('an operator reaches a site behind NAT through a rendezvous, and connection errors name the part that failed', {
-  timeout: 4 * TIMEOUT_MS,
-}, async ({ onTestFinished, annotate }) => {
+it('an operator reaches a site behind NAT through a rendezvous, and connection errors name the part that failed', async ({
+  onTestFinished,
+  annotate,
+}) => {
   const topology = await remoteSiteTopology(3)
   const cluster = await createCluster({ name: 'site', hosts: 3, topology, more: REMOTE_SITE_CONFIG })
   const { lab } = cluster
-  onTestFinished(() => lab.destroy(), TIMEOUT_MS)
+  onTestFinished(() => lab.destroy())
   const servers = [...lab.hosts]
   const site = await addOffice(lab)
   const shop = (...args: string[]) => site.muster(['--cluster', 'shop', ...args])

@@ -37,12 +37,10 @@ beforeAll(async () => {
   laptop = cluster.host(4)
   await startAll(members)
   await untilReady(members)
-}, 2 * TIMEOUT_MS)
+})
 afterAll(() => cluster.lab.destroy())
 
-it('remote access works through the life of an operator key, from creation to removal', {
-  timeout: 4 * TIMEOUT_MS,
-}, async () => {
+it('remote access works through the life of an operator key, from creation to removal', async () => {
   const [first, second] = members
   if (first === undefined || second === undefined) throw new Error('there are three')
   const [operator, guest] = [await newKey('boss.pem'), await newKey('guest.pem')]

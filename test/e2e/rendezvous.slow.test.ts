@@ -18,7 +18,6 @@ import {
   cachedProgram,
   createCluster,
   genesisOf,
-  TIMEOUT_MS,
   untilReady,
   untilSeen,
   untilView,
@@ -91,19 +90,17 @@ describe.each(Object.entries(PLACES))(
       await routed(cluster.lab, router, machines)
       const address = await served(router, await argv())
       upArguments = cluster.upWith('afar', { discovery: { mdns: true, rendezvous: [address] } })
-    }, TIMEOUT_MS)
+    })
     afterAll(() => cluster.lab.destroy())
 
-    it('form one cluster', { timeout: 2 * TIMEOUT_MS }, async () => {
+    it('form one cluster', async () => {
       await Promise.all(machines.map((host) => host.startDaemon({ upArguments })))
       genesisOf(await untilReady(machines))
     })
   },
 )
 
-it('three sites behind NAT form one cluster through a rendezvous', {
-  timeout: 4 * TIMEOUT_MS,
-}, async ({ onTestFinished }) => {
+it('three sites behind NAT form one cluster through a rendezvous', async ({ onTestFinished }) => {
   const [POINT, ONE, OTHER, SYMMETRIC] = [1, 2, 3, 4] as const
   const sites = await createSites([
     { nat: null, machines: [POINT] },
@@ -112,7 +109,7 @@ it('three sites behind NAT form one cluster through a rendezvous', {
     { nat: 'symmetric', machines: [SYMMETRIC] },
   ])
   const cluster = await createCluster({ name: 'homes', hosts: 4, expect: 3, topology: sites })
-  onTestFinished(() => cluster.lab.destroy(), TIMEOUT_MS)
+  onTestFinished(() => cluster.lab.destroy())
   const homes = [ONE, OTHER, SYMMETRIC].map(cluster.host)
   const address = await served(cluster.host(POINT), await rendezvousServer())
   const upArguments = cluster.upWith('homes', { discovery: { mdns: true, rendezvous: [address] } })
@@ -129,9 +126,9 @@ it('three sites behind NAT form one cluster through a rendezvous', {
   expect((await cluster.host(ONE).muster(['status'])).stdout).toMatch(/via a rendezvous, \d+ ms/)
 })
 
-it('two sites behind port-changing NATs connect directly using the ports that the rendezvous observes', {
-  timeout: 4 * TIMEOUT_MS,
-}, async ({ onTestFinished }) => {
+it('two sites behind port-changing NATs connect directly using the ports that the rendezvous observes', async ({
+  onTestFinished,
+}) => {
   const [POINT, ONE, OTHER] = [1, 2, 3] as const
   const sites = await createSites([
     { nat: null, machines: [POINT] },
@@ -139,7 +136,7 @@ it('two sites behind port-changing NATs connect directly using the ports that th
     { nat: 'port-changing', machines: [OTHER] },
   ])
   const cluster = await createCluster({ name: 'ports', hosts: 3, expect: 2, topology: sites })
-  onTestFinished(() => cluster.lab.destroy(), TIMEOUT_MS)
+  onTestFinished(() => cluster.lab.destroy())
   const homes = [ONE, OTHER].map(cluster.host)
   const address = await served(cluster.host(POINT), await rendezvousServer())
   const upArguments = cluster.upWith('ports', { discovery: { mdns: true, rendezvous: [address] } })

@@ -71,7 +71,7 @@ describe('a rollout of the operating system', () => {
     watch.start()
     const view = await untilReady(hosts, 3 * TIMEOUT_MS)
     servers = serversIn(hosts, view)
-  }, 4 * TIMEOUT_MS)
+  })
   afterAll(async () => {
     watch.stop()
     await machines.stop()

@@ -39,7 +39,7 @@ beforeAll(async () => {
   forbid('the secret of the token', parsed.secret.reveal())
   forbid('the key of the network', deriveKeys(parsed).psk.reveal())
   for (const host of lab.hosts) await forbidKeysOf(host)
-}, 600_000)
+})
 afterAll(() => lab.destroy())
 
 function forbid(what: string, secret: Uint8Array): void {

@@ -17,7 +17,6 @@ describe('a formed cluster', () => {
 
   it.for(['SIGTERM', 'SIGKILL'] as const)(
     'keeps serving while its daemons are stopped with %s, and they adopt the same etcd processes',
-    { timeout: 3 * TIMEOUT_MS },
     async (signal) => {
       const { hosts, formed, expectSame } = cluster()
       const pids = (): Promise<number[][]> => Promise.all(hosts.map((host) => host.processes('etcd')))
@@ -31,9 +30,7 @@ describe('a formed cluster', () => {
     },
   )
 
-  it('restarts etcd from local state after a total power loss, and recovers with two of three servers', {
-    timeout: 4 * TIMEOUT_MS,
-  }, async () => {
+  it('restarts etcd from local state after a total power loss, and recovers with two of three servers', async () => {
     const { lab, hosts, formed, expectSame } = cluster()
     await Promise.all(hosts.map((host) => lab.powerOff(host)))
     const [first, second, third] = hosts

@@ -1,14 +1,7 @@
 // @module-tag root
 import { describe, expect, it } from 'vitest'
 import { commonLeader, leaderHost } from '../../lab/machines/view.ts'
-import {
-  expectBootstrappedOnce,
-  expectServes,
-  genesisOf,
-  TIMEOUT_MS,
-  untilReady,
-  untilView,
-} from './cluster.ts'
+import { expectBootstrappedOnce, expectServes, genesisOf, untilReady, untilView } from './cluster.ts'
 import { formedCluster } from './formed.ts'
 
 describe('a formed cluster', () => {
@@ -17,9 +10,7 @@ describe('a formed cluster', () => {
   it('has exactly one genesis and one datastore', () =>
     expectBootstrappedOnce(cluster().hosts, cluster().formed))
 
-  it('elects a new leader when the leader loses power, keeps serving, and readmits that machine', {
-    timeout: 3 * TIMEOUT_MS,
-  }, async () => {
+  it('elects a new leader when the leader loses power, keeps serving, and readmits that machine', async () => {
     const { lab, hosts, formed, expectSame } = cluster()
     const before = await untilView(hosts, 'a leader', (view) => leaderHost(view) !== null)
     const dead = hosts.find((host) => host.index === leaderHost(before))

@@ -13,9 +13,9 @@ vi.mock('../../../../src/host/distribution/timing.ts', async (original) => ({
   POLL_BLOCKED_MS: 500,
 }))
 
-describe('etcd members', { timeout: 120_000 }, formationContract)
+describe('etcd members', formationContract)
 
-describe.concurrent('on a single etcd machine,', { timeout: 120_000 }, () => {
+describe.concurrent('on a single etcd machine,', () => {
   const lab = new EtcdLab()
   let machines = 0
   afterAll(() => lab.close())

@@ -20,7 +20,7 @@ import {
   WITHOUT_TUN,
 } from './meshes.ts'
 
-describe.concurrent('in the WireGuard mesh,', { timeout: 400_000 }, () => {
+describe.concurrent('in the WireGuard mesh,', () => {
   describe('peers', () => {
     it('on three hosts all reach each other', async ({ lab }) => {
       const hosts = await meshOf(lab, 3)

@@ -17,7 +17,7 @@ import {
   WAIT,
 } from './meshes.ts'
 
-describe.concurrent('in the WireGuard mesh,', { timeout: 400_000 }, () => {
+describe.concurrent('in the WireGuard mesh,', () => {
   describe('peers', () => {
     it('reach each other, with nothing but encrypted packets on the wire', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)

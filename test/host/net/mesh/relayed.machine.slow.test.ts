@@ -22,7 +22,7 @@ const it = test.extend<{ lab: MeshLab }>({
   },
 })
 
-describe('two machines with UDP blocked between them', { timeout: 300_000 }, () => {
+describe('two machines with UDP blocked between them', () => {
   it('use a relayed path, and switch to a direct path once UDP is allowed', async ({ lab }) => {
     const [a, b] = await pair(lab)
     await blockUdp(a)
@@ -83,65 +83,61 @@ describe('two machines with UDP blocked between them', { timeout: 300_000 }, () 
   })
 })
 
-describe.for(['lan', 'lan6'] as const)(
-  'two machines relayed by a third over %s',
-  { timeout: 300_000 },
-  (by) => {
-    /** @param prepare changes the first host before its daemon starts */
-    const meet = async (
-      lab: MeshLab,
-      prepare: (host: MeshHost) => Promise<void>,
-    ): Promise<[MeshHost, MeshHost, MeshHost]> => {
-      const [a, b] = await pair(lab)
-      await prepare(a)
-      const relay = lab.host(3, await identity())
-      for (const host of [a, b]) {
-        const other = host === a ? b : a
-        await host.exec(`nft 'table inet wall { chain in { type filter hook input priority 0;
+describe.for(['lan', 'lan6'] as const)('two machines relayed by a third over %s', (by) => {
+  /** @param prepare changes the first host before its daemon starts */
+  const meet = async (
+    lab: MeshLab,
+    prepare: (host: MeshHost) => Promise<void>,
+  ): Promise<[MeshHost, MeshHost, MeshHost]> => {
+    const [a, b] = await pair(lab)
+    await prepare(a)
+    const relay = lab.host(3, await identity())
+    for (const host of [a, b]) {
+      const other = host === a ? b : a
+      await host.exec(`nft 'table inet wall { chain in { type filter hook input priority 0;
         ip saddr ${other.lan} drop; ip6 saddr ${other.lan6} drop; }; }'`)
-      }
-      startOne(relay, [])
-      for (const [host, other] of [
-        [a, b],
-        [b, a],
-      ] as const) {
-        host.start()
-        host.join([relay], by)
-        host.apply([other.peer()])
-      }
-      await path(a, b, 'relayed')
-      await path(b, a, 'relayed')
-      return [a, b, relay]
     }
-    /** A full packet has 1,420 bytes, of which 28 are headers. */
-    const isFullAnswered = (from: MeshHost, to: MeshHost): Promise<boolean> =>
-      from.exec(`ping -c 1 -W 1 -s 1392 ${to.mesh}`).then(
-        () => true,
-        () => false,
-      )
+    startOne(relay, [])
+    for (const [host, other] of [
+      [a, b],
+      [b, a],
+    ] as const) {
+      host.start()
+      host.join([relay], by)
+      host.apply([other.peer()])
+    }
+    await path(a, b, 'relayed')
+    await path(b, a, 'relayed')
+    return [a, b, relay]
+  }
+  /** A full packet has 1,420 bytes, of which 28 are headers. */
+  const isFullAnswered = (from: MeshHost, to: MeshHost): Promise<boolean> =>
+    from.exec(`ping -c 1 -W 1 -s 1392 ${to.mesh}`).then(
+      () => true,
+      () => false,
+    )
 
-    it('exchange full-size packets over an MTU of 1400, and lower the MTU if fragments are dropped', async ({
-      lab,
-    }) => {
-      const [a, b, relay] = await meet(lab, async (host) => {
-        await host.exec(`nft 'add table inet line; add chain inet line in { type filter hook input priority 0; }'
+  it('exchange full-size packets over an MTU of 1400, and lower the MTU if fragments are dropped', async ({
+    lab,
+  }) => {
+    const [a, b, relay] = await meet(lab, async (host) => {
+      await host.exec(`nft 'add table inet line; add chain inet line in { type filter hook input priority 0; }'
           nft add rule inet line in iifname eth0 meta l4proto udp meta length gt 1400 drop`)
-      })
-      // Set the path MTU, as an ICMP message from a router would.
-      await relay.exec(`ip route replace ${b[by]} dev eth0 mtu 1400`)
-      await b.exec('ip link set eth0 mtu 1400')
-      // Until UDP relaying starts, traffic uses TCP, which carries packets of any size.
-      await vi.waitFor(() => {
-        expect([a, b].map((host) => host.facts().peers[0]?.relay?.udp)).toEqual([true, true])
-      }, WAIT)
-      const routeTo = (from: MeshHost, to: MeshHost): Promise<string> => from.exec(`ip route get ${to.mesh}`)
-      await vi.waitFor(async () => expect(await routeTo(b, a)).toContain('mtu'), WAIT)
-      await vi.waitFor(async () => expect(await isFullAnswered(a, b)).toBe(true), WAIT)
-      await vi.waitFor(async () => expect(await isFullAnswered(b, a)).toBe(true), WAIT)
-      expect(await routeTo(a, b)).not.toContain('mtu')
     })
-  },
-)
+    // Set the path MTU, as an ICMP message from a router would.
+    await relay.exec(`ip route replace ${b[by]} dev eth0 mtu 1400`)
+    await b.exec('ip link set eth0 mtu 1400')
+    // Until UDP relaying starts, traffic uses TCP, which carries packets of any size.
+    await vi.waitFor(() => {
+      expect([a, b].map((host) => host.facts().peers[0]?.relay?.udp)).toEqual([true, true])
+    }, WAIT)
+    const routeTo = (from: MeshHost, to: MeshHost): Promise<string> => from.exec(`ip route get ${to.mesh}`)
+    await vi.waitFor(async () => expect(await routeTo(b, a)).toContain('mtu'), WAIT)
+    await vi.waitFor(async () => expect(await isFullAnswered(a, b)).toBe(true), WAIT)
+    await vi.waitFor(async () => expect(await isFullAnswered(b, a)).toBe(true), WAIT)
+    expect(await routeTo(a, b)).not.toContain('mtu')
+  })
+})
 
 it('an active direct path lowers its MTU when the link starts to drop large packets', async ({ lab }) => {
   const [a, b] = await pair(lab)
@@ -159,7 +155,7 @@ it('an active direct path lowers its MTU when the link starts to drop large pack
   await expect(sendFull()).rejects.toThrow()
   await vi.waitFor(sendFull, WAIT)
   expect(await a.exec(`ip route get ${b.mesh}`)).toContain('mtu 1280')
-}, 300_000)
+})
 
 /**
  * Sends ten numbers per second over one TCP connection through the mesh. `to` echoes them, and the result counts

@@ -10,7 +10,7 @@ import { bytes, freePort, makePeers, newKey } from './peers.ts'
 /** A generous timeout. It is not a performance requirement. */
 const SOON = { timeout: 120_000, interval: 20 }
 
-describe.concurrent('in the p2p network,', { timeout: 120_000 }, () => {
+describe.concurrent('in the p2p network,', () => {
   it('messages to an unknown peer are queued up to a limit, then expire without an error', async ({
     onTestFinished,
   }) => {
@@ -166,9 +166,9 @@ describe.concurrent('in the p2p network,', { timeout: 120_000 }, () => {
     },
   )
 
-  it('one dead connection triggers the prompt detection of other dead, idle connections', {
-    timeout: 300_000,
-  }, async ({ onTestFinished }) => {
+  it('one dead connection triggers the prompt detection of other dead, idle connections', async ({
+    onTestFinished,
+  }) => {
     const agents = makeAgents()
     onTestFinished(() => agents.end())
     const peers = makePeers()

@@ -14,20 +14,18 @@ async function untilMet([one, other]: readonly [AgentHost, AgentHost]): Promise<
   await vi.waitFor(() => expect(one.agent.connected()).toEqual([other.agent.id()]), SOON)
 }
 
-it('machines with only public addresses find each other through mDNS', { timeout: 300_000 }, async () => {
+it('machines with only public addresses find each other through mDNS', async () => {
   // libp2p treats documentation ranges as private. No traffic leaves the switch.
   const host = () => agents.host({ network: '44.0.0', token: 11 })
   await untilMet([await host(), await host()])
 })
 
-it('machines without DHCP find each other through mDNS on link-local addresses', {
-  timeout: 300_000,
-}, async () => {
+it('machines without DHCP find each other through mDNS on link-local addresses', async () => {
   const host = () => agents.host({ network: '169.254.7', token: 14 })
   await untilMet([await host(), await host()])
 })
 
-describe('a machine with IPv6 only', { timeout: 300_000 }, () => {
+describe('a machine with IPv6 only', () => {
   const withIpv6 = async (token: number): Promise<AgentHost> => {
     const host = await agents.host({ token, listen: ['0.0.0.0:7946', '[::]:7946'] })
     host.exec(`ip address add fd78::${host.ip.split('.').at(-1)}/64 dev eth0 nodad`)
@@ -48,9 +46,7 @@ describe('a machine with IPv6 only', { timeout: 300_000 }, () => {
   })
 })
 
-it('machines find each other on a LAN without a route for multicast', {
-  timeout: 300_000,
-}, async () => {
+it('machines find each other on a LAN without a route for multicast', async () => {
   const host = () => agents.host({ hasRoute: false, token: 12 })
   const [routeless, elsewhere] = [await host(), await host()]
   elsewhere.exec('ip link add uplink type veth peer name provider')
@@ -61,9 +57,7 @@ it('machines find each other on a LAN without a route for multicast', {
   await untilMet([routeless, elsewhere])
 })
 
-it('mDNS discovers a machine that receives no multicast packets', {
-  timeout: 300_000,
-}, async () => {
+it('mDNS discovers a machine that receives no multicast packets', async () => {
   const deaf = await agents.host({ token: 13 })
   deaf.exec(`nft 'add table ip t; add chain ip t c { type filter hook input priority 0; }'`)
   deaf.exec(`nft 'add rule ip t c ip daddr 224.0.0.0/4 drop'`)

@@ -13,7 +13,7 @@ beforeAll(async () => {
   ours = [await agents.host(), await agents.host(), await agents.host()]
   foreign = await agents.host({ token: 8 })
   await Promise.all([...ours, foreign].map(({ agent }) => agent.start()))
-}, 180_000)
+})
 afterAll(() => agents.end())
 
 const others = (host: AgentHost) =>
@@ -22,7 +22,7 @@ const others = (host: AgentHost) =>
     .map(({ agent }) => agent.id())
     .sort()
 
-describe('with mDNS discovery,', { timeout: 300_000 }, () => {
+describe('with mDNS discovery,', () => {
   it('three hosts that start together find each other', async () => {
     for (const host of ours) {
       await vi.waitFor(() => expect(host.agent.connected()).toEqual(others(host)), SOON)

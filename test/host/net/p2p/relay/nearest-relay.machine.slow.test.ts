@@ -31,9 +31,7 @@ describe('two peers that accept no inbound connections', () => {
     )
   })
 
-  it('switch to a lower-latency relay that appears later', { timeout: 360_000 }, async ({
-    onTestFinished,
-  }) => {
+  it('switch to a lower-latency relay that appears later', async ({ onTestFinished }) => {
     const [far, near] = [await peers.start(), await peers.start()]
     const line = await delayedLink(Number(far.address.split(':')[1]), 100)
     onTestFinished(() => line.close())
