@@ -1,6 +1,6 @@
 /** TCP proxies on loopback that imitate a busy or a distant machine. */
-import { once } from 'node:events'
-import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
+import { connect, createServer, type Socket } from 'node:net'
+import { listenOnLoopback } from '../lab/machines/free-port.ts'
 
 export interface SlowLink {
   readonly port: number
@@ -38,10 +38,9 @@ async function openLink(to: number, join: (near: Socket, far: Socket) => void): 
     }
     join(near, far)
   })
-  server.listen(0, '127.0.0.1')
-  await once(server, 'listening')
+  const port = await listenOnLoopback(server)
   return {
-    port: (server.address() as AddressInfo).port,
+    port,
     close: () => {
       server.close()
       for (const socket of sockets) socket.destroy()

@@ -1,8 +1,8 @@
-import { once } from 'node:events'
 import { chmodSync, readFileSync, statSync, writeFileSync } from 'node:fs'
-import { type AddressInfo, connect, createServer } from 'node:net'
+import { connect, createServer } from 'node:net'
 import { describe, expect, it } from 'vitest'
 import { stringify } from 'yaml'
+import { listenOnLoopback } from '../../lab/machines/free-port.ts'
 import { digest } from '../../src/core/base/ids.ts'
 import type { RecoverySurvey } from '../../src/core/generations/survey.ts'
 import { eventually } from '../eventually.ts'
@@ -79,9 +79,8 @@ describe('the CLI with a remote cluster', () => {
 
   it('tries the next address if one does not respond, and saves the address that worked', async () => {
     const { type, member, contexts } = await met()
-    const unreachable = createServer().listen(0, '127.0.0.1')
-    await once(unreachable, 'listening')
-    const { port } = unreachable.address() as AddressInfo
+    const unreachable = createServer()
+    const port = await listenOnLoopback(unreachable)
     const text = readFileSync(contexts, 'utf8')
     writeFileSync(
       contexts,
@@ -153,9 +152,8 @@ describe('the CLI with a remote cluster', () => {
       const behind = connect(Number(address.split(':')[1]), '127.0.0.1')
       for (const end of [socket, behind]) end.on('error', () => undefined)
       socket.pipe(behind).pipe(socket)
-    }).listen(0, '127.0.0.1')
-    await once(balancer, 'listening')
-    const { port } = balancer.address() as AddressInfo
+    })
+    const port = await listenOnLoopback(balancer)
     writeFileSync(contexts, contextOf(key.file, [`127.0.0.1:${port}`], [member, other]))
     const recover = ['--cluster', 'shop', 'recover', '--yes']
     expect((await type(recover)).stderr).toBe('')

@@ -14,10 +14,10 @@ export interface DaemonFixture {
   stop(): Promise<void>
 }
 
-/** Sets up a fake daemon for every test in the file. The daemon responds once a test starts it. */
-export function useDaemon(): () => DaemonFixture {
+/** Sets up a fake daemon for every test in the file. The daemon responds once it is started. */
+export function useDaemon({ isStarted = false } = {}): () => DaemonFixture {
   let lab: DaemonFixture | null = null
-  beforeEach(async ({ onTestFinished }) => {
+  beforeEach(async () => {
     const directory = testDirectory()
     const socket = join(directory, 'muster.sock')
     const daemon = new FakeDaemon()
@@ -34,6 +34,7 @@ export function useDaemon(): () => DaemonFixture {
         server = null
       },
     }
+    if (isStarted) await lab.start()
   })
   afterEach(() => lab?.stop())
   return () => {

@@ -4,6 +4,7 @@ import { utimesSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { dirname, join } from 'node:path'
 import { describe, expect, it } from 'vitest'
+import { listenOnLoopback } from '../../lab/machines/free-port.ts'
 import { readyStatus } from '../host/api/fixtures.ts'
 import { useDaemon } from './daemon.ts'
 import { type CommandResult, documentOf, run } from './run.ts'
@@ -44,10 +45,8 @@ describe('muster doctor', () => {
   })
 
   it('tests connectivity to the configured peers', async () => {
-    const server = createServer().listen(0, '127.0.0.1')
-    await once(server, 'listening')
-    const address = server.address()
-    const port = typeof address === 'object' ? address?.port : 0
+    const server = createServer()
+    const port = await listenOnLoopback(server)
     const { code, stdout } = await doctor([
       'vpn: { mode: none }',
       `discovery: { peers: ["127.0.0.1:${port}"] }`,
@@ -79,10 +78,8 @@ describe('muster doctor', () => {
   })
 
   it('reports that the daemon’s TCP port is in use', async () => {
-    const server = createServer().listen(0, '127.0.0.1')
-    await once(server, 'listening')
-    const address = server.address()
-    const port = typeof address === 'object' ? address?.port : 0
+    const server = createServer()
+    const port = await listenOnLoopback(server)
     const { code, stdout } = await doctor(['vpn: { mode: none }', `listen: ["127.0.0.1:${port}"]`])
     server.close()
     expect(code).toBe(1)

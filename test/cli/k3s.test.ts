@@ -1,5 +1,6 @@
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
+import { CLUSTER } from '../../sim/engine/defaults.ts'
 import type { ClusterSettings } from '../../src/core/base/settings.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { no } from '../../src/core/plan/commands.ts'
@@ -11,18 +12,7 @@ import { useDaemon } from './daemon.ts'
 import { type CommandResult, run } from './run.ts'
 
 const lab = useDaemon()
-const settings: ClusterSettings = {
-  servers: 'auto',
-  admission: 'open',
-  promote: 'founders',
-  replaceAfterMs: 900_000,
-  operators: [],
-  maxNodes: 1_000,
-  vpnMode: 'wireguard',
-  vpnCidr: '10.86.0.0/16',
-  distribution: 'k3s',
-  k3s: plainKubernetes(),
-}
+const settings: ClusterSettings = { ...CLUSTER, maxNodes: 1_000, distribution: 'k3s', k3s: plainKubernetes() }
 
 async function muster(...words: readonly string[]): Promise<CommandResult> {
   lab().daemon.planSettings ??= { index: 4, settings }

@@ -1,6 +1,7 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
+import { CLUSTER } from '../../sim/engine/defaults.ts'
 import { digest, nodeId } from '../../src/core/base/ids.ts'
 import { deriveKeys, encodeToken, makeToken, pinToken, rotatedToken } from '../../src/core/base/token.ts'
 import type { HistoryEntry } from '../../src/core/status/status.ts'
@@ -8,7 +9,7 @@ import { historyOfThree, node, readyStatus } from '../host/api/fixtures.ts'
 import { useDaemon } from './daemon.ts'
 import { documentOf, run } from './run.ts'
 
-const lab = useDaemon()
+const lab = useDaemon({ isStarted: true })
 const at = (...words: string[]): string[] => [...words, '--socket', lab().socket]
 
 describe('muster node', () => {
@@ -30,7 +31,6 @@ describe('muster node', () => {
     ],
     [['rollout', 'abort', '--os'], { verb: 'rollout', to: 'abort', kind: 'os' }],
   ])('sends the matching command and --why to the daemon for %j', async (words, command) => {
-    await lab().start()
     const ran = await run(at(...words, '--why', 'a new shop'))
     expect(ran).toEqual({ code: 0, stdout: 'done\n', stderr: '' })
     expect(lab().daemon.orders).toEqual([
@@ -42,7 +42,6 @@ describe('muster node', () => {
     '%s warns about encrypted disks before it changes anything',
     async (action, ...more) => {
       lab().daemon.departureWarnings = ({ leaving }) => ({ warnings: [`unprotected without ${leaving}`] })
-      await lab().start()
       const words = at('node', action, 'rack-1', ...more)
       const warning = `unprotected without ${node(0).id}`
       expect((await run(words, { isInteractive: true, stdin: 'n\n' })).stderr).toContain(warning)
@@ -55,7 +54,6 @@ describe('muster node', () => {
   )
 
   it('exits with 1 and prints the hint if the daemon refuses', async () => {
-    await lab().start()
     lab().daemon.answer = {
       ok: false,
       message: 'rack-9 is not known',
@@ -71,7 +69,6 @@ describe('muster node', () => {
   })
 
   it.each([['remove'], ['revoke'], ['demote']])('%s requires --yes when it cannot prompt', async (action) => {
-    await lab().start()
     const { code, stderr } = await run(at('node', action, 'rack-1'))
     expect(code).toBe(2)
     expect(stderr).toContain('add --yes')
@@ -79,7 +76,6 @@ describe('muster node', () => {
   })
 
   it('reports an unknown machine before it prompts', async () => {
-    await lab().start()
     for (const words of [
       ['demote', 'nuc-x'],
       ['replace', 'rack-1', 'nuc-x'],
@@ -102,7 +98,6 @@ describe('muster node', () => {
   })
 
   it('promote prompts for a high-latency machine, but only in an interactive terminal', async () => {
-    await lab().start()
     const status = readyStatus()
     const far = node(3, { role: 'agent', rttMs: 170 })
     lab().daemon.become({ ...status, nodes: [...status.nodes.slice(0, 3), far] })
@@ -118,7 +113,6 @@ describe('muster node', () => {
   })
 
   it('rejects a blank or overlong --why', async () => {
-    await lab().start()
     for (const [why, message] of [
       ['', '--why is blank'],
       ['   ', '--why is blank'],
@@ -131,6 +125,7 @@ describe('muster node', () => {
   })
 
   it('exits with 3 without a daemon', async () => {
+    await lab().stop()
     expect((await run(at('node', 'promote', 'rack-4'))).code).toBe(3)
     expect((await run(at('node', 'remove', 'rack-4', '--yes'))).code).toBe(3)
   })
@@ -138,7 +133,6 @@ describe('muster node', () => {
 
 it('`muster node list` shows members and pending machines', async () => {
   const waiting = node(3, { role: 'pending', address: null, stage: null })
-  await lab().start()
   const status = readyStatus()
   lab().daemon.become({ ...status, nodes: [...status.nodes, waiting] })
   const { stdout } = await run(at('node', 'list'))
@@ -153,7 +147,6 @@ describe('muster lock', () => {
   const act = { kind: 'join', node: 'rack-2', attempt: 5, ageMs: 65_000, by: null }
 
   it('lists the held disruption lock, and breaks it by number', async () => {
-    await lab().start()
     lab().daemon.become({ ...readyStatus(), act })
     expect((await run(at('act', 'list'))).stdout).toMatch(/^5: join on rack-2, for /)
     expect((await run(at('act', 'break', '--yes'))).code).toBe(0)
@@ -162,14 +155,12 @@ describe('muster lock', () => {
   })
 
   it('shows a settings change as "reconfigure", and keeps the kind "upgrade" in JSON', async () => {
-    await lab().start()
     lab().daemon.become({ ...readyStatus(), act: { ...act, kind: 'upgrade' } })
     expect((await run(at('act', 'list'))).stdout).toMatch(/^5: reconfigure on rack-2, for /)
     expect(JSON.parse((await run(at('act', 'list', '--json'))).stdout).acts[0].kind).toBe('upgrade')
   })
 
   it('lists agents’ OS rollout steps, and breaks the step with the given number', async () => {
-    await lab().start()
     const turns = [6, 7].map((attempt) => ({ ...act, kind: 'reboot', node: `rack-${attempt}`, attempt }))
     lab().daemon.become({ ...readyStatus(), turns })
     expect((await run(at('act', 'list'))).stdout).toMatch(/^6: reboot on rack-6, .*\n7: reboot on rack-7,/)
@@ -181,7 +172,6 @@ describe('muster lock', () => {
   })
 
   it('reports that no disruption lock is held', async () => {
-    await lab().start()
     expect((await run(at('act', 'list'))).stdout).toMatch(/^no disruption lock is held.*\n$/)
     expect((await run(at('act', 'break', '--yes'))).code).toBe(1)
   })
@@ -195,24 +185,12 @@ describe('muster config apply', () => {
     writeFileSync(path, `muster:\n  ${token}\n  distribution: {kind: etcd}\n${more}`, { mode: 0o600 })
     return path
   }
-  const settings = {
-    servers: 'auto',
-    admission: 'open',
-    promote: 'founders',
-    replaceAfterMs: 900_000,
-    operators: [],
-    maxNodes: 1_000,
-    vpnMode: 'wireguard',
-    vpnCidr: '10.86.0.0/16',
-    distribution: 'etcd',
-    k3s: null,
-  } as const
+  const settings = { ...CLUSTER, maxNodes: 1_000, distribution: 'etcd' } as const
 
   const { networkId } = deriveKeys(own)
   const id = digest('a'.repeat(64))
   const otherSecret = new Uint8Array(32).fill(8)
   const applyWith = async (token: string) => {
-    await lab().start()
     const { daemon } = lab()
     daemon.planSettings = { index: 4, settings }
     daemon.current = { ...daemon.current, cluster: { ...daemon.current.cluster, id, networkId } }
@@ -246,7 +224,6 @@ describe('muster config apply', () => {
   })
 
   it('keeps the operator keys unless the file sets them', async () => {
-    await lab().start()
     const keys = [nodeId('12D3KooWSUVJDGZoXiYxRE4TbNL2Q5mi6S1mSK2Yc4KHd22gQnMe')]
     lab().daemon.planSettings = { index: 4, settings: { ...settings, operators: keys } }
     const changes = async (more: string) =>
@@ -256,7 +233,6 @@ describe('muster config apply', () => {
   })
 
   it('previews the changes with --dry-run, and then applies exactly those', async () => {
-    await lab().start()
     lab().daemon.planSettings = { index: 4, settings }
     const path = file('  admission: approve\n')
     expect((await run(at('config', 'apply', '--dry-run', path))).stdout).toBe('  admission: open → approve\n')
@@ -275,7 +251,6 @@ describe('muster config apply', () => {
   })
 
   it('shows which settings are reset to their default because no file sets them', async () => {
-    await lab().start()
     lab().daemon.planSettings = { index: 4, settings: { ...settings, admission: 'approve', maxNodes: 9 } }
     const { stdout } = await run(at('config', 'apply', '--dry-run', file('  max_nodes: 1000\n')))
     expect(stdout).toBe(
@@ -284,7 +259,6 @@ describe('muster config apply', () => {
   })
 
   it('has nothing to change for the output of `config print --plan`', async () => {
-    await lab().start()
     lab().daemon.planSettings = { index: 4, settings: { ...settings, admission: 'approve', servers: 3 } }
     const own = file('')
     const printed = await run(at('config', 'print', '--plan', '--config', own))
@@ -294,7 +268,6 @@ describe('muster config apply', () => {
   })
 
   it('sends no command if the cluster already has these settings', async () => {
-    await lab().start()
     lab().daemon.planSettings = { index: 4, settings }
     expect((await run(at('config', 'apply', file('')))).stdout).toMatch(/nothing to change/)
     expect(
@@ -305,7 +278,6 @@ describe('muster config apply', () => {
   })
 
   it('does not require local copies of files that only the machines need', async () => {
-    await lab().start()
     lab().daemon.planSettings = { index: 4, settings }
     const events = '  events: {webhook: "https://alerts.example.org/x", key_file: /etc/muster/webhook-key}\n'
     const path = file(`  admission: approve\n${events}`)
@@ -313,7 +285,6 @@ describe('muster config apply', () => {
   })
 
   it('exits with 2 for an invalid file', async () => {
-    await lab().start()
     lab().daemon.planSettings = { index: 4, settings }
     const { code, stderr } = await run(at('config', 'apply', '--yes', file('  admision: approve\n')))
     expect(code).toBe(2)
@@ -321,7 +292,6 @@ describe('muster config apply', () => {
   })
 
   it('exits with 1 before the cluster has formed', async () => {
-    await lab().start()
     expect((await run(at('config', 'apply', '--yes', file('')))).code).toBe(1)
   })
 })

@@ -4,6 +4,7 @@ import { generateKeyPairSync } from 'node:crypto'
 import { join } from 'node:path'
 import { afterEach } from 'vitest'
 import { freePort } from '../../lab/machines/free-port.ts'
+import { CLUSTER } from '../../sim/engine/defaults.ts'
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { AuthorizedKeys, ClusterSettings } from '../../src/core/base/settings.ts'
 import type { KeyCredentials } from '../../src/host/api/remote/certificate.ts'
@@ -15,18 +16,7 @@ import { eventually } from '../eventually.ts'
 import { FakeDaemon, readyStatus } from '../host/api/fixtures.ts'
 import { type CliRunOptions, type CommandResult, documentOf, run } from './run.ts'
 
-const SETTINGS: ClusterSettings = {
-  servers: 'auto',
-  admission: 'open',
-  promote: 'founders',
-  replaceAfterMs: 0,
-  operators: [],
-  maxNodes: 10,
-  vpnMode: 'wireguard',
-  vpnCidr: '10.86.0.0/16',
-  distribution: 'etcd',
-  k3s: null,
-}
+const SETTINGS: ClusterSettings = { ...CLUSTER, replaceAfterMs: 0, maxNodes: 10, distribution: 'etcd' }
 
 export interface RemoteMember {
   readonly id: NodeId

@@ -7,7 +7,7 @@ import { readyStatus } from '../host/api/fixtures.ts'
 import { useDaemon } from './daemon.ts'
 import { run, Screen } from './run.ts'
 
-const lab = useDaemon()
+const lab = useDaemon({ isStarted: true })
 const status = (...words: string[]): string[] => ['rollout', 'status', ...words, '--socket', lab().socket]
 
 const running: StatusRollout = {
@@ -79,7 +79,6 @@ rack-2  agent   skipped  has no A/B slots that muster knows
 
 describe('muster rollout status --os', () => {
   it('shows the OS rollout even while a settings rollout is in progress', async () => {
-    await lab().start()
     const settings: StatusRollout = { ...running, kind: 'distribution', target: 'v1.31.0+k3s1' }
     lab().daemon.current = { ...readyStatus(), rollout: settings, beside: { ...running, state: 'halted' } }
     expect((await run(status())).stdout).toContain('rollout 3 to v1.31.0+k3s1: running')
@@ -97,7 +96,6 @@ describe('muster rollout limit', () => {
   const limit = (...words: string[]) => run(['rollout', 'limit', ...words, '--socket', lab().socket])
 
   it('changes only the given limits', async () => {
-    await lab().start()
     const { code, stderr } = await limit('--no-window', '--max-unavailable', '3', '--health-deadline', '5m')
     expect(stderr).toBe('')
     expect(code).toBe(0)
@@ -119,7 +117,6 @@ describe('muster rollout limit', () => {
 
 describe('muster rollout status --watch', () => {
   it('redraws on every change, and exits when the rollout is done', async () => {
-    await lab().start()
     lab().daemon.current = withRollout({})
     const stdout = new Screen()
     const watching = run(status('--watch'), { stdout })
@@ -133,7 +130,6 @@ describe('muster rollout status --watch', () => {
   const act = { kind: 'reboot', node: 'rack-2', attempt: 4, ageMs: 12_000, by: null }
 
   it('exits with 1 on a halt, even while a lost machine holds the disruption lock', async () => {
-    await lab().start()
     lab().daemon.current = { ...withRollout({ state: 'halted', reason: 'rack-2: silent' }), act }
     const { code, stdout, stderr } = await run(status('--watch'))
     expect(code).toBe(1)
@@ -145,7 +141,6 @@ describe('muster rollout status --watch', () => {
     ['server', { act }],
     ['agent', { turns: [act] }],
   ])('exits with 1 after an abort, once no reachable %s is mid-step', async (_, way) => {
-    await lab().start()
     const failingRequests = (lastSeenMs: number, reason: string | null): StatusDocument => ({
       ...withRollout({ state: 'aborted', reason }),
       ...way,

@@ -4,7 +4,7 @@ import { node } from '../host/api/fixtures.ts'
 import { useDaemon } from './daemon.ts'
 import { run } from './run.ts'
 
-const lab = useDaemon()
+const lab = useDaemon({ isStarted: true })
 const at = (...words: string[]): string[] => ['node', ...words, '--yes', '--socket', lab().socket]
 const BUSY = no('another server is leaving', 'wait', true)
 
@@ -13,14 +13,12 @@ it.each([
   ['promote', 'the machine that now has the name', 'rack-1'],
 ])('`node %s` waits while the cluster is busy, and then applies to %s', async (verb, _, target) => {
   const order = vi.spyOn(lab().daemon, 'order').mockResolvedValueOnce(BUSY).mockResolvedValue(yes('done'))
-  await lab().start()
   const stderr = 'Waiting (at most 5 min): another server is leaving\n'
   expect(await run(at(verb, 'rack-1'))).toEqual({ code: 0, stdout: 'done\n', stderr })
   expect(order.mock.lastCall?.[0]).toEqual({ verb, node: target })
 })
 
 it('`node demote` exits with 1 and the reason if the cluster is still busy at the timeout', async () => {
-  await lab().start()
   lab().daemon.answer = BUSY
   const { code, stderr } = await run(at('demote', 'rack-1'), { timeout: AbortSignal.abort() })
   expect([code, stderr]).toEqual([1, 'muster: another server is leaving\n  hint: wait\n'])
@@ -29,7 +27,6 @@ it('`node demote` exits with 1 and the reason if the cluster is still busy at th
 it.each([NO_LEADER, LEADER_TIMEOUT])(
   '`node demote` is not retried after the error "$message"',
   async (answer) => {
-    await lab().start()
     lab().daemon.answer = answer
     expect((await run(at('demote', 'rack-1'))).code).toBe(1)
     expect(lab().daemon.orders).toHaveLength(1)

@@ -1,8 +1,9 @@
 import { readdirSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
-import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
+import { listenOnLoopback } from '../../lab/machines/free-port.ts'
+import { CLUSTER } from '../../sim/engine/defaults.ts'
 import type { ClusterSettings } from '../../src/core/base/settings.ts'
 import { encodeToken, makeToken } from '../../src/core/base/token.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
@@ -27,18 +28,7 @@ const k3s = {
   },
 }
 const PROGRAM_ALONE = { ...plainKubernetes(), version: k3s.version, artefacts: k3s.artefacts }
-const settings: ClusterSettings = {
-  servers: 'auto',
-  admission: 'open',
-  promote: 'founders',
-  replaceAfterMs: 900_000,
-  operators: [],
-  maxNodes: 1_000,
-  vpnMode: 'wireguard',
-  vpnCidr: '10.86.0.0/16',
-  distribution: 'k3s',
-  k3s,
-}
+const settings: ClusterSettings = { ...CLUSTER, maxNodes: 1_000, distribution: 'k3s', k3s }
 
 async function config(
   words: readonly string[],
@@ -253,8 +243,8 @@ describe('muster config set distribution.version', () => {
       const isThere = request.url === '/v1.36.3%2Bk3s1/sha256sum-amd64.txt'
       response.writeHead(isThere ? 200 : 404).end(isThere ? `${SUM}  k3s-images.txt\n${OTHER}  k3s\n` : '')
     })
-    await new Promise<void>((resolve) => void server.listen(0, '127.0.0.1', resolve))
-    const origin = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+    const port = await listenOnLoopback(server)
+    const origin = `http://127.0.0.1:${port}`
     const planned = at(`${origin}/v1.35.1%2Bk3s1/k3s`)
     try {
       await config(['set', '--yes', 'distribution.version', 'v1.36.3+k3s1'], {}, planned)

@@ -1,8 +1,8 @@
-import { once } from 'node:events'
 import { mkdirSync, readFileSync, utimesSync, writeFileSync } from 'node:fs'
-import { type AddressInfo, createServer } from 'node:net'
+import { createServer } from 'node:net'
 import { describe, expect, it } from 'vitest'
 import { stringify } from 'yaml'
+import { listenOnLoopback } from '../../lab/machines/free-port.ts'
 import { eventually } from '../eventually.ts'
 import { readyStatus } from '../host/api/fixtures.ts'
 import { useDaemon } from './daemon.ts'
@@ -77,9 +77,8 @@ describe('muster sites', () => {
 
   it('queries sites in parallel, so that unresponsive sites do not add up their timeouts', async () => {
     const { type, members, contexts } = await knowing(40)
-    const unreachable = createServer().listen(0, '127.0.0.1')
-    await once(unreachable, 'listening')
-    const { port } = unreachable.address() as AddressInfo
+    const unreachable = createServer()
+    const port = await listenOnLoopback(unreachable)
     const text = readFileSync(contexts, 'utf8')
     const some = members.filter((_, index) => index % 2 === 0)
     writeFileSync(

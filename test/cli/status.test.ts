@@ -5,7 +5,7 @@ import { formingStatus, node, readyStatus } from '../host/api/fixtures.ts'
 import { useDaemon } from './daemon.ts'
 import { type CommandResult, documentOf, run, Screen } from './run.ts'
 
-const lab = useDaemon()
+const lab = useDaemon({ isStarted: true })
 const status = (...options: string[]): string[] => ['status', '--socket', lab().socket, ...options]
 
 const until = (claim: () => void): Promise<void> => vi.waitFor(claim, 120_000)
@@ -22,14 +22,12 @@ async function waitInVain(options: readonly string[]): Promise<CommandResult> {
 
 describe('muster status', () => {
   it('prints the daemon’s status', async () => {
-    await lab().start()
     const { code, stdout, stderr } = await run(status())
     expect([code, stderr]).toEqual([0, ''])
     expect(stdout).toMatch(/^shop-12: formed, 4 of 4 machines, leader rack-2; this machine rack-1 /)
   })
 
   it('shows the machines’ muster versions only if they differ', async () => {
-    await lab().start()
     const shown = async (first: string): Promise<string> => {
       const nodes = readyStatus().nodes.map((each, i) => ({
         ...each,
@@ -43,7 +41,6 @@ describe('muster status', () => {
   })
 
   it('shows the machines’ OS versions only if they differ', async () => {
-    await lab().start()
     const shown = async (first: string): Promise<string> => {
       const nodes = readyStatus().nodes.map((each, i) => ({
         ...each,
@@ -59,26 +56,24 @@ describe('muster status', () => {
   })
 
   it('exits with 0 even if the node is blocked', async () => {
-    await lab().start()
     lab().daemon.current = { ...formingStatus(), self: { ...formingStatus().self, stage: 'blocked' } }
     expect((await run(status())).code).toBe(0)
   })
 
   it('prints the status document unchanged with --json', async () => {
-    await lab().start()
     const ran = await run(status('--json'))
     expect(ran).toMatchObject({ code: 0, stderr: '' })
     expect(documentOf(ran)).toEqual(readyStatus())
   })
 
   it('uses MUSTER_SOCKET unless --socket is given', async () => {
-    await lab().start()
     const ran = await run(['status', '--json'], { env: { MUSTER_SOCKET: lab().socket } })
     expect(documentOf(ran)).toEqual(readyStatus())
     expect((await run(status(), { env: { MUSTER_SOCKET: '/nonexistent' } })).code).toBe(0)
   })
 
   it('exits with 3 and a hint if no daemon responds', async () => {
+    await lab().stop()
     const { code, stdout, stderr } = await run(status())
     expect([code, stdout]).toEqual([3, ''])
     expect(stderr).toMatch(
@@ -98,7 +93,6 @@ describe('muster status', () => {
   })
 
   it('exits with 1 if the daemon returns an error', async () => {
-    await lab().start()
     lab().daemon.status = () => {
       throw new Error('detail')
     }
@@ -110,7 +104,6 @@ describe('muster status', () => {
 
 describe('muster status --wait', () => {
   it('returns immediately if the node has reached or passed the stage', async () => {
-    await lab().start()
     for (const stage of ['ready', 'meshing', 'discovering']) {
       const ran = await run(status('--wait', stage, '--json'))
       expect(ran).toMatchObject({ code: 0, stderr: '' })
@@ -123,7 +116,6 @@ describe('muster status --wait', () => {
     ['blocked', 'ready'],
     ['blocked', 'leaving'],
   ] as const)('does not return for a node in the stage "%s" when waiting for "%s"', async (stage, wanted) => {
-    await lab().start()
     const ready = readyStatus()
     lab().daemon.current = { ...ready, self: { ...ready.self, stage } }
     expect((await waitInVain(['--wait', wanted])).code).toBe(1)
@@ -131,7 +123,6 @@ describe('muster status --wait', () => {
   })
 
   it('does not count the node as ready during a restore, and names the pending machines', async () => {
-    await lab().start()
     lab().daemon.current = { ...readyStatus(), restore: { waitsFor: ['rack-2', 'rack-3'] } }
     const { code, stderr } = await waitInVain(['--wait', 'ready'])
     expect(code).toBe(1)
@@ -140,6 +131,7 @@ describe('muster status --wait', () => {
   })
 
   it('waits for the daemon to start and then for the stage', async () => {
+    await lab().stop()
     const waiting = run(status('--wait', 'ready'))
     const asked = vi.spyOn(lab().daemon, 'status')
     lab().daemon.current = formingStatus()
@@ -152,7 +144,6 @@ describe('muster status --wait', () => {
   })
 
   it('prints the pending conditions and problems on timeout', async () => {
-    await lab().start()
     const problem: StatusProblem = {
       code: 'mesh.unreachable',
       severity: 'warning',
@@ -177,6 +168,7 @@ describe('muster status --wait', () => {
   })
 
   it('exits with 3 if no daemon ever responded', async () => {
+    await lab().stop()
     const { code, stderr } = await run(status('--wait', 'ready'), { timeout: AbortSignal.timeout(1) })
     expect(code).toBe(3)
     expect(stderr).toContain('no daemon answers')
@@ -184,7 +176,6 @@ describe('muster status --wait', () => {
 
   it('exits with 1 if the daemon responded and then stopped', async () => {
     lab().daemon.current = formingStatus()
-    await lab().start()
     const over = new AbortController()
     const waiting = run(status('--wait', 'ready'), { timeout: over.signal })
     const asked = vi.spyOn(lab().daemon, 'status')
@@ -205,6 +196,7 @@ describe('muster status --wait', () => {
   })
 
   it('times out if the daemon accepts the connection but never responds', async () => {
+    await lab().stop()
     const over = new AbortController()
     const unreachable = createServer(() => over.abort()).listen(lab().socket)
     const { code, stderr } = await run(status('--wait', 'ready'), { timeout: over.signal })
@@ -214,7 +206,6 @@ describe('muster status --wait', () => {
   })
 
   it('fails immediately if the daemon returns an error', async () => {
-    await lab().start()
     lab().daemon.status = () => {
       throw new Error('detail')
     }
@@ -226,7 +217,6 @@ describe('muster status --wait', () => {
 
 describe('muster status --watch', () => {
   it('prints only when the status changes if stdout is not a terminal', async () => {
-    await lab().start()
     lab().daemon.current = formingStatus()
     const stdout = new Screen()
     const end = new AbortController()
@@ -247,7 +237,6 @@ describe('muster status --watch', () => {
   })
 
   it('redraws in place on a terminal, and truncates to the screen height', async () => {
-    await lab().start()
     const ready = readyStatus()
     lab().daemon.current = { ...ready, nodes: Array.from({ length: 50 }, (_, index) => node(index)) }
     const stdout = new Screen(true, 100, 10)
@@ -265,7 +254,6 @@ describe('muster status --watch', () => {
   })
 
   it('prints the full status on a terminal of unknown size', async () => {
-    await lab().start()
     const stdout = new Screen(true, 0, 0)
     const end = new AbortController()
     const watching = run(status('--watch'), { stdout, leaving: end.signal })
@@ -276,6 +264,7 @@ describe('muster status --watch', () => {
   })
 
   it('exits with 3 if it is interrupted before any daemon responded', async () => {
+    await lab().stop()
     const stdout = new Screen()
     const end = new AbortController()
     const watching = run(status('--watch'), { stdout, leaving: end.signal })
@@ -285,7 +274,6 @@ describe('muster status --watch', () => {
   })
 
   it('exits with 1 if the daemon returns an error', async () => {
-    await lab().start()
     lab().daemon.status = () => {
       throw new Error('detail')
     }

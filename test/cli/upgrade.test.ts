@@ -8,7 +8,7 @@ import { readyStatus } from '../host/api/fixtures.ts'
 import { useDaemon } from './daemon.ts'
 import { documentOf, run } from './run.ts'
 
-const lab = useDaemon()
+const lab = useDaemon({ isStarted: true })
 const SUM = 'a'.repeat(64)
 const ADDRESS = 'https://files.example.org/os-v2.img'
 const IMAGE = `${ADDRESS}@sha256:${SUM}`
@@ -20,7 +20,6 @@ const upgrade = (...words: string[]) => run(['upgrade', ...words, '--socket', la
 
 describe('muster upgrade', () => {
   it('sends the image and the rollout policy to the daemon', async () => {
-    await lab().start()
     const flags = ['--named', 'v2', '--canary', '1', '--max-unavailable', '3', '--health-deadline', '5m']
     const { code, stderr } = await upgrade(
       IMAGE,
@@ -51,7 +50,6 @@ describe('muster upgrade', () => {
   })
 
   it('accepts one image and signature per architecture', async () => {
-    await lab().start()
     const [first, second] = ['one', 'two'].map((name) => {
       const path = join(lab().directory, `${name}.minisig`)
       writeFileSync(path, `signature ${name}`)
@@ -74,7 +72,6 @@ describe('muster upgrade', () => {
   const made = { digest: SUM, arch: 'amd64', size: 7, source: 'docker://r.test/os@sha256:1', signature: null }
 
   it('has the daemon convert a container image, and rolls out the result', async () => {
-    await lab().start()
     lab().daemon.imageAnswer = { ok: true, version: 'v7', images: [made] }
     const words = ['docker://r.test/os:latest', '--arch', 'amd64', 'arm64', '--yes']
     const { code, stderr } = await upgrade(...words)
@@ -86,7 +83,6 @@ describe('muster upgrade', () => {
   })
 
   it('reports a refusal before it downloads anything', async () => {
-    await lab().start()
     const message = 'no machine in this cluster has A/B slots to upgrade'
     lab().daemon.answer = { ok: false, message, hint: 'see `muster doctor`', later: false }
     expect((await upgrade('docker://r.test/os:latest', '--yes')).stderr).toContain(message)
@@ -96,7 +92,6 @@ describe('muster upgrade', () => {
   it.each(['oci:r.test/os:1', 'ocifile:/os.tar', 'ocidir:/os:v1', 'dir:/root', 'file:/os.img', 'ref:dup'])(
     'accepts %s as an image source, and starts no rollout if the conversion fails',
     async (source) => {
-      await lab().start()
       const { code, stderr } = await upgrade(source, '--yes')
       expect(code).toBe(1)
       expect(stderr).toMatch(/there is no such image/)
@@ -106,14 +101,12 @@ describe('muster upgrade', () => {
   )
 
   it('reports a failed image conversion in a dry run, even for a very long reference', async () => {
-    await lab().start()
     const { code, stderr } = await upgrade(`docker://r.test/${'os/'.repeat(100)}os:latest`, '--dry-run')
     expect(code).toBe(1)
     expect(stderr).toContain('there is no such image')
   })
 
   it('with --dry-run shows the upgrade order, with the leader as the last server', async () => {
-    await lab().start()
     const ran = await upgrade(IMAGE, '--named', 'v2', '--dry-run', '--json')
     expect(ran.code).toBe(0)
     const { order } = documentOf(ran) as { order: { name: string; role: string }[] }
@@ -127,7 +120,6 @@ describe('muster upgrade', () => {
   })
 
   it('with --dry-run lists canaries first, and prints the leader’s verdict', async () => {
-    await lab().start()
     lab().daemon.answer = {
       ok: true,
       message: 'nothing stands in the way of the upgrade',
@@ -147,7 +139,6 @@ nothing stands in the way of the upgrade
   })
 
   it('with --dry-run exits with 1 and the reason if the upgrade would be refused', async () => {
-    await lab().start()
     lab().daemon.answer = { ok: false, message: 'no quorum', hint: 'add servers', later: false }
     const { code, stdout, stderr } = await upgrade(IMAGE, '--dry-run')
     expect(code).toBe(1)
@@ -213,7 +204,6 @@ nothing stands in the way of the upgrade
 
 describe('`muster upgrade` with the same image again', () => {
   it('changes nothing while that rollout is in progress, and fails if the options differ', async () => {
-    await lab().start()
     const target = { version: 'v2', images: [parseImage(IMAGE, null)] }
     lab().daemon.pastUpgrades = () => ({
       underWay: { target, policy: DEFAULT_POLICY, isPaused: false, isChanging: true },
@@ -232,7 +222,6 @@ describe('`muster upgrade` with the same image again', () => {
   })
 
   it('needs --retry if the image has failed', async () => {
-    await lab().start()
     lab().daemon.pastUpgrades = () => ({
       underWay: null,
       failed: [{ digest: SUM, reason: 'rack-2: no boot' }],

@@ -1,8 +1,7 @@
-import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
-import type { AddressInfo } from 'node:net'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { listenOnLoopback } from '../../lab/machines/free-port.ts'
 import { useDaemon } from '../cli/daemon.ts'
 import { type ServedDashboard, serveDashboard } from '../cli/dashboard-client.ts'
 import { NOW } from '../cli/run.ts'
@@ -126,11 +125,11 @@ describe('muster dashboard in a browser', () => {
     const other = createServer((_, answer) => {
       const aimed = form.replace('action="', `action="${home.origin}`)
       answer.setHeader('content-type', 'text/html').end(`another site ${aimed}`)
-    }).listen(0, '127.0.0.1')
-    await once(other, 'listening')
+    })
+    const port = await listenOnLoopback(other)
     try {
       for (const host of ['127.0.0.1', 'localhost']) {
-        await browser.open(`http://${host}:${(other.address() as AddressInfo).port}/`)
+        await browser.open(`http://${host}:${port}/`)
         await browser.see('another site')
         await browser.click('Continue')
         await eventually(async () => expect(await browser.ask('location.origin')).toBe(home.origin))

@@ -2,14 +2,13 @@
  * Runs `muster volume` against the volume feature of two servers, with the real jobs, restic and file system. The
  * Kubernetes API and the transport of peer calls are fakes.
  */
-import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { createServer } from 'node:https'
-import type { AddressInfo } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { execa } from 'execa'
 import { expect, it, onTestFinished } from 'vitest'
 import { createAuthority, sign } from '../../lab/kubernetes/pki.ts'
+import { listenOnLoopback } from '../../lab/machines/free-port.ts'
 import { FakeKubernetes } from '../../sim/volumes/kubernetes.ts'
 import { volumesFeature } from '../../src/features/volumes/feature.ts'
 import { recordName } from '../../src/features/volumes/kubernetes/records.ts'
@@ -52,9 +51,9 @@ async function serve(kubernetes: FakeKubernetes): Promise<string> {
       )
   })
   onTestFinished(() => server.close().closeAllConnections())
-  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const port = await listenOnLoopback(server)
   const cluster = {
-    server: `https://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    server: `https://127.0.0.1:${port}`,
     'certificate-authority-data': btoa(authority.crt),
   }
   const user = { 'client-certificate-data': btoa(crt), 'client-key-data': btoa(key) }

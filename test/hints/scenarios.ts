@@ -9,9 +9,10 @@ import { createServer, type Server } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { dirname, join } from 'node:path'
 import { execa } from 'execa'
+import { CLUSTER } from '../../sim/engine/defaults.ts'
 import { digest } from '../../src/core/base/ids.ts'
 import type { ProblemRow, ReportedProblem } from '../../src/core/base/problem.ts'
-import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../src/core/base/settings.ts'
+import type { ClusterSettings } from '../../src/core/base/settings.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import type { KubernetesOrder } from '../../src/core/plan/orders.ts'
 import { problemOf } from '../../src/host/distribution/datastore-problems.ts'
@@ -82,19 +83,16 @@ const refusal = async (attempt: () => Promise<unknown>): Promise<ReportedProblem
   }
 }
 
-const CLUSTER: ClusterSettings = {
-  ...MEMBERSHIP_DEFAULTS,
-  servers: 'auto',
-  admission: 'open',
+const SETTINGS: ClusterSettings = {
+  ...CLUSTER,
   maxNodes: 10,
   vpnMode: 'none',
-  vpnCidr: '10.86.0.0/16',
   distribution: 'k3s',
   k3s: plainKubernetes(),
 }
 
 const PROSPECT: PreflightConfig = {
-  cluster: CLUSTER,
+  cluster: SETTINGS,
   etcd: [],
   k3s: { dataDirectory: null },
   stateDirectory: '/',
@@ -166,7 +164,7 @@ function installedK3s({ root, run }: HintMachine): HintScenario {
 const around =
   ({ root }: HintMachine, name: string, now = Date.now) =>
   async (): Promise<readonly ReportedProblem[]> =>
-    (await checkEnvironment({ cluster: CLUSTER, peers: [] }, { root, now })).find(
+    (await checkEnvironment({ cluster: SETTINGS, peers: [] }, { root, now })).find(
       (found) => found.name === name,
     )?.problems ?? []
 
@@ -226,7 +224,7 @@ export const MACHINE_SCENARIOS: HintScenarios = {
     let args = [`--cluster-cidr=${own?.address}/30`]
     const look = async () => {
       const k3s = { ...settings, server: { ...settings.server, args } }
-      return runCheck('ranges', { ...PROSPECT, cluster: { ...CLUSTER, k3s } })
+      return runCheck('ranges', { ...PROSPECT, cluster: { ...SETTINGS, k3s } })
     }
     return { look, follow: (hint) => (args = [/--cluster-cidr=[\d./]+/.exec(hint)?.[0] ?? '']) }
   },

@@ -8,6 +8,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { makeAuthorities, saveAuthorities } from '../../lab/k3s/authorities.ts'
 import { installK3s } from '../../lab/k3s/install.ts'
 import { createAuthority, sign } from '../../lab/kubernetes/pki.ts'
+import { listenOnLoopback } from '../../lab/machines/free-port.ts'
 import { k3sExitReason } from '../../src/host/distribution/k3s/exit-reason.ts'
 import { putFile } from '../directories.ts'
 
@@ -117,9 +118,7 @@ async function joined(version: string, answers: Readonly<Record<string, object>>
     const answer = answers[url]
     return response.writeHead(answer === undefined ? 401 : 200).end(JSON.stringify(answer ?? refusal))
   })
-  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
-  const address = server.address()
-  const port = typeof address === 'object' ? address?.port : null
+  const port = await listenOnLoopback(server)
   const directory = join(root, `${version}-${Object.keys(answers).length}`)
   try {
     return await execa(

@@ -1,9 +1,9 @@
 /** Connects this process to the remote API of a lab machine, through a loopback port that can fail on demand. */
-import { once } from 'node:events'
 import { existsSync } from 'node:fs'
-import { type AddressInfo, connect, createServer } from 'node:net'
+import { connect, createServer } from 'node:net'
 import { dirname, join } from 'node:path'
 import { pipeline } from 'node:stream'
+import { listenOnLoopback } from '../../machines/free-port.ts'
 import type { LabHost } from '../../machines/host.ts'
 import { until } from '../../machines/until.ts'
 
@@ -25,9 +25,9 @@ export async function openUplink(
     if (admits()) pipeline(client, connect(path), client, () => undefined)
     else client.destroy()
   })
-  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const port = await listenOnLoopback(server)
   return {
-    address: `127.0.0.1:${(server.address() as AddressInfo).port}`,
+    address: `127.0.0.1:${port}`,
     [Symbol.dispose]: () => void server.close(),
   }
 }

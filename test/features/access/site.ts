@@ -1,13 +1,13 @@
 /** A server on loopback with the real remote API and access feature, a small Kubernetes API, and a laptop. */
-import { once } from 'node:events'
 import { createServer } from 'node:https'
-import type { AddressInfo, Server } from 'node:net'
+import type { Server } from 'node:net'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import type { TLSSocket } from 'node:tls'
 import { expect, onTestFinished, vi } from 'vitest'
 import { kubeconfig, writePrivate } from '../../../lab/k0s/pki.ts'
 import { createAuthority, sign } from '../../../lab/kubernetes/pki.ts'
+import { listenOnLoopback } from '../../../lab/machines/free-port.ts'
 import type { NodeId } from '../../../src/core/base/ids.ts'
 import { accessFeature } from '../../../src/features/access/feature.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
@@ -18,9 +18,9 @@ import { membersIn, node } from '../../host/api/fixtures.ts'
 
 /** Listens until the test ends, and returns the port. */
 export async function listen(server: Server): Promise<number> {
-  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const port = await listenOnLoopback(server)
   onTestFinished(() => void server.close())
-  return (server.address() as AddressInfo).port
+  return port
 }
 
 /** The laptop has the contexts `operator` and `reader`. Only rack-2 has the address on which `listen` listens. */

@@ -1,6 +1,6 @@
-import { once } from 'node:events'
-import { type AddressInfo, connect, createServer } from 'node:net'
+import { connect, createServer } from 'node:net'
 import { expect, it } from 'vitest'
+import { listenOnLoopback } from '../../../lab/machines/free-port.ts'
 import type { ClusterEvent } from '../../../src/core/status/cluster-events.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { laptop, startMember } from '../../cli/remote-member.ts'
@@ -85,9 +85,8 @@ it.each([[[]], [['--follow']]])(
       for (const end of [socket, behind]) end.on('error', () => undefined).on('close', () => socket.destroy())
       socket.on('data', (bytes) => setTimeout(() => behind.write(bytes), 50))
       behind.pipe(socket)
-    }).listen(0, '127.0.0.1')
-    await once(line, 'listening')
-    const { port } = line.address() as AddressInfo
+    })
+    const port = await listenOnLoopback(line)
     const add = ['context', 'add', 'shop', `127.0.0.1:${port}`, '--key', key.file, '--yes']
     expect((await type(add)).code).toBe(0)
     const others = Array.from({ length: 99 }, (_, index) => node(index + 1))

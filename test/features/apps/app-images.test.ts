@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { gzipSync, zstdCompressSync } from 'node:zlib'
 import { packTar } from 'modern-tar'
 import { beforeEach, expect, it, onTestFinished } from 'vitest'
+import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import { LEVEL } from '../../../src/core/base/levels.ts'
 import type { ClusterSettings } from '../../../src/core/base/settings.ts'
 import { archivesInUse } from '../../../src/core/kubernetes/app-archives.ts'
@@ -19,11 +20,7 @@ import { run } from '../../cli/run.ts'
 import { putFile } from '../../directories.ts'
 
 const lab = useDaemon()
-const settings: ClusterSettings = {
-  ...{ servers: 'auto', admission: 'open', promote: 'founders', replaceAfterMs: 900_000, operators: [] },
-  ...{ maxNodes: 1_000, vpnMode: 'wireguard', vpnCidr: '10.86.0.0/16', distribution: 'k3s' },
-  k3s: plainKubernetes(),
-}
+const settings: ClusterSettings = { ...CLUSTER, maxNodes: 1_000, distribution: 'k3s', k3s: plainKubernetes() }
 const SHOP = 'docker.io/library/shop:2'
 const FORMER = {
   app: 'shop',

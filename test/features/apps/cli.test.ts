@@ -1,8 +1,9 @@
 import { createHash } from 'node:crypto'
 import { createServer } from 'node:http'
-import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { listenOnLoopback } from '../../../lab/machines/free-port.ts'
+import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import type { ClusterSettings } from '../../../src/core/base/settings.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { WORKLOAD_ROUTES } from '../../../src/features/apps/api.ts'
@@ -25,11 +26,7 @@ const stock: AppObject = { group: '', kind: 'PersistentVolumeClaim', namespace: 
 const appWith = (name: string, objects: AppObject[] | null): AppReport => ({
   ...{ name, sha256: sumOf(name), state: 'applied', reason: null, objects },
 })
-const settings: ClusterSettings = {
-  ...{ servers: 'auto', admission: 'open', promote: 'founders', replaceAfterMs: 900_000, operators: [] },
-  ...{ maxNodes: 1_000, vpnMode: 'wireguard', vpnCidr: '10.86.0.0/16', distribution: 'k3s' },
-  k3s: plainKubernetes(),
-}
+const settings: ClusterSettings = { ...CLUSTER, maxNodes: 1_000, distribution: 'k3s', k3s: plainKubernetes() }
 
 const app = (words: readonly string[], runOptions?: CliRunOptions): Promise<CommandResult> =>
   run(['app', ...words, '--socket', lab().socket], runOptions)
@@ -38,9 +35,9 @@ const fileWith = (name: string, text: string): string => putFile(join(lab().dire
 
 async function served(body: string | Buffer): Promise<string> {
   const server = createServer((_, response) => response.end(body))
-  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  const port = await listenOnLoopback(server)
   onTestFinished(() => void server.close())
-  return `http://127.0.0.1:${(server.address() as AddressInfo).port}/shop.yaml`
+  return `http://127.0.0.1:${port}/shop.yaml`
 }
 
 /** Sets the state that the fake daemon reports for the next manifest. */

@@ -4,7 +4,7 @@ import { type ListedBackup, listBackups } from '../../../src/features/backups/li
 import { useDaemon } from '../../cli/daemon.ts'
 import { documentOf, NOW, run } from '../../cli/run.ts'
 
-const lab = useDaemon()
+const lab = useDaemon({ isStarted: true })
 const at = (...words: string[]): string[] => ['snapshot', ...words, '--socket', lab().socket]
 
 const ID = digest('ba'.repeat(32))
@@ -29,7 +29,6 @@ const BACKUP: ListedBackup = {
 
 describe('muster snapshot', () => {
   it('save prints the backup’s size and locations', async () => {
-    await lab().start()
     lab().daemon.found = { backups: [BACKUP], silent: [], unreadable: [] }
     const { code, stdout } = await run(at('save', 'first'))
     expect([code, stdout]).toEqual([
@@ -43,7 +42,6 @@ describe('muster snapshot', () => {
   })
 
   it('save fails if a location did not receive the backup, and lists which did', async () => {
-    await lab().start()
     lab().daemon.found = { backups: [BACKUP], silent: [], unreadable: [] }
     lab().daemon.missing = [{ name: '/mnt/usb', why: 'it is full', hint: 'make room there' }]
     const { code, stderr } = await run(at('save'))
@@ -58,7 +56,6 @@ describe('muster snapshot', () => {
   })
 
   it('list shows each backup’s locations, and names unreachable locations', async () => {
-    await lab().start()
     expect((await run(at('list'))).stdout).toContain('no backups')
     lab().daemon.found = {
       backups: [BACKUP],
@@ -76,7 +73,6 @@ describe('muster snapshot', () => {
   })
 
   it('list on an agent refers to the servers', async () => {
-    await lab().start()
     const found = await listBackups([], [{ name: 'rack-1' }, { name: 'rack-2' }])
     lab().daemon.found = found
     expect((await run(at('list'))).stdout.replaceAll(/\s+/g, ' ').trim()).toMatch(
@@ -85,7 +81,6 @@ describe('muster snapshot', () => {
   })
 
   it('restore shows what would be lost, and requires confirmation', async () => {
-    await lab().start()
     lab().daemon.found = { backups: [BACKUP], silent: [], unreadable: [] }
     const declined = await run(at('restore', 'first'), { isInteractive: true, stdin: 'n\n' })
     expect(declined.code).toBe(1)
@@ -100,7 +95,6 @@ describe('muster snapshot', () => {
   })
 
   it('restore shows the manifest changes before it prompts, and how to follow its progress', async () => {
-    await lab().start()
     const { daemon } = lab()
     const manifest = (name: string, sum: string) => ({ name, url: null, sha256: sum.repeat(64) })
     const present = [manifest('shop', '1'), manifest('later', '3'), manifest('same', '4')]
@@ -122,7 +116,6 @@ describe('muster snapshot', () => {
   })
 
   it('restore names the volumes that keep their data, and those that lose their claims', async () => {
-    await lab().start()
     const { daemon } = lab()
     daemon.found = { backups: [BACKUP], silent: [], unreadable: [] }
     daemon.current = { ...daemon.current, distribution: { ...daemon.current.distribution, kind: 'k3s' } }
@@ -145,7 +138,6 @@ describe('muster snapshot', () => {
   })
 
   it('restore warns if the backup comes from an incompatible Kubernetes version', async () => {
-    await lab().start()
     const { daemon } = lab()
     const warned = async (made: string, running: string): Promise<string> => {
       daemon.found = {
@@ -166,7 +158,6 @@ describe('muster snapshot', () => {
   })
 
   it('commands report a missing datastore or backup, and restore requires --yes when it cannot prompt', async () => {
-    await lab().start()
     expect((await run(at('save'))).stderr).toContain('there is no datastore here')
     expect((await run(at('restore', 'second', '--yes'))).stderr).toContain('no backup is called second')
     expect((await run(at('restore', 'first'))).code).toBe(2)

@@ -1,8 +1,7 @@
 /** A fake S3 server, and a backup destination that uses it. */
-import { once } from 'node:events'
-import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { onTestFinished } from 'vitest'
+import { listenOnLoopback } from '../../../lab/machines/free-port.ts'
 import { S3_CREDENTIALS, S3Fake } from '../../../lab/s3/bucket.ts'
 import type { S3Destination } from '../../../src/features/backups/s3-destination.ts'
 import { putFile, testDirectory } from '../../directories.ts'
@@ -18,10 +17,8 @@ export interface ServedBucket {
 
 export async function bucketAt(path = '/backups/shop 12/', host = '127.0.0.1'): Promise<ServedBucket> {
   const bucket = new S3Fake('backups')
-  bucket.server.listen(0, '127.0.0.1')
-  await once(bucket.server, 'listening')
+  const port = await listenOnLoopback(bucket.server)
   onTestFinished(() => void bucket.server.close())
-  const { port } = bucket.server.address() as AddressInfo
   const keys = putFile(join(testDirectory(), 'keys'), S3_CREDENTIALS)
   return { bucket, port, keys, s3: placeAt(`http://${host}:${port}${path}`, keys) }
 }

@@ -1,8 +1,7 @@
 import { once } from 'node:events'
 import { createServer, request } from 'node:http'
-import type { AddressInfo } from 'node:net'
 import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { freePort } from '../../../lab/machines/free-port.ts'
+import { freePort, listenOnLoopback } from '../../../lab/machines/free-port.ts'
 import { startDashboardServer } from '../../../src/features/dashboard/server.ts'
 import { eventually } from '../../eventually.ts'
 import { FakeDaemon } from '../../host/api/fixtures.ts'
@@ -117,9 +116,8 @@ describe('the daemon’s public dashboard', () => {
   })
 
   it('reports that its port is in use, and starts once the port is free', async () => {
-    const other = createServer().listen(0, '127.0.0.1')
-    await once(other, 'listening')
-    const { port } = other.address() as AddressInfo
+    const other = createServer()
+    const port = await listenOnLoopback(other)
     const page = open(port, ['127.0.0.1'])
     await eventually(() =>
       expect(page.problems()).toMatchObject([{ code: 'page.address', severity: 'warning' }]),

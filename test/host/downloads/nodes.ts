@@ -5,6 +5,7 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { listenOnLoopback } from '../../../lab/machines/free-port.ts'
 import type { NodeId } from '../../../src/core/base/ids.ts'
 import type { Artefact } from '../../../src/core/file-sources.ts'
 import { ByteRateLimit } from '../../../src/host/downloads/byte-rate-limit.ts'
@@ -173,9 +174,7 @@ async function startOrigin(content: Uint8Array): Promise<TestOrigin> {
     else response.writeHead(206, { ...head, 'content-range': `bytes ${start}-${length - 1}/${length}` })
     void streamBody(origin, response, origin.content.subarray(start))
   })
-  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
-  const address = server.address()
-  const port = typeof address === 'object' && address !== null ? address.port : 0
+  const port = await listenOnLoopback(server)
   const origin: TestOrigin = {
     url: `http://127.0.0.1:${port}/file`,
     content,

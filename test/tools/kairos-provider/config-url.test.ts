@@ -1,8 +1,8 @@
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer, type Server } from 'node:http'
-import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
+import { listenOnLoopback } from '../../../lab/machines/free-port.ts'
 import { readConfig } from '../../../src/config.ts'
 import { answerEvent, type PluginResponse } from '../../../src/tools/kairos-provider/provider.ts'
 import { muster, TOKEN } from '../../config/config-files.ts'
@@ -22,8 +22,8 @@ beforeEach(async () => {
     if (there === null) request.socket.destroy()
     else response.end(there)
   })
-  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
-  url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/cluster`
+  const port = await listenOnLoopback(server)
+  url = `http://127.0.0.1:${port}/cluster`
 })
 afterEach(() => {
   server.close()

@@ -1,13 +1,14 @@
 import { randomBytes } from 'node:crypto'
 import { createSocket } from 'node:dgram'
 import { afterEach, expect, it } from 'vitest'
+import { freePort } from '../../../lab/machines/free-port.ts'
 import { makeToken, type Token } from '../../../src/core/base/token.ts'
 import { pingWith, ticketIn } from '../../../src/host/net/mesh/nat-traversal/udp-relay-pings.ts'
 import { testRendezvous } from '../../../src/host/net/rendezvous/dht-visit.ts'
 import { DEFAULT_LIMITS } from '../../../src/tools/rendezvous-server/limits.ts'
 import { RelayQuotas } from '../../../src/tools/rendezvous-server/quotas.ts'
 import { eventually } from '../../eventually.ts'
-import { bytes, freePort, type TestPeer, text } from '../../host/net/p2p/peers.ts'
+import { bytes, type TestPeer, text } from '../../host/net/p2p/peers.ts'
 import {
   addressOf,
   makeRendezvousServers,

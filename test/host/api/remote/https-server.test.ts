@@ -4,7 +4,7 @@ import { request } from 'node:http'
 import { type AddressInfo, connect as connectPlainly, createServer, type Socket } from 'node:net'
 import { type ConnectionOptions, connect, type TLSSocket } from 'node:tls'
 import { afterEach, describe, expect, it, vi } from 'vitest'
-import { freePort } from '../../../../lab/machines/free-port.ts'
+import { freePort, listenOnLoopback } from '../../../../lab/machines/free-port.ts'
 import { APP_ROUTES } from '../../../../src/features/apps/api.ts'
 import { clientOver } from '../../../../src/host/api/client.ts'
 import { credentialsOf } from '../../../../src/host/api/remote/certificate.ts'
@@ -234,9 +234,8 @@ describe('remote API clients', () => {
   })
 
   it('are not served while another program uses the port, and the status reports the conflict', async () => {
-    const other = createServer().listen(0, '127.0.0.1')
-    await once(other, 'listening')
-    const { port } = other.address() as AddressInfo
+    const other = createServer()
+    const port = await listenOnLoopback(other)
     const view = new FakeDaemon()
     const { credentials } = await newKey()
     const remote = startRemoteApi({ view, port, listen: ['127.0.0.1'], credentials, log: () => undefined })

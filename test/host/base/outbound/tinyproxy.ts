@@ -1,11 +1,11 @@
 /** Runs the real tinyproxy on loopback for the duration of a test. */
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
-import { type AddressInfo, connect, createServer, type Server } from 'node:net'
+import { connect, createServer, type Server } from 'node:net'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { expect, onTestFinished } from 'vitest'
-import { freePort } from '../../../../lab/machines/free-port.ts'
+import { freePort, listenOnLoopback } from '../../../../lab/machines/free-port.ts'
 import { testDirectory } from '../../../directories.ts'
 
 /** The source address of the proxy's connections, by which a server tells them from direct ones. */
@@ -30,9 +30,9 @@ export async function startTinyproxy(...settings: string[]): Promise<string> {
 }
 
 export async function listen(server: Server): Promise<number> {
-  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const port = await listenOnLoopback(server)
   onTestFinished(() => void server.close())
-  return (server.address() as AddressInfo).port
+  return port
 }
 
 /** Returns a port that leads to `port` for the proxy, and that never responds to a direct connection. */

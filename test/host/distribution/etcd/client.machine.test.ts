@@ -1,11 +1,11 @@
-import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { createSecureServer, type ServerHttp2Stream } from 'node:http2'
-import { type AddressInfo, createServer, type Server, type Socket } from 'node:net'
+import { createServer, type Server, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { createServer as createTlsServer, type TLSSocket } from 'node:tls'
 import { create, toBinary } from '@bufbuild/protobuf'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
+import { listenOnLoopback } from '../../../../lab/machines/free-port.ts'
 import { connectEtcd, type EtcdClient } from '../../../../src/host/distribution/etcd/client.ts'
 import { credentialPaths } from '../../../../src/host/distribution/etcd/credentials.ts'
 import { issueCredentials } from '../../../../src/host/distribution/etcd/pki.ts'
@@ -41,13 +41,12 @@ afterAll(() => {
 async function listening(made: Server): Promise<string> {
   const sockets = new Set<Socket>()
   made.on('connection', (socket: Socket) => sockets.add(socket.on('error', () => undefined)))
-  made.listen(0, '127.0.0.1')
-  await once(made, 'listening')
+  const port = await listenOnLoopback(made)
   open.add(() => {
     made.close()
     for (const socket of sockets) socket.destroy()
   })
-  return `https://127.0.0.1:${(made.address() as AddressInfo).port}`
+  return `https://127.0.0.1:${port}`
 }
 
 /** Clients need a certificate of the datastore's CA. */

@@ -1,10 +1,11 @@
 import { encode } from 'it-length-prefixed'
 import { afterEach, describe, expect, it, vi } from 'vitest'
+import { freePort } from '../../../../lab/machines/free-port.ts'
 import type { NodeId } from '../../../../src/core/base/ids.ts'
 import { MESSAGE_BYTES_MAX } from '../../../../src/core/protocol.ts'
 import { NetworkError } from '../../../../src/host/net/p2p/errors.ts'
 import { deliver } from './deliver.ts'
-import { bytes, freePort, makePeers, newKey, pskOf, type TestPeer, text } from './peers.ts'
+import { bytes, makePeers, newKey, pskOf, type TestPeer, text } from './peers.ts'
 
 const peers = makePeers()
 afterEach(() => peers.end())

@@ -1,5 +1,4 @@
 /** Networks in the test's process, on loopback and free ports; and peers that break the protocol. */
-import { createServer } from 'node:net'
 import { noise } from '@chainsafe/libp2p-noise'
 import { generateKeyPair, privateKeyToProtobuf } from '@libp2p/crypto/keys'
 import { identify } from '@libp2p/identify'
@@ -119,14 +118,4 @@ export function makePeers(): TestPeers {
       await Promise.all(ends.splice(0).map((end) => end()))
     },
   }
-}
-
-/** Returns a port that was free a moment ago. */
-export function freePort(): Promise<number> {
-  return new Promise((resolve) => {
-    const server = createServer().listen(0, '127.0.0.1', () => {
-      const address = server.address()
-      server.close(() => resolve(typeof address === 'object' && address !== null ? address.port : 0))
-    })
-  })
 }

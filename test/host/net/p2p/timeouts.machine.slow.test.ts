@@ -1,11 +1,12 @@
 /** The tests wait in parallel. */
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { freePort } from '../../../../lab/machines/free-port.ts'
 import type { NodeId } from '../../../../src/core/base/ids.ts'
 import { MESSAGE_BYTES_MAX } from '../../../../src/core/protocol.ts'
 import { IDLE_DEAD_MS } from '../../../../src/host/net/p2p/connections/liveness.ts'
 import { slowLink } from '../../../slow-link.ts'
 import { makeAgents } from './agents.ts'
-import { bytes, freePort, makePeers, newKey } from './peers.ts'
+import { bytes, makePeers, newKey } from './peers.ts'
 
 /** A generous timeout. It is not a performance requirement. */
 const SOON = { timeout: 120_000, interval: 20 }

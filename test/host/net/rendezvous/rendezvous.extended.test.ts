@@ -1,12 +1,12 @@
 import { randomBytes } from 'node:crypto'
 import { generateKeyPair } from '@libp2p/crypto/keys'
 import { afterEach, describe, expect, it, vi } from 'vitest'
+import { freePort } from '../../../../lab/machines/free-port.ts'
 import { makeToken } from '../../../../src/core/base/token.ts'
 import { testRendezvous } from '../../../../src/host/net/rendezvous/dht-visit.ts'
 import { startPublicNode } from '../../../../src/host/net/rendezvous/public-node.ts'
 import type { Rendezvous } from '../../../../src/host/net/rendezvous/rendezvous.ts'
 import { eventually } from '../../../eventually.ts'
-import { freePort } from '../p2p/peers.ts'
 import { addressOf, makeRendezvousServers, PROTOCOL } from './rendezvous-lab.ts'
 
 const DAY_MS = 24 * 60 * 60_000

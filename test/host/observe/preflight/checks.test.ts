@@ -6,27 +6,20 @@ import { networkInterfaces, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { afterEach, describe, expect, it, vi } from 'vitest'
-import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../../../src/core/base/settings.ts'
+import { listenOnLoopback } from '../../../../lab/machines/free-port.ts'
+import { CLUSTER } from '../../../../sim/engine/defaults.ts'
+import type { ClusterSettings } from '../../../../src/core/base/settings.ts'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
 import { answersTcp, isUdpRefused } from '../../../../src/host/net/reachability.ts'
 import { type CheckName, runCheck } from '../../../../src/host/observe/preflight/checks.ts'
 import type { PreflightConfig } from '../../../../src/host/observe/preflight/environment.ts'
 
-const CLUSTER: ClusterSettings = {
-  ...MEMBERSHIP_DEFAULTS,
-  servers: 'auto',
-  admission: 'open',
-  maxNodes: 10,
-  vpnMode: 'wireguard',
-  vpnCidr: '10.86.0.0/16',
-  distribution: 'none',
-  k3s: null,
-}
+const SETTINGS: ClusterSettings = { ...CLUSTER, maxNodes: 10 }
 const prospect = (
   cluster: Partial<ClusterSettings>,
   more: Partial<PreflightConfig> = {},
 ): PreflightConfig => ({
-  cluster: { ...CLUSTER, ...cluster },
+  cluster: { ...SETTINGS, ...cluster },
   etcd: [],
   k3s: { dataDirectory: null },
   root: '/nowhere',
@@ -107,10 +100,7 @@ describe('the firewall probe', () => {
 
   it('treats both an accepted and a refused TCP connection as reachable', async () => {
     const server = createServer()
-    server.listen(0, '127.0.0.1')
-    await once(server, 'listening')
-    const address = server.address()
-    const port = typeof address === 'object' && address !== null ? address.port : 0
+    const port = await listenOnLoopback(server)
     expect(await answersTcp('127.0.0.1', port)).toBe(true)
     server.close()
     await once(server, 'close')

@@ -1,22 +1,14 @@
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../../../src/core/base/settings.ts'
+import { freePort } from '../../../../lab/machines/free-port.ts'
+import { CLUSTER } from '../../../../sim/engine/defaults.ts'
+import type { ClusterSettings } from '../../../../src/core/base/settings.ts'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
 import { checkEnvironment } from '../../../../src/host/observe/preflight/environment.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
-import { freePort } from '../../net/p2p/peers.ts'
 
-const cluster: ClusterSettings = {
-  ...MEMBERSHIP_DEFAULTS,
-  servers: 'auto',
-  admission: 'open',
-  maxNodes: 10,
-  vpnMode: 'wireguard',
-  vpnCidr: '10.86.0.0/16',
-  distribution: 'k3s',
-  k3s: plainKubernetes(),
-}
+const cluster: ClusterSettings = { ...CLUSTER, maxNodes: 10, distribution: 'k3s', k3s: plainKubernetes() }
 const TODAY = Date.UTC(2027, 0, 1)
 
 const root = useEmptyDirectory()

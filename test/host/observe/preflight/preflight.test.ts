@@ -1,8 +1,9 @@
 /** Tests machines that get their network only after the first check, such as from a slow DHCP server. */
 import { networkInterfaces } from 'node:os'
 import { expect, it } from 'vitest'
+import { CLUSTER } from '../../../../sim/engine/defaults.ts'
 import { nodeId } from '../../../../src/core/base/ids.ts'
-import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../../../src/core/base/settings.ts'
+import type { ClusterSettings } from '../../../../src/core/base/settings.ts'
 import { blocksBootstrap } from '../../../../src/core/bootstrap/refusal.ts'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
 import { startPreflight } from '../../../../src/host/observe/preflight/preflight.ts'
@@ -19,12 +20,9 @@ function lateMachine(podRange: string, meshRange: string | null = null) {
   const told: (readonly string[])[] = []
   let routes = 'none'
   const cluster: ClusterSettings = {
-    ...MEMBERSHIP_DEFAULTS,
-    servers: 'auto',
-    admission: 'open',
+    ...CLUSTER,
     maxNodes: 10,
     vpnMode: 'none',
-    vpnCidr: '10.86.0.0/16',
     distribution: 'k3s',
     k3s: {
       ...plainKubernetes(),

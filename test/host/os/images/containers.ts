@@ -5,10 +5,10 @@ import { once } from 'node:events'
 import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import type { IncomingMessage, OutgoingHttpHeaders, ServerResponse } from 'node:http'
 import { createServer } from 'node:https'
-import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { gunzipSync, gzipSync, zstdCompressSync } from 'node:zlib'
 import { createAuthority, sign } from '../../../../lab/kubernetes/pki.ts'
+import { listenOnLoopback } from '../../../../lab/machines/free-port.ts'
 
 export const digestOf = (bytes: Uint8Array): string => createHash('sha256').update(bytes).digest('hex')
 
@@ -209,9 +209,8 @@ export async function startRegistry(
   const caFile = join(directory, `${name}-ca.pem`)
   writeFileSync(caFile, authority.crt)
   const server = createServer({ cert: crt, key }, (request, response) => answer(request, response))
-  server.listen(0, '127.0.0.1')
-  await once(server, 'listening')
-  const host = `127.0.0.1:${(server.address() as AddressInfo).port}`
+  const port = await listenOnLoopback(server)
+  const host = `127.0.0.1:${port}`
   const registry: Registry = {
     host,
     caFile,

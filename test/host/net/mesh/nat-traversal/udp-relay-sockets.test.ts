@@ -3,13 +3,13 @@ import { once } from 'node:events'
 import { networkInterfaces } from 'node:os'
 import { multiaddr } from '@multiformats/multiaddr'
 import { expect, it } from 'vitest'
+import { freePort } from '../../../../../lab/machines/free-port.ts'
 import { UdpRelay } from '../../../../../src/host/net/mesh/nat-traversal/udp-relay.ts'
 import { pingWith } from '../../../../../src/host/net/mesh/nat-traversal/udp-relay-pings.ts'
 import { openUdpRelaySockets } from '../../../../../src/host/net/mesh/nat-traversal/udp-relay-sockets.ts'
 import type { Interfaces } from '../../../../../src/host/net/p2p/addresses/interfaces.ts'
 import { RelayBudget } from '../../../../../src/host/net/p2p/relay/relay-budget.ts'
 import { eventually } from '../../../../eventually.ts'
-import { freePort } from '../../p2p/peers.ts'
 
 const withAddresses = (...addresses: readonly string[]): Interfaces => ({
   lo: (networkInterfaces().lo ?? [])

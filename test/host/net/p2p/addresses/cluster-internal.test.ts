@@ -1,5 +1,6 @@
 import { multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it } from 'vitest'
+import { CLUSTER } from '../../../../../sim/engine/defaults.ts'
 import type { ClusterSettings } from '../../../../../src/core/base/settings.ts'
 import { plainKubernetes } from '../../../../../src/core/kubernetes/settings.ts'
 import { clusterCidrs } from '../../../../../src/host/distribution/cluster-cidrs.ts'
@@ -16,15 +17,10 @@ import {
 } from '../../../../../src/host/net/p2p/addresses/interfaces.ts'
 import { PeerStore } from '../../../../../src/host/net/p2p/dialling/peer-store.ts'
 
-const CLUSTER: ClusterSettings = {
-  servers: 'auto',
-  admission: 'open',
-  promote: 'founders',
+const SETTINGS: ClusterSettings = {
+  ...CLUSTER,
   replaceAfterMs: 0,
-  operators: [],
   maxNodes: 512,
-  vpnMode: 'wireguard',
-  vpnCidr: '10.86.0.0/16',
   distribution: 'k3s',
   k3s: plainKubernetes(),
 }
@@ -42,7 +38,7 @@ const held = (name: string, address: string, bits: number): Interfaces => ({
 })
 const LAN = { ...held('eth0', '192.168.1.5', 24), ...held('cni0', '10.42.1.1', 24) }
 const inside = (changes: Partial<ClusterSettings>, interfaces: Interfaces = LAN) =>
-  clusterInternalBy({ ...CLUSTER, ...changes }, clusterCidrs, () => interfaces)
+  clusterInternalBy({ ...SETTINGS, ...changes }, clusterCidrs, () => interfaces)
 
 describe('cluster-internal addresses', () => {
   it('follow plan changes without a daemon restart', () => {
@@ -53,10 +49,10 @@ describe('cluster-internal addresses', () => {
       version: 'v1',
       image: 'i',
     } as const
-    let plan = { index: 1, settings: CLUSTER }
+    let plan = { index: 1, settings: SETTINGS }
     const isInside = clusterInternalNow(() => plan, clusterCidrs)
     expect(isInside(kubevip.eip)).toBe(false)
-    plan = { index: 2, settings: { ...CLUSTER, k3s: { ...plainKubernetes(), kubevip } } }
+    plan = { index: 2, settings: { ...SETTINGS, k3s: { ...plainKubernetes(), kubevip } } }
     expect(isInside(kubevip.eip)).toBe(true)
   })
 

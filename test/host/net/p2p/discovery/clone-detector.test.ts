@@ -1,5 +1,6 @@
 import { afterEach, describe, expect, it, vi } from 'vitest'
-import { freePort, makePeers, newKey } from '../peers.ts'
+import { freePort } from '../../../../../lab/machines/free-port.ts'
+import { makePeers, newKey } from '../peers.ts'
 
 const peers = makePeers()
 afterEach(() => peers.end())
