@@ -2,11 +2,13 @@
  * `npm run bench`: measures the figures of docs/performance.md on this machine. A missed target fails nothing:
  * the machine may be slow.
  */
+
 import { cpus, release } from 'node:os'
 import { flagsOf, runCommand, UsageError, wholeNumber } from '../sim/campaign/flags.ts'
 import { apps, cuts, faults, longhorn, move } from './bench/apps.ts'
 import { failover } from './bench/failover.ts'
 import { type Figure, formatFigure, isMet, ratio, spread } from './bench/figure.ts'
+import { fleet } from './bench/fleet.ts'
 import { formation } from './bench/formation.ts'
 import { idle } from './bench/idle.ts'
 import { k3sFormation } from './bench/k3s.ts'
@@ -24,6 +26,7 @@ const BENCHES: Readonly<Record<string, (bench: Bench) => Promise<Figure[]>>> = {
   failover,
   idle,
   throughput,
+  fleet,
   k3s: k3sFormation,
   apps,
   cuts,

@@ -27,6 +27,8 @@ export interface SlotMachinesOptions {
   readonly system: SystemImage
   /** Installs the files of this OS version on the machine's disk, before the daemon starts. */
   bring?(disk: string, version: string, host: LabHost): Promise<unknown>
+  /** Replaces the default arguments of `muster up`. */
+  upArguments?(host: LabHost): readonly string[]
   /** Called at every boot except the first. */
   onBoot?(host: LabHost, boot: SlotBoot): void
   /** Called when the machine requests a reboot. */
@@ -44,7 +46,8 @@ export interface SlotMachines {
   stop(): Promise<void>
 }
 
-export function slotMachines({ lab, system, bring, onBoot, onReboot }: SlotMachinesOptions): SlotMachines {
+export function slotMachines(options: SlotMachinesOptions): SlotMachines {
+  const { lab, system, bring, onBoot, onReboot } = options
   const bin = join(lab.directory, 'shared/bin')
   mkdirSync(bin)
   writeFileSync(join(bin, 'reboot'), REBOOT)
@@ -59,7 +62,8 @@ export function slotMachines({ lab, system, bring, onBoot, onReboot }: SlotMachi
     const boot = bootSlots(join(diskOf(host), 'slots'), host.name)
     running.set(host, boot.version)
     await bring?.(diskOf(host), boot.version, host)
-    await host.startDaemon({ env: { PATH: `${BIN_PATH}:${process.env.PATH ?? ''}` } })
+    const upArguments = options.upArguments?.(host) ?? host.place.upArguments
+    await host.startDaemon({ upArguments, env: { PATH: `${BIN_PATH}:${process.env.PATH ?? ''}` } })
     return boot
   }
   const cutPower = async (host: LabHost): Promise<void> => {

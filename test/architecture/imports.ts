@@ -192,6 +192,7 @@ const DEPENDENCIES: Readonly<Record<string, readonly string[]>> = {
   alerts: ['shutdown'],
   apps: ['volumes'],
   dashboard: ['backups', 'volumes'],
+  fleet: ['apps', 'volumes'],
   placement: ['shutdown'],
   recovery: ['backups', 'volumes'],
   shutdown: ['backups'],

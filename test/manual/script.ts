@@ -72,7 +72,6 @@ export const COMMANDS = {
   sites: command(REMOTE, 'muster sites'),
   useContext: command(REMOTE, 'muster context use shop-12'),
   remoteKubeconfig: command(REMOTE, 'muster --cluster shop-12 kubeconfig --address'),
-  onAllClusters: command(REMOTE, 'for shop in'),
   approve: command(MACHINES, 'muster node approve NAME --server'),
   startMuster: command(MACHINES, 'systemctl restart muster'),
   replace: command(MACHINES, 'muster node replace OLD NEW'),

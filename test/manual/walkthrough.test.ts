@@ -369,7 +369,6 @@ it('a user who follows the manual manages the cluster from the laptop with an op
   const first = { '192.0.2.11': rack1.address }
   await shop.type(laptop, COMMANDS.addContext, { fill: { ...first, '192.0.2.12': rack2.address } })
   expect(await shop.type(laptop, COMMANDS.sites)).toMatch(/^shop-12 +formed /m)
-  expect(await shop.type(laptop, COMMANDS.onAllClusters)).toMatch(/^shop-12-\d+-\d+: /m)
   const kubeconfig = await shop.type(laptop, COMMANDS.remoteKubeconfig, { fill: first })
   expect(kubeconfig).toContain(`https://${rack1.address}:6443`)
   await shop.type(laptop, COMMANDS.useContext)

@@ -121,7 +121,7 @@ async function apply(files: ClusterFiles, options: ApplyOptions, context: Contex
 }
 
 /** Returns the settings to apply (`wanted`), and the alternative in which all omitted keys keep their values (`kept`). */
-function settingsFromFiles(
+export function settingsFromFiles(
   current: ClusterSettings,
   { cluster, unsaid }: ClusterFiles,
   options: ApplyOptions,
@@ -143,7 +143,11 @@ function settingsFromFiles(
   return { kept, wanted }
 }
 
-async function refuseForeignToken(token: FileToken, options: ApplyOptions, context: Context): Promise<void> {
+export async function refuseForeignToken(
+  token: FileToken,
+  options: ApplyOptions,
+  context: Context,
+): Promise<void> {
   const { cluster } = await context.connect(options).status()
   const foreign = foreignCluster(token, cluster)
   if (foreign !== null)

@@ -258,7 +258,7 @@ export function refuseFixedKeys(changes: readonly SettingChange[]): void {
  * Builds the command that changes the cluster settings, in the format that the cluster's format level requires. The CLI
  * must choose the format, because the daemon cannot modify a signed command.
  */
-async function settingsCommand(
+export async function settingsCommand(
   current: ClusterSettings,
   wanted: ClusterSettings,
   options: ChangeOptions,

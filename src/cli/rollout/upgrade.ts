@@ -10,7 +10,7 @@ import { DEFAULT_POLICY, imageOf, isImageOf, type OsRelease, type RolloutPolicy 
 import { policySchema, VERSION_MAX } from '../../core/plan/os-schema.ts'
 import { rolloutOutcome, runsImage } from '../../core/status/rollout-outcome.ts'
 import { countDone, osRolloutOf, type StatusDocument, type StatusRollout } from '../../core/status/status.ts'
-import { type ImageFile, openImageFile } from '../../tools/disk-images/image-file.ts'
+import { type ImageFile, type measure, openImageFile } from '../../tools/disk-images/image-file.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
@@ -46,6 +46,9 @@ export interface UpgradeOptions extends CommandOptions {
   readonly retry?: true
   readonly withConfig?: true
 }
+
+/** The options that still matter once an upgrade is planned. */
+type StartOptions = CommandOptions & Pick<UpgradeOptions, 'named' | 'arch' | 'retry'>
 
 interface Options extends UpgradeOptions, WaitOptions {
   readonly dryRun?: true
@@ -216,7 +219,7 @@ interface UpgradeResult {
 export async function startUpgrade(
   planned: PlannedUpgrade,
   question: string | null,
-  options: UpgradeOptions,
+  options: StartOptions,
   context: Context,
 ): Promise<UpgradeResult> {
   const { target, policy, latest } = planned
@@ -244,7 +247,7 @@ export async function startUpgrade(
 /** Returns a result if this upgrade is already under way or done, and throws if its image has failed before. */
 async function checkRepeat(
   planned: PlannedUpgrade,
-  options: UpgradeOptions,
+  options: StartOptions,
   context: Context,
 ): Promise<UpgradeResult | null> {
   if (runsImage(await context.connect(options).status(), planned.target))
@@ -282,7 +285,8 @@ async function withConfigs(planned: PlannedUpgrade, options: Options, context: C
   return { planned: { ...planned, files }, config }
 }
 
-interface FileToSend {
+export interface FileToSend {
+  readonly measured?: Awaited<ReturnType<typeof measure>>
   readonly file: ImageFile
   readonly architectures: readonly string[]
   readonly signature: string | null
@@ -310,13 +314,7 @@ export async function planUpgrade(
   options: UpgradeOptions,
   context: Context,
 ): Promise<PlannedUpgrade> {
-  const signatures = (options.signature ?? []).map(readSignature)
-  if (signatures.length > 0 && signatures.length !== words.length) {
-    throw new UsageError(
-      `the number of images (${words.length}) does not match the number of signatures (${signatures.length})`,
-      'pass one signature for each image, in the same order as the images',
-    )
-  }
+  const signatures = readSignatures(options.signature ?? [], words)
   const policy = policyOf(options)
   const [first] = words
   const source = words.length === 1 && first !== undefined && needsDaemon(first) ? first : null
@@ -342,7 +340,7 @@ export async function planUpgrade(
   }
 }
 
-const ARCHITECTURE = /^([a-z0-9]{1,32})=/
+export const ARCHITECTURE = /^([a-z0-9]{1,32})=/
 
 /** Whether an argument is a local path: either the file exists, or the argument looks like a path. */
 function isPath(word: string): boolean {
@@ -351,10 +349,10 @@ function isPath(word: string): boolean {
   return existsSync(path) || /^\.{0,2}\/|\.(img|tar|gz|tgz|zst|raucb)$/.test(path)
 }
 
-async function filesToSend(
+export async function filesToSend(
   words: readonly string[],
   signatures: readonly string[],
-  { arch = [] }: UpgradeOptions,
+  { arch = [] }: StartOptions,
 ): Promise<FileToSend[]> {
   const named = words.map((word) => ARCHITECTURE.exec(word)?.[1])
   if (
@@ -386,7 +384,7 @@ const PLACEHOLDER_IMAGE: OsRelease = {
 /** Asks the leader for a dry run of the upgrade. Returns the leader's message, or throws if the upgrade is rejected. */
 export async function dryRun(
   planned: PlannedUpgrade,
-  options: UpgradeOptions,
+  options: StartOptions,
   context: Context,
 ): Promise<UpgradeResult> {
   const { order, target, policy, latest } = planned
@@ -417,13 +415,13 @@ const needsDaemon = (word: string): boolean =>
 
 export async function resolveTarget(
   { target, source, signature, files }: PlannedUpgrade,
-  options: UpgradeOptions,
+  options: StartOptions,
   context: Context,
 ): Promise<OsRelease> {
   const client = context.connect(options)
   const made: OsRelease[] = []
-  for (const { file, ...wanted } of files) {
-    const sent = await sendFile(file, wanted.signature !== null, client, context)
+  for (const { file, measured, ...wanted } of files) {
+    const sent = await sendFile(file, wanted.signature !== null, client, context, measured)
     context.printNote(
       file.form === 'container' ? 'building the image, which can take several minutes' : 'checking the image',
     )
@@ -466,6 +464,16 @@ export function parseImage(word: string, signature: string | null): Image {
     `${JSON.stringify(word)} is not an image`,
     'specify the path of a file on this computer, or docker://REGISTRY/NAME:TAG for a container image. For a download, use [ARCH=]URL@sha256:DIGEST with the digest that `sha256sum IMAGE` prints. To pass a version or name to the OS’s own update tool, use ref:WORDS',
   )
+}
+
+export function readSignatures(signatures: readonly string[], words: readonly string[]): string[] {
+  if (signatures.length > 0 && signatures.length !== words.length) {
+    throw new UsageError(
+      `the number of images (${words.length}) does not match the number of signatures (${signatures.length})`,
+      'pass one signature for each image, in the same order as the images',
+    )
+  }
+  return signatures.map(readSignature)
 }
 
 function readSignature(path: string): string {

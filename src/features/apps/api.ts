@@ -80,6 +80,8 @@ export const readinessSchema = appStateSchema.pick({ name: true, sha256: true })
   restarts: z.number(),
   /** True if readiness cannot be determined, because the app has custom resources but no pods of its own. */
   isUnknown: z.boolean(),
+  /** The time since a pod of the app became ready or restarted, or the plan changed. Releases up to 0.4.0 omit it. */
+  steadyMs: z.number().optional(),
 })
 export type Readiness = z.infer<typeof readinessSchema>
 

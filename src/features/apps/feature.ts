@@ -65,7 +65,7 @@ export function appsFeature(context: FeatureContext, volumes: ClaimProtection): 
   const disks = [config.stateDirectory, dataDirectory ?? Object.values(DEFAULT_DATA_DIRECTORY)].flat()
   return {
     aroundCommand: guardCommands(context, history, volumes),
-    stop: () => Promise.all([history.stop(), apps.stop(), images.stop()]),
+    stop: () => Promise.all([history.stop(), apps.stop(), images.stop(), workloads.stop()]),
     problems: () => [...apps.problems(), ...images.problems(), ...history.problems()],
     routes: appRoutes(apps, async ({ machines }) => ({
       archives: driver.plan()?.archives ?? [],

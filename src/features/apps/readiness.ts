@@ -132,6 +132,7 @@ const ownerKeyOf = (pod: Pod): string =>
 export function readinessOf(
   manifest: readonly AppObject[],
   cluster: ClusterState,
+  planAgeMs = 0,
 ): Omit<Readiness, 'name' | 'sha256'> {
   const own = objectsOf(manifest, cluster.objects)
   const pods = own.flatMap(({ key }) => cluster.pods.get(key) ?? [])
@@ -163,9 +164,23 @@ export function readinessOf(
   return {
     isUnknown: pods.length === 0 && manifest.some(isCustomResource),
     blockers: [...missing, ...blockers],
+    steadyMs: Math.min(
+      planAgeMs,
+      ...pods.filter((pod) => !pod.isFinished).map((pod) => steadyMsOf(pod, cluster)),
+    ),
     urls: [...new Set(own.flatMap(({ key }) => cluster.endpoints.get(key) ?? []))],
     restarts: pods.reduce((sum, { restarts }) => sum + restarts, 0),
   }
+}
+
+/** Returns how long a pod has been ready without a restart. The kubelet's lease supplies the time by the same clock. */
+function steadyMsOf(pod: Pod, { index }: ClusterState): number {
+  const { machine, changedAt } = toAppPod(pod)
+  const now = index.nodes.get(machine ?? '')?.renewedAt ?? 0
+  const starts = pod.status.containerStatuses.map(
+    ({ state }) => Date.parse(state.running?.startedAt ?? '') || now,
+  )
+  return pod.isReady ? Math.max(0, now - Math.max(changedAt, ...starts)) : 0
 }
 
 /** Selects the objects of a manifest, and for each HelmChart in it the installation Job and the release's objects. */

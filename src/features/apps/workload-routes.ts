@@ -2,6 +2,7 @@
 
 import * as z from 'zod'
 import { bindRoutes } from '../../host/api/routing.ts'
+import { pollEvery } from '../../host/base/shared-timer.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { runsControlPlane, withOwnApi } from '../../host/distribution/control-plane.ts'
 import { nullOnStatus } from '../../host/distribution/kubernetes/api-error.ts'
@@ -15,6 +16,8 @@ import { type Apps, noApiHere, rethrowForClient } from './apps.ts'
 import { ClusterObjects } from './cluster-objects.ts'
 import { readCluster, readinessOf } from './readiness.ts'
 import { replaceStuckPods, restartIfUsing } from './rollback-pods.ts'
+
+const PLAN_POLL_MS = 10_000
 
 const READINESS_CALL = peerCall({
   about: 'app-readiness',
@@ -42,9 +45,17 @@ export const readyApps = async (context: FeatureContext): Promise<string[]> =>
 export function workloadRoutes(
   context: FeatureContext,
   apps: Apps,
-): Required<Pick<Feature, 'routes' | 'peerCalls'>> {
+): Required<Pick<Feature, 'routes' | 'peerCalls' | 'stop'>> {
   const withApi = <T>(use: (api: Requests) => Promise<T>): Promise<T> =>
     withOwnApi(context, use).catch(rethrowForClient)
+
+  // A new ConfigMap or setting restarts no pod, so a change of the plan also ends an app's steady time.
+  let plan = { index: context.driver.settings()?.index, seenAt: context.clock.monotonic() }
+  const planAgeMs = (): number => {
+    const index = context.driver.settings()?.index
+    if (index !== plan.index) plan = { index, seenAt: context.clock.monotonic() }
+    return context.clock.monotonic() - plan.seenAt
+  }
 
   async function* readHere({ app }: { readonly app: string }): AsyncGenerator<Readiness> {
     if (!runsControlPlane(context)) throw noApiHere()
@@ -52,7 +63,7 @@ export function workloadRoutes(
     const cluster = await withApi((api) => readCluster(api, context.status(), context.clock.now()))
     for (const { name, sha256, objects } of reports) {
       if (objects === null || (app !== name && app !== ALL_APPS)) continue
-      const { blockers, urls, ...rest } = readinessOf(objects, cluster)
+      const { blockers, urls, ...rest } = readinessOf(objects, cluster, planAgeMs())
       const redacted = blockers.map((each) => ({
         ...each,
         reason: context.withoutSecrets(each.reason).slice(0, REASON_MAX),
@@ -68,6 +79,7 @@ export function workloadRoutes(
   }
 
   return {
+    stop: pollEvery(PLAN_POLL_MS, planAgeMs),
     peerCalls: [
       handleCall(READINESS_CALL, readHere),
       handleCall(KINDS_CALL, () => withApi((api) => new ClusterObjects(api, null).servedKinds())),

@@ -37,6 +37,7 @@ const PAGES = [
   'docs/*.md',
   'docs/images/*',
   'config/{,examples/,kubernetes/,prometheus/}*.{yaml,cfg,json}',
+  'config/examples/fleet/**/*.yaml',
   'config/kairos/*',
   'config/debian/{Dockerfile,packages/firmware.txt}',
 ]

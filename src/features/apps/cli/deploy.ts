@@ -87,7 +87,7 @@ function volumeHints(
 }
 
 /** Asks the cluster for everything that the change depends on. It changes nothing. */
-async function readChange(
+export async function readChange(
   { name, source, apps, isNameDerived, stored = [] }: Deployment,
   options: DeployOptions,
   context: Context,
@@ -129,7 +129,7 @@ function manifestTarget(
   }
 }
 
-function resultText(
+export function resultText(
   { old, target, isSameManifest, hasNewImages, missing }: AppChange,
   isPreview: boolean,
 ): string {

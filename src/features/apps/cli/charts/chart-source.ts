@@ -143,7 +143,7 @@ const READERS = {
   ) => Promise<Chart['source']>
 >
 
-async function valuesFrom(path: string, context: Context): Promise<string> {
+export async function valuesFrom(path: string, context: Context): Promise<string> {
   const { text } = decodeText(await bytesFrom(path, undefined, context))
   if (text === null) throw new UsageError(`${path} is not UTF-8 text`, 'save the values as YAML in UTF-8')
   for (const { message, hint } of valuesWarnings(text, path))

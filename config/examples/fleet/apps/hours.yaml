@@ -1,0 +1,4 @@
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: hours}
+data: {weekdays: 8 to 20}

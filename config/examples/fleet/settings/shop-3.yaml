@@ -1,0 +1,2 @@
+muster:
+  address: 192.168.3.50

@@ -1,0 +1,119 @@
+/** A one-machine site in memory, for the real remote API to serve. It applies commands at once. */
+import { generateKeyPairSync } from 'node:crypto'
+import { readManifest } from '../../src/config/manifest/read-manifest.ts'
+import type { NodeId } from '../../src/core/base/ids.ts'
+import { LEVEL } from '../../src/core/base/levels.ts'
+import type { ClusterSettings } from '../../src/core/base/settings.ts'
+import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { settingsBasisError } from '../../src/core/plan/basis.ts'
+import { type Command, changedSettings, yes } from '../../src/core/plan/commands.ts'
+import type { StatusDocument, StatusRollout } from '../../src/core/status/status.ts'
+import { APP_ROUTES, type Readiness, WORKLOAD_ROUTES } from '../../src/features/apps/api.ts'
+import type { AppReport } from '../../src/features/apps/app-report.ts'
+import { appObjectOf } from '../../src/features/apps/cli/manifest-source.ts'
+import type { DaemonView } from '../../src/host/api/handlers.ts'
+import { bindRoutes } from '../../src/host/api/routing.ts'
+import { sha256Hex } from '../../src/host/base/files/checksum.ts'
+import { peerIdOf } from '../../src/host/state/identity/peer-id.ts'
+
+const apiVersion = 'muster/v1' as const
+
+export class FakeSite {
+  readonly key = generateKeyPairSync('ed25519').privateKey
+  readonly id = peerIdOf(this.key) as NodeId
+  readonly commands: Command[] = []
+  readonly #apps = new Map<string, AppReport>()
+  readonly #texts = new Map<string, string>()
+  statusRequests = 0
+  network: string
+  settings: ClusterSettings
+  digest: string | null = null
+  rollout: StatusRollout | null = null
+  /** The state that the next image rollout reaches. Like 0.4.0, the site reports no digests for it. */
+  nextRollout: Partial<StatusRollout> = {}
+  /** Returns how an app's readiness differs from a long steady run. */
+  readiness = (): Partial<Readiness> => ({})
+
+  constructor(network: string, operator: NodeId, settings: ClusterSettings) {
+    this.network = network
+    this.settings = { ...settings, operators: [operator] }
+  }
+
+  setApp(name: string, text: string): void {
+    const reading = readManifest(Buffer.from(text), name)
+    const objects = reading.kind === 'manifest' ? reading.objects.map(appObjectOf) : null
+    this.#apps.set(name, { name, sha256: sha256Hex(text), state: 'applied', reason: null, objects })
+    const manifests = [...this.#apps.values()].map(({ name, sha256 }) => ({ name, sha256, url: null }))
+    this.settings = { ...this.settings, k3s: { ...(this.settings.k3s ?? plainKubernetes()), manifests } }
+  }
+
+  #apply(command: Command): void {
+    const number = this.commands.push(command)
+    if (command.verb === 'config') this.settings = changedSettings(this.settings, command.settings)
+    if (command.verb === 'manifest')
+      this.setApp(command.name, this.#texts.get(command.file?.sha256 ?? '') ?? '')
+    if (command.verb !== 'upgrade') return
+    const { version: target, images } = command.target
+    this.rollout = {
+      kind: 'os',
+      number,
+      state: 'done',
+      reason: null,
+      target,
+      isBack: false,
+      nodes: [],
+      ...this.nextRollout,
+    }
+    if (this.rollout.state === 'done') this.digest = images[0]?.digest ?? null
+  }
+
+  #status(): StatusDocument {
+    this.statusRequests += 1
+    const { id, network, digest, rollout } = this
+    const self = { id, name: 'till', stage: 'ready', address: null, role: 'server' } as const
+    const plan = { era: sha256Hex(id), planIndex: this.commands.length, level: LEVEL }
+    return {
+      ...{ apiVersion, self, rollout, act: null, turns: [], beside: null, waitingFor: [], problems: [] },
+      cluster: { id, network, state: 'formed', expect: 1, term: 1, leader: id, ...plan },
+      nodes: [
+        { ...self, alive: true, lastSeenMs: 0, path: 'self', os: { slot: 'a', version: null, digest } },
+      ],
+      distribution: { kind: 'k3s', version: 'v1.36.3+k3s1', healthy: true, members: [] },
+    }
+  }
+
+  /** Returns the handlers that `muster sites` and `muster sites apply` use. */
+  view(): DaemonView {
+    const { apps, appImages, hasLeftovers } = APP_ROUTES
+    const steady = { blockers: [], urls: [], restarts: 0, isUnknown: false, steadyMs: 86_400_000 }
+    const view: Partial<DaemonView> = {
+      status: () => this.#status(),
+      settings: () => ({ index: this.commands.length, settings: this.settings }),
+      health: async () => ({ apiVersion, machines: [], apps: [], backup: null }),
+      pastUpgrades: () => ({ underWay: null, failed: [] }),
+      subscribe: () => () => undefined,
+      takeManifest: async ({ text }) => {
+        this.#texts.set(sha256Hex(text), text)
+        return { ok: true, sha256: sha256Hex(text) }
+      },
+      order: async (command, { basis }) => {
+        const refusal = settingsBasisError(this.settings, basis ?? {})
+        if (refusal === null && !('dryRun' in command)) this.#apply(command)
+        return refusal ?? yes('done')
+      },
+      featureRoutes: () =>
+        bindRoutes(
+          { apps, appImages, hasLeftovers, readiness: WORKLOAD_ROUTES.readiness },
+          {
+            apps: () => ({ apiVersion, apps: [...this.#apps.values()] }),
+            appImages: () => ({ archives: [], machines: [] }),
+            hasLeftovers: () => ({ apiVersion, hasLeftovers: false }),
+            readiness: () => ({
+              apps: [...this.#apps.values()].map((app) => ({ ...app, ...steady, ...this.readiness() })),
+            }),
+          },
+        ),
+    }
+    return view as DaemonView
+  }
+}

@@ -1,0 +1,258 @@
+/** Reads and checks everything that fleet.yaml refers to, before any site is contacted. */
+import { existsSync } from 'node:fs'
+import { basename, dirname, isAbsolute, join, relative } from 'node:path'
+import type { Context } from '../../../cli/framework/context.ts'
+import { UsageError } from '../../../cli/framework/errors.ts'
+import {
+  ARCHITECTURE,
+  type FileToSend,
+  filesToSend,
+  parseImage,
+  readSignatures,
+} from '../../../cli/rollout/upgrade.ts'
+import type { ClusterContext, ClusterContexts } from '../../../cli/sites/contexts-file.ts'
+import { ConfigError } from '../../../config/config-error.ts'
+import { chartError } from '../../../config/manifest/chart-manifest.ts'
+import { type ClusterFiles, readClusterFiles } from '../../../config.ts'
+import { HintedError } from '../../../core/base/hinted-error.ts'
+import { withoutUndefined } from '../../../core/base/without-undefined.ts'
+import type { OsRelease } from '../../../core/plan/os.ts'
+import { measure } from '../../../tools/disk-images/image-file.ts'
+import { chartFrom, type GivenChart, valuesFrom } from '../../apps/cli/charts/chart-source.ts'
+import { type GivenManifest, manifestFrom } from '../../apps/cli/manifest-source.ts'
+import { inNamespace, namespaceName } from '../../apps/cli/namespace.ts'
+import { releaseOf } from '../core/guards.ts'
+import { type AppEntry, type FleetFile, readFleetFile } from './fleet-file.ts'
+
+export interface WantedApp {
+  readonly name: string
+  readonly namespace: string | undefined
+  /** A manifest already has the namespace in `placedText`, as far as that can be told without a cluster. */
+  readonly source: GivenChart | (GivenManifest & { readonly placedText: string })
+}
+
+export interface WantedSite {
+  readonly name: string
+  readonly network: string
+  readonly saved: ClusterContext
+  readonly settings: ClusterFiles | null
+  readonly image: { readonly release: OsRelease; readonly files: readonly FileToSend[] } | null
+  readonly window: string | null
+  readonly apps: readonly WantedApp[]
+  readonly unchecked: readonly string[]
+}
+
+export interface Wave<Site> {
+  readonly name: string
+  readonly soakMs: number
+  readonly sites: readonly Site[]
+}
+
+type KeyPath = readonly PropertyKey[]
+
+export class FleetFolder {
+  readonly #file: ReturnType<typeof readFleetFile>
+  readonly #context: Context
+  /** Sites share most files, so each is read, packaged or downloaded only once. */
+  readonly #loaded = new Map<string, unknown>()
+
+  constructor(path: string, context: Context) {
+    this.#file = readFleetFile(/\.ya?ml$/.test(path) ? path : join(path, 'fleet.yaml'))
+    this.#context = context
+  }
+
+  async waves({ all, faulty }: ClusterContexts): Promise<Wave<WantedSite>[]> {
+    const { fleet } = this.#file
+    const waves: Wave<WantedSite>[] = []
+    for (const [index, wave] of fleet.waves.entries()) {
+      const sites: WantedSite[] = []
+      for (const [at, name] of wave.sites.entries()) {
+        const saved = all.get(name)
+        if (saved === undefined)
+          throw (
+            faulty.get(name) ??
+            this.#error(
+              ['waves', index, 'sites', at],
+              `no context is called ${name}`,
+              'correct the name, or run `muster context add`',
+            )
+          )
+        sites.push(await this.#site(name, saved))
+      }
+      waves.push({ name: wave.name, soakMs: wave.soak ?? fleet.soak, sites })
+    }
+    return waves
+  }
+
+  async #site(name: string, saved: ClusterContext): Promise<WantedSite> {
+    const { fleet } = this.#file
+    const own = Object.hasOwn(fleet.sites, name) ? fleet.sites[name] : undefined
+    const under = ['sites', name]
+    const settings = [
+      ...this.#paths(['settings'], fleet.settings),
+      ...this.#paths([...under, 'settings'], own?.settings),
+    ]
+    const apps: WantedApp[] = []
+    for (const app of Object.keys({ ...fleet.apps, ...own?.apps }))
+      apps.push(await this.#app(app, fleet.apps[app] ?? {}, own?.apps[app] ?? {}, under))
+    return {
+      name,
+      saved,
+      apps,
+      network: own?.network ?? name,
+      window: own?.window ?? fleet.window ?? null,
+      unchecked: [...fleet.unchecked, ...(own?.unchecked ?? [])],
+      image: await (own?.image
+        ? this.#image([...under, 'image'], own)
+        : this.#image(['image'], { ...fleet, signature: own?.signature ?? fleet.signature })),
+      settings:
+        settings.length === 0
+          ? null
+          : await this.#load(own?.settings.length ? [...under, 'settings'] : ['settings'], settings, () =>
+              settingsFrom(settings),
+            ),
+    }
+  }
+
+  async #app(name: string, common: AppEntry, own: AppEntry, under: KeyPath): Promise<WantedApp> {
+    const placeOf = (key: keyof AppEntry): KeyPath => [...(key in own ? under : []), 'apps', name, key]
+    const { source: given = '', namespace, values: _, ...rest } = { ...common, ...own }
+    const options = withoutUndefined(rest)
+    if (namespace !== undefined)
+      await this.#load(placeOf('namespace'), namespace, () => namespaceName(namespace))
+    const isRemoteChart = rest.repo !== undefined || given.startsWith('oci://')
+    const pin = isRemoteChart ? 'version' : given.includes('://') ? 'checksum' : null
+    if (pin !== null && rest[pin] === undefined)
+      throw this.#error(
+        placeOf('source'),
+        `a download needs a ${pin}, so that all waves get the same content`,
+        `add \`${pin}\``,
+      )
+    const [path = given] = pin === null ? this.#paths(placeOf('source'), [given]) : []
+    const source = await this.#load(placeOf('source'), [path, namespace, options], async () => {
+      const chart = await chartFrom([path], options, this.#context)
+      if (chart !== null) return chart
+      const manifest = await manifestFrom([path], options, this.#context)
+      return { ...manifest, placedText: (namespace ? inNamespace(manifest.text, namespace) : manifest).text }
+    })
+    const values: string[] = []
+    for (const [entry, above] of [
+      [common, []],
+      [own, under],
+    ] as const) {
+      const place = [...above, 'apps', name, 'values']
+      for (const file of this.#paths(place, entry.values)) {
+        if ('text' in source)
+          throw this.#error(
+            place,
+            'only a Helm chart has values',
+            'give the site a kustomize overlay as its `source`',
+          )
+        if (!relative(path, file).startsWith('..'))
+          throw this.#error(
+            place,
+            `${file} is inside the chart, which every site gets`,
+            'move the file out of the chart’s folder',
+          )
+        values.push(await this.#load(place, file, () => checkedValues(file, source, this.#context)))
+      }
+    }
+    // Without any values, a chart would keep its previous ones, and reverting the folder would not reset them.
+    return {
+      name,
+      namespace,
+      source: 'text' in source ? source : { ...source, values: values.length > 0 ? values : ['{}'] },
+    }
+  }
+
+  async #image(
+    place: KeyPath,
+    { image = [], signature }: Pick<FleetFile, 'image' | 'signature'>,
+  ): Promise<WantedSite['image']> {
+    const [first] = image
+    if (first === undefined) return null
+    return await this.#load(place, [image, signature], async () => {
+      const signatures = readSignatures(this.#paths(place.with(-1, 'signature'), signature), image)
+      const name = basename(first.replace(/[?@].*/, ''))
+      if (image.every((word) => /(https?|file):\/\//.test(word)))
+        return {
+          release: releaseOf(
+            name,
+            image.map((word, index) => parseImage(word, signatures[index] ?? null)),
+          ),
+          files: [],
+        }
+      if (image.some((word) => word.includes(':'))) throw unknownDigest()
+      const words = image.map(
+        (word) =>
+          `${ARCHITECTURE.exec(word)?.[0] ?? ''}${this.#paths(place, [word.replace(ARCHITECTURE, '')])[0]}`,
+      )
+      const opened = await filesToSend(words, signatures, {})
+      if (opened.some(({ file }) => file.form === 'container')) throw unknownDigest()
+      const files = await Promise.all(
+        opened.map(async (one) => ({ ...one, measured: await measure(one.file) })),
+      )
+      const images = files.map(({ measured: { sha256, size }, architectures: [arch = null], signature }) => ({
+        digest: sha256,
+        size,
+        arch,
+        source: null,
+        signature,
+      }))
+      return { release: releaseOf(name, images), files }
+    })
+  }
+
+  /** Resolves paths relative to the folder, and throws if one does not exist. */
+  #paths(place: KeyPath, given: readonly string[] = []): string[] {
+    return given.map((each, index) => {
+      const path = isAbsolute(each) ? each : join(dirname(this.#file.document.file), each)
+      if (existsSync(path)) return path
+      throw this.#error(
+        given.length > 1 ? [...place, index] : place,
+        `${path} does not exist`,
+        'write the path relative to fleet.yaml',
+      )
+    })
+  }
+
+  /** Calls `load` once for each input of a key, and adds the key's line to its error. */
+  async #load<T>(place: KeyPath, input: unknown, load: () => T | Promise<T>): Promise<T> {
+    const key = JSON.stringify([place.at(-1), input])
+    try {
+      if (!this.#loaded.has(key)) this.#loaded.set(key, await load())
+      return this.#loaded.get(key) as T
+    } catch (error) {
+      throw error instanceof HintedError ? this.#error(place, error.message, error.hint) : error
+    }
+  }
+
+  #error(place: KeyPath, message: string, hint: string): ConfigError {
+    return new ConfigError([{ ...this.#file.document.place(place), message, hint }])
+  }
+}
+
+const unknownDigest = (): UsageError =>
+  new UsageError(
+    'the digest of this image is unknown until a site has fetched or converted it, so it cannot be compared',
+    'name either disk or file system images, or downloads as URL@sha256:DIGEST',
+  )
+
+function settingsFrom(files: readonly string[]): ClusterFiles {
+  const read = readClusterFiles(files, {})
+  if (read.unsaid.includes('k3s.manifests')) return read
+  throw new UsageError(
+    `distribution.manifests in ${files.join(' or ')} would replace the site’s apps`,
+    'list the manifests under `apps`',
+  )
+}
+
+async function checkedValues(file: string, { source }: GivenChart, context: Context): Promise<string> {
+  const text = await valuesFrom(file, context)
+  const error = chartError({ source, values: [text] })
+  if (error === null) return text
+  throw new UsageError(
+    error.message.replace('the values file', () => file),
+    error.hint,
+  )
+}

@@ -1,0 +1,149 @@
+/** Surveys, changes and observes one site. Each step reads the site again, so any run can continue the work of another. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { CliError } from '../../../cli/framework/errors.ts'
+import { isOutdated } from '../../../cli/framework/outdated.ts'
+import { untilDone, type WaitOptions } from '../../../cli/rollout/wait.ts'
+import { isDaemonAway } from '../../../cli/status/daemon-away.ts'
+import { errorText } from '../../../core/base/error-text.ts'
+import { hasKubernetes, type StatusDocument } from '../../../core/status/status.ts'
+import { RelayError } from '../../../host/api/remote/relay-client.ts'
+import { APP_ROUTES, WORKLOAD_ROUTES } from '../../apps/api.ts'
+import { isBusy, openRollout } from '../core/guards.ts'
+import { type Observation, observationOf } from '../core/soak.ts'
+import {
+  appsToCompare,
+  type Comparison,
+  compareApp,
+  compareImage,
+  compareSettings,
+  type Site,
+} from './differences.ts'
+
+const SURVEY_ATTEMPTS = 4
+const RETRY_MS = 3_000
+
+async function checkedStatus({ name, network, context }: Site): Promise<StatusDocument> {
+  const status = await context.connect({}).status()
+  if (status.cluster.network === network) return status
+  throw new CliError(
+    'MUSTER_E_REFUSED',
+    `the context ${name} leads to the network ${status.cluster.network}, but the folder expects ${network}`,
+    `correct the context, or set sites.${name}.network in fleet.yaml`,
+  )
+}
+
+/** Returns the site's differences, or why it is offline. A site that has answered once does not count as offline. */
+export async function survey(
+  site: Site,
+): Promise<{ readonly lines: string[] } | { readonly offline: string }> {
+  let status: StatusDocument | null = null
+  for (let attempt = 1; ; attempt += 1) {
+    try {
+      status = await checkedStatus(site)
+      return { lines: await differencesOf(site, status) }
+    } catch (error) {
+      if (!isDaemonAway(error)) throw error
+      const isLimited = error.cause instanceof RelayError && error.cause.answer?.kind === 'limit'
+      if (status === null && !isLimited) return { offline: error.message }
+      if (attempt === SURVEY_ATTEMPTS) throw error
+      await sleep(RETRY_MS * attempt)
+    }
+  }
+}
+
+async function differencesOf(site: Site, status: StatusDocument): Promise<string[]> {
+  const { state, text } = openRollout(status)
+  // A member without a leader may report old values, so the comparison must wait.
+  if (status.cluster.leader === null) return [text]
+  const linesOf = async (compare: Comparison): Promise<readonly string[]> => {
+    const difference = await compare(site, status)
+    await difference?.check?.().catch(async (error: unknown) => {
+      if (!isBusy(status) && !isBusy(await checkedStatus(site))) throw error
+    })
+    return difference?.lines ?? []
+  }
+  const lines = [...(await linesOf(compareSettings)), ...(await linesOf(compareImage))]
+  // Kubernetes can be down during a rollout. That must not block the settings or the image that repair it.
+  for (const app of await appsToCompare(site, status))
+    lines.push(
+      ...(state === 'done' || status.distribution.healthy
+        ? await linesOf(compareApp(app))
+        : [`app ${app.name} is compared after the rollout`]),
+    )
+  return lines.length > 0 || state === 'done' ? lines : [text]
+}
+
+export interface Pace extends Required<Pick<WaitOptions, 'timeout' | 'pollMs' | 'signal'>> {
+  /** Limits how many sites get a change at once. */
+  limit<T>(work: () => Promise<T>): Promise<T>
+}
+
+/** Applies the settings, the image and the apps in this order, and waits for each rollout. */
+export async function converge(site: Site, pace: Pace, onSend: () => void): Promise<void> {
+  const apply = async (compare: Comparison): Promise<void> => {
+    const difference = await whenPossible(site, pace, async (status) => {
+      const found = await compare(site, status)
+      pace.signal.throwIfAborted()
+      if (found?.send) onSend()
+      await found?.send?.()
+      return found
+    })
+    await difference?.wait?.(pace)
+  }
+  await apply(compareSettings)
+  await apply(compareImage)
+  await untilDone(openRollout, pace, site.context)
+  for (const app of await whenPossible(site, pace, (status) => appsToCompare(site, status)))
+    await apply(compareApp(app))
+}
+
+/** Repeats a step while the site is unreachable or busy, or if another command has changed the site meanwhile. */
+async function whenPossible<T>(
+  site: Site,
+  { timeout, pollMs, signal, limit }: Pace,
+  step: (status: StatusDocument) => Promise<T>,
+): Promise<T> {
+  for (let deadline: number | undefined; ; await sleep(pollMs, undefined, { signal })) {
+    let wasBusy = false
+    try {
+      return await limit(async () => {
+        signal.throwIfAborted()
+        const status = await checkedStatus(site)
+        wasBusy = isBusy(status)
+        if (status.cluster.leader !== null) return await step(status)
+        throw new CliError('MUSTER_E_NOT_REACHED', 'the cluster has no leader', 'see `muster status`')
+      })
+    } catch (error) {
+      deadline ??= performance.now() + timeout
+      if (signal.aborted || performance.now() > deadline) throw error
+      if (
+        !(
+          wasBusy ||
+          isDaemonAway(error) ||
+          isOutdated(error) ||
+          (await checkedStatus(site).then(isBusy, isDaemonAway))
+        )
+      )
+        throw error
+      site.context.printNote(
+        `waiting: ${isDaemonAway(error) ? 'the cluster does not answer' : errorText(error)}`,
+      )
+    }
+  }
+}
+
+export async function observe(site: Site): Promise<Observation> {
+  const client = site.context.connect({})
+  try {
+    const status = await checkedStatus(site)
+    const { state, text: why } = openRollout(status)
+    if (state !== 'done') return { kind: state === 'stopped' ? 'broken' : 'unknown', why }
+    const apps = hasKubernetes(status) ? await client.routes(APP_ROUTES).apps({}) : []
+    const readiness =
+      apps.length === 0 ? [] : (await client.routes(WORKLOAD_ROUTES).readiness({ app: '*' })).apps
+    return observationOf(apps, readiness, site.unchecked)
+  } catch (error) {
+    if (isDaemonAway(error)) return { kind: 'unknown', why: 'the cluster does not answer' }
+    throw error
+  }
+}

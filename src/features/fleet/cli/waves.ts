@@ -1,0 +1,178 @@
+/** Runs the waves in order, and halts at the first failure (rule 26 of docs/protocol.md). */
+import { setMaxListeners } from 'node:events'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { CliError } from '../../../cli/framework/errors.ts'
+import { failureOf } from '../../../cli/framework/failure.ts'
+import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
+import { NEW_SOAK, type Soak, type SoakRules, soakAfter } from '../core/soak.ts'
+import type { Site } from './differences.ts'
+import type { Wave } from './folder.ts'
+import type { Progress, SiteReport } from './progress.ts'
+import { converge, observe, survey } from './site.ts'
+
+/** Each request is a new connection. These limits keep a run near the default connection rate of a rendezvous. */
+const READS_MAX = 48
+const POLL_MS_PER_SITE = 100
+const POLL_MS = 3_000
+const CHANGES_MAX = 16
+
+export interface SiteRun extends Site {
+  readonly report: SiteReport
+}
+
+export const inState = (sites: readonly SiteRun[], ...states: SiteReport['state'][]): SiteRun[] =>
+  sites.filter(({ report }) => states.includes(report.state))
+
+export class WaveRunner {
+  readonly #waves: readonly Wave<SiteRun>[]
+  readonly #progress: Progress
+  readonly #timeoutMs: number
+  readonly #read = limitConcurrency(READS_MAX)
+
+  constructor(waves: readonly Wave<SiteRun>[], timeoutMs: number, progress: Progress) {
+    this.#waves = waves
+    this.#timeoutMs = timeoutMs
+    this.#progress = progress
+  }
+
+  survey(sites: readonly SiteRun[]): Promise<void> {
+    return this.#each(sites, async (site) => {
+      const found = await survey(site)
+      if ('offline' in found) return this.#progress.set(site.report, 'offline', found.offline)
+      site.report.differences = found.lines
+      this.#progress.set(site.report, found.lines.length > 0 ? 'differs' : 'current')
+    })
+  }
+
+  /** Call this after surveying all sites. Returns the wave that did not pass, or null. */
+  async run(): Promise<Wave<SiteRun> | null> {
+    const lastChanged = this.#waves.findLastIndex(({ sites }) => inState(sites, 'differs').length > 0)
+    const hasChanges = lastChanged >= 0
+    for (const [index, wave] of this.#waves.entries()) {
+      const { name, sites, soakMs } = wave
+      const rules = { soakMs, hasChanges, timeoutMs: this.#timeoutMs }
+      const hasFailed = (): boolean => inState(sites, 'failed').length > 0
+      this.#progress.begin(
+        `wave ${index + 1} of ${this.#waves.length} (${name})`,
+        sites.map(({ report }) => report),
+      )
+      // The earlier waves may have taken hours.
+      if (hasChanges && index > 0) await this.survey(sites)
+      const startedAt = performance.now()
+      await this.#pass(sites, rules)
+      // An offline site may be rebooting into the release of an interrupted run. Give it one soak time to return.
+      for (
+        let isLast = index >= lastChanged;
+        !isLast && !hasFailed() && inState(sites, 'offline').length > 0;
+      ) {
+        await sleep(pollMsFor(sites, rules))
+        isLast = performance.now() - startedAt > soakMs
+        await this.survey(inState(sites, 'offline'))
+        await this.#pass(sites, rules)
+      }
+      this.#progress.end()
+      if (hasFailed() || (index === 0 && inState(sites, 'passed').length === 0)) return wave
+    }
+    return null
+  }
+
+  /** Takes the surveyed sites of a wave to `passed`, unless one of them fails. */
+  async #pass(all: readonly SiteRun[], rules: SoakRules): Promise<void> {
+    if (inState(all, 'differs', 'current').length === 0) return
+    const sites = inState(all, 'differs', 'current', 'passed')
+    const steps = [
+      () => this.#change(inState(sites, 'differs'), rules),
+      () => this.#soak(sites, rules),
+      () => this.#each(rules.hasChanges ? sites : [], requireCurrent),
+    ]
+    for (const step of steps) if (inState(all, 'failed').length === 0) await step()
+  }
+
+  async #change(sites: readonly SiteRun[], rules: SoakRules): Promise<void> {
+    const halt = new AbortController()
+    setMaxListeners(0, halt.signal)
+    const pace = {
+      timeout: rules.timeoutMs,
+      pollMs: pollMsFor(sites, rules),
+      signal: halt.signal,
+      limit: limitConcurrency(CHANGES_MAX),
+    }
+    await Promise.all(
+      sites.map(async (site) => {
+        this.#progress.set(site.report, 'applying')
+        try {
+          await converge(site, pace, () => {
+            site.report.changed = true
+          })
+          this.#progress.set(site.report, 'current')
+        } catch (error) {
+          if (halt.signal.aborted && error instanceof Error && error.name === 'AbortError') return
+          halt.abort()
+          this.#fail(site, error)
+        }
+      }),
+    )
+  }
+
+  /** Sites that have passed stay under observation until the whole wave has passed. */
+  async #soak(sites: readonly SiteRun[], rules: SoakRules): Promise<void> {
+    const soaks = new Map<SiteRun, { readonly soak: Soak; readonly at: number }>()
+    for (; ; await sleep(pollMsFor(sites, rules))) {
+      await this.#each(sites, async (site) => {
+        const seen = await observe(site)
+        const at = performance.now()
+        const before = soaks.get(site) ?? { soak: NEW_SOAK, at }
+        // In a large wave some request fails in every round. That does not undo a finished soak.
+        if (seen.kind === 'unknown' && before.soak.verdict === 'passed') return
+        const soak = soakAfter(before.soak, seen, at - before.at, rules)
+        soaks.set(site, { soak, at })
+        if (soak.verdict === 'failed')
+          throw new CliError(
+            'MUSTER_E_NOT_REACHED',
+            soak.why,
+            'see `muster app list`. An app that the folder no longer lists stays until you run `muster app remove NAME`',
+          )
+        this.#progress.set(site.report, soak.verdict, soak.why || null)
+      })
+      if (inState(sites, 'failed').length > 0 || inState(sites, 'passed').length === sites.length) return
+      this.#progress.showSoak(
+        rules.soakMs - Math.min(...[...soaks.values()].map(({ soak }) => soak.steadyMs)),
+      )
+    }
+  }
+
+  async #each(sites: readonly SiteRun[], work: (site: SiteRun) => Promise<void>): Promise<void> {
+    await Promise.all(
+      sites.map((site) => this.#read(() => work(site)).catch((error: unknown) => this.#fail(site, error))),
+    )
+  }
+
+  #fail({ report, options }: SiteRun, error: unknown): void {
+    const failure = failureOf(error)
+    if (failure === null) throw error
+    const isKeyGone = options.removeOwnKey && failure.code === 'MUSTER_E_API_KEY'
+    const hint = isKeyGone ? 'continue with a key that the folder lists' : failure.hint
+    this.#progress.set(report, 'failed', failure.message, hint)
+  }
+}
+
+const pollMsFor = (sites: readonly SiteRun[], { soakMs }: SoakRules): number =>
+  Math.max(Math.min(POLL_MS, soakMs / 4 || POLL_MS), sites.length * POLL_MS_PER_SITE)
+
+/** A soak proves nothing about this folder if another run has replaced the release meanwhile. */
+async function requireCurrent(site: SiteRun): Promise<void> {
+  const first = await survey(site)
+  const found = 'offline' in first ? await survey(site) : first
+  if ('offline' in found)
+    throw new CliError(
+      'MUSTER_E_NOT_REACHED',
+      `went offline during its wave: ${found.offline}`,
+      'check that the release is not the cause, because the next run skips an offline site',
+    )
+  if (found.lines.length > 0)
+    throw new CliError(
+      'MUSTER_E_REFUSED',
+      `no longer matches the folder: ${found.lines[0]}`,
+      '`muster history` shows who changed the site',
+    )
+}

@@ -1,0 +1,45 @@
+/** Decides what a site needs next, and what it must not get without a flag. */
+import { isImageOf, type OsRelease } from '../../../core/plan/os.ts'
+import { type RolloutOutcome, rolloutOutcome, runsImage } from '../../../core/status/rollout-outcome.ts'
+import { osRolloutOf, type StatusDocument } from '../../../core/status/status.ts'
+
+const shortDigest = ({ images }: Pick<OsRelease, 'images'>): string => images[0]?.digest.slice(0, 12) ?? ''
+
+/** Puts the digest into a release's name, because 0.4.0 reports only the name of a rollout's image. */
+export const releaseOf = (name: string, images: OsRelease['images']): OsRelease => ({
+  version: `${name.slice(0, 64)}@${shortDigest({ images })}`,
+  images,
+})
+
+export function imageState(
+  status: StatusDocument,
+  release: OsRelease,
+): 'runs' | 'under way' | 'failed' | 'differs' {
+  if (runsImage(status, release)) return 'runs'
+  const latest = osRolloutOf(status)
+  if (latest === null || latest.isBack || latest.state === 'done') return 'differs'
+  const named = /[@ ]([0-9a-f]{12})$/.exec(latest.target ?? '')?.[1]
+  /** Undefined if the site cannot tell. */
+  const isSame =
+    latest.digests?.some((digest) => isImageOf(release, digest)) ??
+    (named === undefined ? undefined : named === shortDigest(release))
+  if (latest.state === 'halted' || latest.state === 'aborted') return isSame === false ? 'differs' : 'failed'
+  return isSame ? 'under way' : 'differs'
+}
+
+/** Returns the first rollout that has not ended. An operator ends an unwanted image rollout by aborting it. */
+export function openRollout(status: StatusDocument): RolloutOutcome {
+  const settings = rolloutOutcome(status, 'distribution')
+  return settings.state !== 'done' || osRolloutOf(status)?.state === 'aborted'
+    ? settings
+    : rolloutOutcome(status, 'os')
+}
+
+/** Whether the leader may refuse a change only because of work that ends by itself. */
+export const isBusy = (status: StatusDocument): boolean =>
+  status.act !== null || status.turns.length > 0 || rolloutOutcome(status, 'distribution').state === 'running'
+
+/** Whether deleting this object can delete a volume. So can a custom resource, such as an operator's database. */
+export const mayOwnVolume = ({ group, kind }: { readonly group: string; readonly kind: string }): boolean =>
+  /^(PersistentVolume(Claim)?|Namespace|StatefulSet|CustomResourceDefinition)$/.test(kind) ||
+  (group.includes('.') && !group.endsWith('.k8s.io'))

@@ -1,0 +1,177 @@
+/** The real CLI and remote API with fake sites. test/k3s/fleet.test.ts has real daemons. */
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, it, onTestFinished } from 'vitest'
+import { FakeSite } from '../../../lab/fleet/fake-site.ts'
+import { freePort } from '../../../lab/machines/free-port.ts'
+import { readClusterFiles } from '../../../src/config.ts'
+import { credentialsOf } from '../../../src/host/api/remote/certificate.ts'
+import { startRemoteApi } from '../../../src/host/api/remote/https-server.ts'
+import { laptop } from '../../cli/remote-member.ts'
+import { documentOf, Screen } from '../../cli/run.ts'
+import { testDirectory } from '../../directories.ts'
+import { eventually } from '../../eventually.ts'
+
+const [V1, V2] = ['1'.repeat(64), '2'.repeat(64)]
+const APP = 'apiVersion: v1\nkind: ConfigMap\nmetadata: {name: till}\n'
+const FLEET = `waves:
+  - {name: pilot, sites: [a]}
+  - {name: rest, sites: [b]}
+soak: 400ms
+settings: common.yaml
+image: https://files.example.org/os.img@sha256:${V1}
+apps:
+  till: {source: till.yaml}
+`
+
+/** Starts the sites a and b, which match the folder. */
+async function setUp() {
+  const folder = testDirectory()
+  const write = (name: string, text: string | Buffer): void =>
+    writeFileSync(join(folder, name), text, { mode: 0o600 })
+  const { type, newKey } = laptop(folder)
+  const key = await newKey('me.pem')
+  write('fleet.yaml', FLEET)
+  write('till.yaml', APP)
+  write('common.yaml', 'muster: {volume_backups: never}')
+  const start = async (name: string) => {
+    const site = new FakeSite(name, key.id, readClusterFiles([join(folder, 'common.yaml')], {}).cluster)
+    site.setApp('till', APP)
+    const options = { view: site.view(), port: await freePort(), credentials: await credentialsOf(site.key) }
+    const listen = () => {
+      const api = startRemoteApi({ ...options, listen: ['127.0.0.1'], log: () => undefined })
+      onTestFinished(() => api.close())
+      return api
+    }
+    const members = { [site.id]: { name: 'till', server: true } }
+    const context = { addresses: [`127.0.0.1:${options.port}`], key: key.file, members }
+    return Object.assign(site, { digest: V1, context, listen, api: listen() })
+  }
+  const [a, b] = [await start('a'), await start('b')]
+  write('contexts.yaml', JSON.stringify({ contexts: { a: a.context, b: b.context } }))
+  const apply = (flags = '--yes', stderr = new Screen()) =>
+    type(['sites', 'apply', folder, ...flags.split(' ')], { stderr })
+  return { a, b, write, apply, type }
+}
+const exits = (code: number, text = '') => ({
+  code,
+  stdout: expect.any(String),
+  stderr: expect.stringContaining(text),
+})
+const verbs = ({ commands }: FakeSite): string => commands.map(({ verb }) => verb).join()
+
+it('previews the differences, applies them in order, and then changes nothing', async () => {
+  const { a, b, write, apply } = await setUp()
+  write(
+    'fleet.yaml',
+    Buffer.from(`\uFEFF${FLEET.replace(V1, V2)}sites: {b: {settings: b.yaml}}\r\n`, 'utf16le'),
+  )
+  write('b.yaml', 'muster: {replace_after: 1h}')
+  write('till.yaml', `${APP}data: {}\n`)
+  expect(await apply('--dry-run')).toMatchObject({
+    code: 4,
+    stdout: expect.stringMatching(/b: replace_after: .* 3600s/),
+  })
+  expect(await apply('--json')).toEqual(exits(2, 'add --yes'))
+  expect(verbs(a)).toBe('')
+  expect(await apply('--yes', new Screen(true))).toEqual(exits(0, '\x1b[Kwave 2 of 2 (rest): 1 passed'))
+  expect(documentOf(await apply('--json'))).toMatchObject({ changed: false })
+  expect([verbs(a), verbs(b)]).toEqual(['upgrade,manifest', 'config,upgrade,manifest'])
+  write('fleet.yaml', FLEET.replace(V1, V2))
+  expect(await Promise.all([apply(), apply()])).toEqual([exits(0), exits(0)])
+  expect([b.settings.replaceAfterMs, b.commands.length]).toEqual([a.settings.replaceAfterMs, 4])
+})
+
+it('halts at a restarting app, also in a second run that finds the app applied', async () => {
+  const { a, b, write, apply } = await setUp()
+  let restarts = 0
+  a.readiness = () => ({ restarts: restarts++, steadyMs: 0 })
+  write('till.yaml', `${APP}data: {}\n`)
+  expect(await apply()).toEqual(exits(1, 'a: the soak was interrupted twice: the app till has restarted'))
+  expect(await apply()).toEqual(exits(1, 'revert the folder'))
+  expect([verbs(a), verbs(b)]).toEqual(['manifest', ''])
+})
+
+it('halts if another run replaces the release during the soak', async () => {
+  const { a, b, write, apply } = await setUp()
+  write('till.yaml', `${APP}data: {}\n`)
+  a.readiness = () => {
+    a.setApp('till', APP)
+    return {}
+  }
+  expect([await apply(), verbs(b)]).toEqual([exits(1, 'a: no longer matches the folder'), ''])
+})
+
+it('repeats a failed image only with --retry, and replaces its rollout after a revert', async () => {
+  const { a, b, write, apply } = await setUp()
+  a.nextRollout = { state: 'halted', reason: 'no disk' }
+  write('fleet.yaml', FLEET.replace(V1, V2))
+  expect(await apply()).toEqual(exits(1, 'is halted: no disk'))
+  expect([await apply(), verbs(a)]).toEqual([exits(1, 'add --retry'), 'upgrade'])
+  expect([await apply('--yes --retry'), verbs(a)]).toEqual([exits(1), 'upgrade,upgrade'])
+  a.nextRollout = {}
+  write('fleet.yaml', FLEET)
+  expect([await apply(), a.rollout?.state, verbs(b)]).toEqual([exits(0), 'done', ''])
+})
+
+it('waits for a maintenance window beyond the timeout', async () => {
+  const { a, write, apply } = await setUp()
+  const detail = 'waits for its maintenance window, 02:00-03:00'
+  a.nextRollout = { state: 'running', nodes: [{ name: 'till', role: 'server', state: 'waiting', detail }] }
+  write('fleet.yaml', `${FLEET.replace(V1, V2)}window: 02:00-03:00`)
+  const running = apply('--yes --timeout 1ms')
+  await eventually(() => expect(a.commands).toMatchObject([{ policy: { window: '02:00-03:00' } }]))
+  const asked = a.statusRequests
+  await eventually(() => expect(a.statusRequests).toBeGreaterThan(asked + 3))
+  Object.assign(a, { digest: V2, rollout: { ...a.rollout, state: 'done' } })
+  expect(await running).toEqual(exits(0, detail))
+})
+
+it('skips an offline site and catches it up, but does not pass an offline first wave', async () => {
+  const { a, b, write, apply } = await setUp()
+  write('till.yaml', `${APP}data: {}\n`)
+  await b.api.close()
+  expect(await apply()).toMatchObject({ code: 0, stdout: expect.stringContaining('again later for b') })
+  b.listen()
+  await a.api.close()
+  expect([await apply(), verbs(b)]).toEqual([exits(1, 'no site of the first wave'), ''])
+  write('fleet.yaml', FLEET.replace('400ms', '1m'))
+  const stderr = new Screen()
+  const running = apply('--yes', stderr)
+  await eventually(() => expect(stderr.text).toContain('starts'))
+  a.listen()
+  expect([await running, verbs(b)]).toEqual([exits(0), 'manifest'])
+})
+
+it('refuses another cluster, and needs flags to delete a volume or the caller’s key', async () => {
+  const { a, b, write, apply } = await setUp()
+  a.setApp('till', APP.replace('ConfigMap', 'PersistentVolumeClaim'))
+  expect([await apply(), verbs(a)]).toEqual([exits(1, 'add --delete-volumes'), ''])
+  a.network = 'c'
+  expect(await apply('--yes --delete-volumes')).toEqual(exits(1, 'but the folder expects a'))
+  write('fleet.yaml', `${FLEET}sites: {a: {network: c}}`)
+  expect(await apply('--yes --delete-volumes')).toEqual(exits(0))
+  write('common.yaml', `muster: {operators: [${b.id}]}`)
+  expect([await apply(), verbs(a)]).toEqual([exits(1, 'add --remove-own-key'), 'manifest'])
+  expect([await apply('--yes --remove-own-key'), verbs(b)]).toEqual([
+    exits(1, 'a key that the folder lists'),
+    '',
+  ])
+  expect(a.settings.operators).toEqual([b.id])
+})
+
+it.for([
+  ['soak:', 'saok:', ':4: saok: unknown key'],
+  ['400ms', '5', ':4: soak: must be a duration'],
+  ['[b]', '[a]', ':3: waves.1.sites.0: a is listed twice'],
+  ['[b]', '[012]', ':3: waves.1.sites.0: no context is called 012'],
+  ['till.yaml', 'til.yaml', ':8: apps.till.source: '],
+  ['till.yaml', 'oci://registry.example/till', 'needs a version'],
+  ['till.yaml', 'till.yaml, values: common.yaml', 'only a Helm chart has values'],
+  ['https', 'docker', ':6: image: the digest of this image is unknown'],
+  ['apps:', 'sites: {b: {apps: {til: {}}}}\napps:', ':7: sites.b.apps.til: has no source'],
+] as const)('reports %j written as %j before it contacts a site', async ([right, wrong, message]) => {
+  const { a, write, apply } = await setUp()
+  write('fleet.yaml', FLEET.replace(right, wrong))
+  expect([await apply(), a.statusRequests]).toEqual([exits(2, message), 0])
+})
