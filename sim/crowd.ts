@@ -12,14 +12,14 @@ import { runSchedule, type World } from './engine/world.ts'
 const USAGE = `usage: npm run sim -- crowd [--machines N] [--json]
 
   --machines N  how many (1000)
-  --json        one document on stdout
+  --json        print the result as JSON
 
 exit codes: 0 all were ready and nothing grew too large, 1 a rule broke or a bound, 2 wrong usage`
 
 const FOUNDERS = 3
 const APART_MS = 20
 /** After one message per machine has been measured, only one in this many is. */
-const WEIGHED_ONE_IN = 16
+const SAMPLED_ONE_IN = 16
 /** This limit is about ten times the measured value. */
 const SENT_BYTES_MAX = 100 * 1024 * 1024
 const BEHIND_EVERY = 4
@@ -59,12 +59,12 @@ function createScale(machines: number) {
       sent.set(index, own)
       own.set(message.kind, (own.get(message.kind) ?? 0) + 1)
       const pair = `${index} ${effect.to}`
-      const isWeighed = weight.messages <= machines || weight.messages % WEIGHED_ONE_IN === 0
-      const bytes = isWeighed
+      const isSampled = weight.messages <= machines || weight.messages % SAMPLED_ONE_IN === 0
+      const bytes = isSampled
         ? (known.get(message) ?? encodeMessage(message).length)
         : weight.bytes / weight.weighed
       pairs.set(pair, (pairs.get(pair) ?? 0) + bytes)
-      if (!isWeighed) return
+      if (!isSampled) return
       known.set(message, bytes)
       weight.weighed += 1
       weight.bytes += bytes
@@ -110,7 +110,7 @@ function crowdOf(count: number): Schedule {
     network: { behindEvery: BEHIND_EVERY },
     faults: [
       {
-        kind: 'hunt',
+        kind: 'targeted',
         at: lastAt / 2,
         machine: 0,
         ms: 1_000,

@@ -30,13 +30,13 @@ import { type SearchResult, type SearchStep, search } from './explore/search.ts'
 
 const USAGE = `usage: npm run sim -- explore [--only WORD] [--terms N] [--crashes N] [--states N] [--json]
 
-  --only WORD   only the models whose name holds this word: founding, plan
-  --terms N     no term above (2)
+  --only WORD   only the models whose name contains this word: bootstrap, plan
+  --terms N     the highest term (2)
   --crashes N   crashes of all machines together (2)
-  --states N    give up a model at so many states (20000000)
-  --json        one document on stdout
+  --states N    stop a model after this many states (20000000)
+  --json        print the result as JSON
 
-exit codes: 0 all was seen and nothing broke, 1 a rule broke or the bounds were not exhausted, 2 wrong usage`
+exit codes: 0 exhausted without a violation, 1 a rule broke or the bounds were not exhausted, 2 wrong usage`
 
 process.exitCode = await runCommand(USAGE, async (args) => {
   const values = flagsOf(args, {
@@ -49,19 +49,19 @@ process.exitCode = await runCommand(USAGE, async (args) => {
   const terms = wholeNumber('terms', values.terms, 1)
   const states = wholeNumber('states', values.states, 1)
   const bounds: ModelBounds = { terms, crashes: wholeNumber('crashes', values.crashes, 0) }
-  const cast = await keysOf(6)
+  const keys = await keysOf(6)
   const models = [
     bootstrapModel(3, 2, bounds),
     bootstrapModel(3, 3, bounds),
-    planModel(cast.slice(0, 4), bounds),
-    leavingModel(cast.slice(0, 3), bounds),
-    growingModel(cast.slice(0, 3), 1, bounds),
-    growingModel(cast.slice(0, 3), 2, bounds),
-    rivalsModel(cast, { ...bounds, crashes: 0 }),
+    planModel(keys.slice(0, 4), bounds),
+    leavingModel(keys.slice(0, 3), bounds),
+    growingModel(keys.slice(0, 3), 1, bounds),
+    growingModel(keys.slice(0, 3), 2, bounds),
+    rivalsModel(keys, { ...bounds, crashes: 0 }),
   ].filter(({ name }) => name.includes(values.only))
-  if (models.length === 0) throw new UsageError(`no model's name holds ${JSON.stringify(values.only)}`)
+  if (models.length === 0) throw new UsageError(`no model's name contains ${JSON.stringify(values.only)}`)
   const results = models.map((model) => {
-    const outcome = search(model, createCores(model, cast), states)
+    const outcome = search(model, createCores(model, keys), states)
     if (!values.json) print(model, outcome)
     return { model: model.name, bounds: model.bounds, ...outcome }
   })
@@ -82,7 +82,7 @@ function print({ name, bounds }: Model, outcome: SearchResult): void {
     console.log(exhausted ? '  exhausted, no violation' : '  NOT EXHAUSTED: more states than --states allows')
     return
   }
-  console.log(`  rule ${found.rule} broke: ${found.message}. The shortest way there:`)
+  console.log(`  rule ${found.rule} broke: ${found.message}. Shortest path:`)
   for (const happening of found.path) console.log(`  ${textOf(happening)}`)
 }
 

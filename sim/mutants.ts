@@ -13,16 +13,16 @@ import { type Mutant, patchesOf } from './mutants/mutant.ts'
 const USAGE = `usage: npm run sim -- mutants [--seeds N] [--from N] [--only WORD] [--share I/N] [--json]
 
   --seeds N    the maximum number of seeds for each mutant (1000)
-  --from N     the first of them (1)
-  --only WORD  only mutants whose name holds this word
+  --from N     the first seed (1)
+  --only WORD  only mutants whose name contains this word
   --share I/N  only every N-th mutant, beginning with the I-th: 1/4 … 4/4 are all of them
-  --json       one document on stdout
+  --json       print the result as JSON
 
 exit codes: 0 all killed, 1 one survived or its text is not in the core any more, 2 wrong usage`
 
-interface Fate {
+interface Outcome {
   readonly name: string
-  readonly fate: 'killed' | 'survived' | 'lost'
+  readonly outcome: 'killed' | 'survived' | 'lost'
   /** The number of seeds that ran before the bug was detected or the search ended. */
   readonly seeds: number
   readonly seconds: number
@@ -48,27 +48,27 @@ process.exitCode = await runCommand(USAGE, (args) => {
     mutants.filter(({ name }) => name.includes(values.only)),
     values.share,
   )
-  if (chosen.length === 0) throw new UsageError(`no mutant's name holds ${JSON.stringify(values.only)}`)
-  const fates = chosen.map((mutant) => {
-    const fate = fateOf(mutant, from, seeds)
-    if (!values.json) console.log(lineOf(fate))
-    return fate
+  if (chosen.length === 0) throw new UsageError(`no mutant's name contains ${JSON.stringify(values.only)}`)
+  const outcomes = chosen.map((mutant) => {
+    const outcome = outcomeOf(mutant, from, seeds)
+    if (!values.json) console.log(lineOf(outcome))
+    return outcome
   })
-  const killed = fates.filter(({ fate }) => fate === 'killed').length
-  if (values.json) console.log(JSON.stringify({ mutants: fates, killed, of: fates.length }))
-  else console.log(`${killed} of ${fates.length} mutants killed`)
-  return killed === fates.length ? 0 : 1
+  const killed = outcomes.filter(({ outcome }) => outcome === 'killed').length
+  if (values.json) console.log(JSON.stringify({ mutants: outcomes, killed, of: outcomes.length }))
+  else console.log(`${killed} of ${outcomes.length} mutants killed`)
+  return killed === outcomes.length ? 0 : 1
 })
 
 function shareOf(all: readonly Mutant[], text: string): Mutant[] {
   const [share, of] = text.split('/').map((part) => wholeNumber('share', part, 1))
   if (share === undefined || of === undefined || share > of) {
-    throw new UsageError(`--share is ${JSON.stringify(text)}, not such as 1/4`)
+    throw new UsageError(`--share is ${JSON.stringify(text)}, but must look like 1/4`)
   }
   return all.filter((_mutant, i) => i % of === share - 1)
 }
 
-function fateOf(mutant: Mutant, from: number, seeds: number): Fate {
+function outcomeOf(mutant: Mutant, from: number, seeds: number): Outcome {
   const { name } = mutant
   const lost = patchesOf(mutant).find(
     (patch) => readFileSync(new URL(patch.file, core), 'utf8').split(patch.from).length !== 2,
@@ -76,7 +76,7 @@ function fateOf(mutant: Mutant, from: number, seeds: number): Fate {
   if (lost !== undefined) {
     return {
       name,
-      fate: 'lost',
+      outcome: 'lost',
       seeds: 0,
       seconds: 0,
       by: `its text is not there exactly once in ${lost.file}`,
@@ -98,15 +98,15 @@ function fateOf(mutant: Mutant, from: number, seeds: number): Fate {
   try {
     result = JSON.parse(stdout)
   } catch {
-    return { name, fate: 'lost', seeds: 0, seconds, by: `it does not run: ${stderr.slice(0, 300)}` }
+    return { name, outcome: 'lost', seeds: 0, seconds, by: `it does not run: ${stderr.slice(0, 300)}` }
   }
   const { by } = result
   // A patch that uses a name that no longer exists proves nothing about the oracles.
-  if (by?.includes('ReferenceError')) return { name, fate: 'lost', seeds: 0, seconds, by }
-  return { name, fate: by === null ? 'survived' : 'killed', seeds: result.seeds, seconds, by: by ?? '' }
+  if (by?.includes('ReferenceError')) return { name, outcome: 'lost', seeds: 0, seconds, by }
+  return { name, outcome: by === null ? 'survived' : 'killed', seeds: result.seeds, seconds, by: by ?? '' }
 }
 
-function lineOf({ name, fate, seeds, seconds, by }: Fate): string {
+function lineOf({ name, outcome, seeds, seconds, by }: Outcome): string {
   const cost = `${String(seeds).padStart(5)} seeds ${seconds.toFixed(0).padStart(4)} s`
-  return `${fate.padEnd(8)} ${cost}  ${name}${by === '' ? '' : `\n${' '.repeat(27)}${by.slice(0, 160)}`}`
+  return `${outcome.padEnd(8)} ${cost}  ${name}${by === '' ? '' : `\n${' '.repeat(27)}${by.slice(0, 160)}`}`
 }

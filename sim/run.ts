@@ -8,7 +8,7 @@ import { print, summaryOf, type Tally, tallyOf, verdict } from './campaign/campa
 import { readCorpus, readEntry } from './campaign/corpus.ts'
 import { flagsOf, runCommand, UsageError, wholeNumber } from './campaign/flags.ts'
 import { shrink, sizeOf } from './campaign/shrink.ts'
-import { tallyEverywhere } from './campaign/threads.ts'
+import { tallyInParallel } from './campaign/threads.ts'
 import { REQUIRED_COUNTERS } from './engine/counters.ts'
 import { sha256 } from './engine/crypto.ts'
 import { drawSchedule, type Schedule } from './engine/schedule.ts'
@@ -23,21 +23,21 @@ const USAGE = `usage: npm run sim -- [--fresh [--seeds N]] [--json]
        npm run sim -- --corpus [--json]
        npm run sim -- explore|mutants|disks|volumes|volume-mutants|crowd|versions [FLAG…]
 
-  Without flags as with --fresh: the corpus, and seeds of this commit's own.
+  The default is --fresh.
 
   --seeds N        how many seeds (3000)
-  --from N         the first of them (1)
-  --fresh          the first of them follows from the commit, and the corpus is played, too
-  --mixed          with --seeds or --seed: the previous release runs beside this one
+  --from N         the first seed (1)
+  --fresh          derive the first seed from the commit, and also run the corpus
+  --mixed          with --seeds or --seed: mix earlier releases with this one
   --first          end at the first failure
-  --json           one document on stdout
+  --json           print the result as JSON
   --seed N         replay one seed as a transcript
   --schedule FILE  replay a schedule of the corpus, or a shrunk one
-  --everything     with beats, gossip and wake-ups
-  --shrink         make a failing schedule small; write it to a file, and tell what happens in it
-  --out FILE       that file (a temporary one)
+  --everything     include heartbeats, gossip and timers
+  --shrink         minimise a failing schedule, save it and print its trace
+  --out FILE       where to save it (a temporary file)
   --runs N         runs that shrinking may take (400)
-  --corpus         replay all schedules that once found something
+  --corpus         replay all saved schedules
 
 exit codes: 0 no violation, 1 a rule broke or nothing was proven, 2 wrong usage`
 
@@ -72,7 +72,7 @@ process.exitCode = await runCommand(USAGE, async (args) => {
       : schedule !== undefined
         ? scheduleIn(schedule)
         : null
-  if (values.shrink && one === null) throw new UsageError('--shrink goes with --seed or --schedule')
+  if (values.shrink && one === null) throw new UsageError('--shrink requires --seed or --schedule')
   if (one !== null) {
     return values.shrink ? await small(one, runs, values.out) : await replay(one, values.everything)
   }
@@ -94,7 +94,7 @@ process.exitCode = await runCommand(USAGE, async (args) => {
       if (!values.json) console.log(`${count} seeds from ${first}, and the corpus`)
       tallies.push(await tallyOf(kept(), options))
     }
-    tallies.push(...(await tallyEverywhere({ from: first, count, twiceEvery: TWICE_EVERY })))
+    tallies.push(...(await tallyInParallel({ from: first, count, twiceEvery: TWICE_EVERY })))
   }
   const summary = summaryOf(tallies, (performance.now() - started) / 1000, required)
   if (values.json) console.log(JSON.stringify(summary))
@@ -129,16 +129,18 @@ function scheduleIn(path: string): Schedule {
   try {
     return readEntry(path, path).schedule
   } catch (error) {
-    throw new UsageError(`${path} holds no schedule: ${errorText(error)}`)
+    throw new UsageError(`${path} is not a schedule: ${errorText(error)}`)
   }
 }
 
 async function replay(schedule: Schedule, everything: boolean): Promise<number> {
-  const { seed, machines, faults, network, liar, cluster, calmAt } = schedule
+  const { seed, machines, faults, network, byzantine, cluster, calmAt } = schedule
   console.log(
     `seed ${seed}: ${machines.length} machines expect ${machines.map((m) => m.expect).join()}, ${cluster.distribution}, servers ${cluster.servers}, calm at ${calmAt / 1000} s`,
   )
-  console.log(`network ${JSON.stringify(network)}${liar === null ? '' : `, a liar ${JSON.stringify(liar)}`}`)
+  console.log(
+    `network ${JSON.stringify(network)}${byzantine === null ? '' : `, a Byzantine node ${JSON.stringify(byzantine)}`}`,
+  )
   for (const fault of faults) console.log(`fault ${JSON.stringify(fault)}`)
   const trace = createTrace((line) => console.log(line), { everything, hears: true })
   const result = await runSchedule(schedule, trace)

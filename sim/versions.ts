@@ -17,13 +17,13 @@ const USAGE = `usage: npm run sim -- versions [--node PATH]… [--json]
 
   Compares this Node with the machine's own, and with ${OTHERS.join(' and ')} from npm.
 
-  --node PATH  with this one instead; may be given again
-  --json       one document on stdout
+  --node PATH  compare with this binary instead (repeatable)
+  --json       print the result as JSON
 
-exit codes: 0 all seeds end alike, 1 one does not, 2 wrong usage`
+exit codes: 0 all results are equal, 1 a result differs, 2 wrong usage`
 
 const ROOT = join(import.meta.dirname, '..')
-const PLAY = join(ROOT, 'sim/versions/digests.ts')
+const DIGESTS_SCRIPT = join(ROOT, 'sim/versions/digests.ts')
 
 process.exitCode = await runCommand(USAGE, async (args) => {
   const values = flagsOf(args, {
@@ -37,7 +37,7 @@ process.exitCode = await runCommand(USAGE, async (args) => {
     await bundleInto(file)
     const here = `${process.version} from sources`
     const endings = await Promise.all([
-      endingOf(process.execPath, PLAY, here),
+      endingOf(process.execPath, DIGESTS_SCRIPT, here),
       ...[process.execPath, ...others].map((node) => endingOf(node, file, versionOf(node))),
     ])
     const faults = differing(endings)
@@ -45,7 +45,7 @@ process.exitCode = await runCommand(USAGE, async (args) => {
     else {
       for (const { version, digests } of endings) console.log(`${version}: ${digests.size} seeds`)
       for (const fault of faults) console.log(fault)
-      if (faults.length === 0) console.log('all end alike')
+      if (faults.length === 0) console.log('all results are equal')
     }
     return faults.length === 0 ? 0 : 1
   } finally {
@@ -64,7 +64,7 @@ function nodeInPath(): string[] {
 
 function versionOf(node: string): string {
   const { stdout, status } = spawnSync(node, ['--version'], { encoding: 'utf8' })
-  if (status !== 0) throw new UsageError(`${node} is no Node`)
+  if (status !== 0) throw new UsageError(`${node} is not a Node.js binary`)
   return stdout.trim()
 }
 
@@ -85,7 +85,7 @@ function installed(version: string): string {
 
 async function bundleInto(outfile: string): Promise<void> {
   await build({
-    entryPoints: [PLAY],
+    entryPoints: [DIGESTS_SCRIPT],
     outfile,
     absWorkingDir: ROOT,
     bundle: true,

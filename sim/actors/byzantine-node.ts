@@ -17,11 +17,11 @@ export interface ByzantinePlan {
   readonly everyMs: number
   readonly startAt: number
   /** Takes part in bootstrap, and sends each machine a different message. This exempts the run from rule 1. */
-  readonly founds: boolean
+  readonly bootstraps: boolean
   readonly replays: boolean
   readonly floods: boolean
   /** Advertises a nonexistent cluster, and occasionally switches to another one. */
-  readonly boasts?: boolean
+  readonly advertises?: boolean
   /** Stalls bootstrap by repeatedly becoming a candidate and refusing all other candidates. */
   readonly stalls?: boolean
 }
@@ -58,8 +58,8 @@ export function createByzantineNode(world: World, index: number, plan: Byzantine
     return {
       ...boast(keys, { id, seq, network, expect, name: 'server-1' }),
       genesis: random.perMille(300) ? someDigest() : null,
-      datastore: random.perMille(100) && plan.founds,
-      founding: plan.founds,
+      datastore: random.perMille(100) && plan.bootstraps,
+      founding: plan.bootstraps,
     }
   }
 
@@ -83,7 +83,11 @@ export function createByzantineNode(world: World, index: number, plan: Byzantine
       kind: 'records',
       records: [signRecord(keys.crypto, { ...record(keys.id), genesis: null, datastore: false })],
     }),
-    () => ({ kind: 'prepare', term: plan.founds ? someTerm() : term(MAX_TERM), expect: 1 + random.below(9) }),
+    () => ({
+      kind: 'prepare',
+      term: plan.bootstraps ? someTerm() : term(MAX_TERM),
+      expect: 1 + random.below(9),
+    }),
     () => ({
       kind: 'promise',
       promise: {
@@ -290,21 +294,21 @@ export function createByzantineNode(world: World, index: number, plan: Byzantine
     const times = plan.floods && random.perMille(50) ? 50 : 1
     for (let i = 0; i < times; i++) {
       const old = random.perMille(400) && plan.replays && heard.length > 0 ? random.pick(heard) : null
-      counters.add(old === null ? 'lies' : 'replays')
+      counters.add(old === null ? 'forged messages' : 'replays')
       world.network.send(index, someone(), old?.message ?? random.pick(lies)())
     }
   }
 
-  const bragging = randomFrom(world.seed, 'liar boasts')
-  let boasts = 0
-  let invented = digest(keys.crypto.hash(randomBytes(bragging, 8)))
-  const brag = (): void => {
-    world.at(world.now + ADVERTISE_MS, brag)
-    if (bragging.perMille(100)) invented = digest(keys.crypto.hash(randomBytes(bragging, 8)))
-    boasts += 1
+  const advertising = randomFrom(world.seed, 'liar boasts')
+  let advertises = 0
+  let invented = digest(keys.crypto.hash(randomBytes(advertising, 8)))
+  const advertiseCluster = (): void => {
+    world.at(world.now + ADVERTISE_MS, advertiseCluster)
+    if (advertising.perMille(100)) invented = digest(keys.crypto.hash(randomBytes(advertising, 8)))
+    advertises += 1
     const { networkId: network, expect } = world.machines[0]?.settings ?? { networkId: invented, expect: 3 }
-    const shown = boast(keys, { id: keys.id, seq: 2 ** 41 + boasts, network, expect, name: 'server-1' })
-    const records = [signRecord(keys.crypto, { ...shown, genesis: invented, founding: plan.founds })]
+    const shown = boast(keys, { id: keys.id, seq: 2 ** 41 + advertises, network, expect, name: 'server-1' })
+    const records = [signRecord(keys.crypto, { ...shown, genesis: invented, founding: plan.bootstraps })]
     for (const peer of peers) {
       counters.add('clusters invented')
       world.network.send(index, peer, { kind: 'records', records })
@@ -332,7 +336,7 @@ export function createByzantineNode(world: World, index: number, plan: Byzantine
   world.at(plan.startAt, () => {
     world.network.joined(index)
     lie()
-    if (plan.boasts === true) brag()
+    if (plan.advertises === true) advertiseCluster()
     if (plan.stalls === true) stall()
   })
   return {

@@ -12,7 +12,7 @@ import type { Fault } from '../faults/list.ts'
 import { createGuardedCommandRunnerPart, type GuardedCommandRunnerPart } from '../machine/command-runner.ts'
 import type { Machine } from '../machine/machine.ts'
 
-export type GuardedCommandFault = Extract<Fault, { kind: 'errand' }>
+export type GuardedCommandFault = Extract<Fault, { kind: 'guarded-command' }>
 
 export interface GuardedCommandPart {
   /** The kernel's boot ID, new with each boot. */
@@ -28,7 +28,7 @@ export interface GuardedCommandPart {
 }
 
 const RETRY_MS = 1_000
-const LOOK_MS = 500
+const POLL_INTERVAL_MS = 500
 const LATE_MS = 45_000
 
 interface GuardedCommand {
@@ -42,13 +42,13 @@ interface GuardedCommand {
 }
 
 export function createGuardedCommandPart(world: World, machine: Machine): GuardedCommandPart | null {
-  if (!world.hasErrands) return null
+  if (!world.hasGuardedCommands) return null
   const random = randomFrom(world.seed, `errand ${machine.index}`)
   const orders = createGuardedCommandRunnerPart(world, machine)
   const { counters } = world
   let boots = 0
   let isPowered = false
-  let errands = 0
+  let requestCount = 0
   let guarded: GuardedCommand | null = null
   let watched: string | null = null
   /** The processes that have exited, with their exit codes if known. */
@@ -70,8 +70,8 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
   const ask = (one: GuardedCommand): void => {
     if (leaves(one)) return
     one.step = 'asks'
-    errands += 1
-    const request = `errand ${machine.index} ${errands}`
+    requestCount += 1
+    const request = `errand ${machine.index} ${requestCount}`
     const isGiven = world.operator.errand(machine, one.fault.acceptDowntime, request)
     one.request = isGiven ? request : null
     if (!isGiven) later(RETRY_MS, one, () => ask(one))
@@ -85,8 +85,8 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
       later(RETRY_MS, one, () => (attempt === null && machine.state !== null ? ask(one) : begin(one)))
       return
     }
-    errands += 1
-    const request = `begin ${machine.index} ${errands}`
+    requestCount += 1
+    const request = `begin ${machine.index} ${requestCount}`
     one.step = 'waits'
     one.request = request
     one.attempt = attempt
@@ -130,7 +130,7 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
     const { how } = one.fault
     if (how === 'reboots') {
       if (machine.state === null) {
-        later(LOOK_MS, one, () => finish(one))
+        later(POLL_INTERVAL_MS, one, () => finish(one))
         return
       }
       machine.crash(true)
@@ -154,11 +154,11 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
     watched = null
   }
 
-  const lookAgain = (process: string): void =>
-    world.at(world.now + LOOK_MS, () => {
+  const pollAgain = (process: string): void =>
+    world.at(world.now + POLL_INTERVAL_MS, () => {
       if (watched !== process) return
       look()
-      lookAgain(process)
+      pollAgain(process)
     })
 
   return {
@@ -180,9 +180,9 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
     },
     run: (fault, calmAt) => {
       if (guarded !== null || machine.state === null) return
-      errands += 1
+      requestCount += 1
       const until = Math.min(world.now + fault.patienceMs, calmAt)
-      const process = `process ${machine.index} ${errands}`
+      const process = `process ${machine.index} ${requestCount}`
       guarded = { fault, process, until, calmAt, step: 'asks', request: null, attempt: 0 }
       told(`is to run a command under a lock: ${fault.how}`)
       ask(guarded)
@@ -203,11 +203,11 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
       }
       const next = one.step === 'waits' && !isLater ? ask : ok || one.step === 'waits' ? begin : ask
       if (next === ask) one.step = 'asks'
-      later(ok ? LOOK_MS : RETRY_MS, one, () => next(one))
+      later(ok ? POLL_INTERVAL_MS : RETRY_MS, one, () => next(one))
     },
     watch: (process) => {
       watched = process
-      lookAgain(process)
+      pollAgain(process)
     },
     get isRunning() {
       return guarded?.step === 'runs'

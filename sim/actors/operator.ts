@@ -30,7 +30,7 @@ export interface Operator {
   errand(machine: Machine, acceptDowntime: boolean, request: string): boolean
 }
 
-const THIEF = 'thief'
+const ATTACKER = 'thief'
 /** The response timeout, which allows for a machine that is frozen or blocked by its disk. */
 const LATE_MS = 45_000
 const WALK_MS = 5_000
@@ -40,7 +40,7 @@ const RESCUE_MS = 600_000
 export function createOperator(world: World, keys: Keys | null): Operator {
   let given = 0
   /** Signed commands that an attacker may replay. */
-  const overheard: OrderedCommand[] = []
+  const intercepted: OrderedCommand[] = []
 
   const commandOf = (fault: CommandFault, target: Machine): Command | null => {
     const node = target.keys.id
@@ -58,8 +58,8 @@ export function createOperator(world: World, keys: Keys | null): Operator {
       }
       case 'act-break': {
         const plan = world.oracles.plans.newest()?.plan
-        const turn = plan?.act ?? plan?.os?.under[0]
-        return turn === undefined ? null : { verb: 'act-break', attempt: turn.attempt }
+        const held = plan?.act ?? plan?.os?.under[0]
+        return held === undefined ? null : { verb: 'act-break', attempt: held.attempt }
       }
       case 'config':
         return {
@@ -123,7 +123,7 @@ export function createOperator(world: World, keys: Keys | null): Operator {
   ): void => {
     const id = machine.keys.crypto.hash(commandStatement(era, command, operator.index))
     const { index } = operator
-    overheard.push({ id, command, origin: machine.keys.id, index, who: THIEF, why: null, operator })
+    intercepted.push({ id, command, origin: machine.keys.id, index, who: ATTACKER, why: null, operator })
   }
 
   /** Sends the command directly over the network, in the name of the attacker's machine and of a server. */
@@ -132,13 +132,13 @@ export function createOperator(world: World, keys: Keys | null): Operator {
     if (plan === null) return
     const [server] = plan.plan.voters
     const { era } = plan.plan
-    world.counters.add('stolen commands')
-    const replayed = overheard.at(-1)
+    world.counters.add('unauthorized commands')
+    const replayed = intercepted.at(-1)
     for (const voter of plan.plan.voters) {
       const number = machine.keys.crypto.hash(commandStatement(era, command, given))
       for (const origin of [machine.keys.id, server ?? machine.keys.id]) {
         const { index } = plan
-        const forged = { id: number, command, origin, index, who: THIEF, why: null, operator: null }
+        const forged = { id: number, command, origin, index, who: ATTACKER, why: null, operator: null }
         world.network.send(machine.index, voter, { kind: 'command', era, ordered: forged })
         // Claim to be an operator, but sign with the machine's own key.
         const operator = {
@@ -176,7 +176,7 @@ export function createOperator(world: World, keys: Keys | null): Operator {
     const signer = isSigned && kind === 'new' ? keys : null
     const operator =
       signer === null ? null : { operator: signer.id, signature: signer.crypto.sign(generationStatement(id)) }
-    world.oracles.eras.agreed(id, signer === null ? machine.keys.id : null)
+    world.oracles.generations.agreed(id, signer === null ? machine.keys.id : null)
     given += 1
     machine.expectAnswer(`recovery ${given}`, LATE_MS)
     machine.handle({ kind: 'recover', request: `recovery ${given}`, era: id, operator })
@@ -198,7 +198,7 @@ export function createOperator(world: World, keys: Keys | null): Operator {
   /** Returns the next machine to recover, or undefined once all are in a generation from after the quorum loss. */
   const next = (eras: number): Machine | undefined => {
     const newest = world.oracles.plans.newest()?.plan
-    const hasBegun = world.oracles.eras.count() > eras
+    const hasBegun = world.oracles.generations.count() > eras
     const isLeft = ({ state, disk, keys: { id } }: Machine): boolean => {
       const plan = disk.durable?.certified?.plan
       if (state === null || plan === undefined || newest === undefined) return false
@@ -224,7 +224,7 @@ export function createOperator(world: World, keys: Keys | null): Operator {
   return {
     keys,
     recover,
-    rescue: (isSigned) => rescue(isSigned, world.oracles.eras.count(), world.now + RESCUE_MS),
+    rescue: (isSigned) => rescue(isSigned, world.oracles.generations.count(), world.now + RESCUE_MS),
     surveyed: (machine, request, { proposal }) => {
       const isSigned = surveys.get(request)
       if (isSigned === undefined) return
@@ -254,9 +254,9 @@ export function createOperator(world: World, keys: Keys | null): Operator {
       const isServer =
         (isOurs ? plan : own)?.members.some(({ id, role }) => id === machine.keys.id && role === 'server') ??
         false
-      if (!fault.lawful) {
+      if (!fault.authorized) {
         if (isServer || plan === undefined) return
-        ask(machine, command, THIEF, null)
+        ask(machine, command, ATTACKER, null)
         steal(machine, command)
         return
       }

@@ -73,9 +73,9 @@ export async function tallyOf(
     steps += result.steps
     virtualMs += result.virtualMs
     for (const [name, n] of result.counts) add(name, n)
-    if (result.excuse !== null) {
-      add('seeds excused', 1)
-      add(`excuse: ${result.excuse}`, 1)
+    if (result.exemption !== null) {
+      add('exempt seeds', 1)
+      add(`exemption: ${result.exemption}`, 1)
     }
     if (schedule.crypto === 'real') add('seeds with real cryptography', 1)
     if (schedule.encoded) add('seeds with real encoding', 1)
@@ -122,11 +122,11 @@ async function runGuarded(schedule: Schedule): Promise<Result | Error> {
   }
 }
 
-export function verdict(seed: number, { violation, excuse, digest, steps, virtualMs }: Result): string {
+export function verdict(seed: number, { violation, exemption, digest, steps, virtualMs }: Result): string {
   if (violation !== null) {
     return `seed ${seed}: rule ${violation.rule} broke after ${violation.at / 1000} s: ${violation.message}`
   }
-  const excused = excuse === null ? '' : ` (excused: ${excuse})`
+  const excused = exemption === null ? '' : ` (exempt: ${exemption})`
   return `seed ${seed}: fine${excused}, ${steps} steps, ${virtualMs / 1000} s, digest ${digest}`
 }
 

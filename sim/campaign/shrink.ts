@@ -22,7 +22,7 @@ interface Breach {
 }
 
 export async function shrink(schedule: Schedule, mostRuns: number): Promise<Shrunk | null> {
-  const first = await breachOf(schedule)
+  const first = await violationOf(schedule)
   if (first === null) return null
   let best = schedule
   let breach = first
@@ -30,7 +30,7 @@ export async function shrink(schedule: Schedule, mostRuns: number): Promise<Shru
   const accepts = async (candidate: Schedule): Promise<boolean> => {
     if (runs >= mostRuns || JSON.stringify(candidate) === JSON.stringify(best)) return false
     runs += 1
-    const found = await breachOf(candidate)
+    const found = await violationOf(candidate)
     if (found?.rule !== first.rule) return false
     best = candidate
     breach = found
@@ -57,7 +57,7 @@ export async function shrink(schedule: Schedule, mostRuns: number): Promise<Shru
   }
 }
 
-async function breachOf(schedule: Schedule): Promise<Breach | null> {
+async function violationOf(schedule: Schedule): Promise<Breach | null> {
   try {
     return (await runSchedule(schedule)).violation
   } catch (error) {
@@ -125,7 +125,7 @@ function withoutLast(schedule: Schedule, count: number, isExpected: boolean): Sc
 }
 
 const CHANGES: readonly ((schedule: Schedule) => Schedule)[] = [
-  (schedule) => ({ ...schedule, liar: null }),
+  (schedule) => ({ ...schedule, byzantine: null }),
   (schedule) => ({ ...schedule, crypto: 'symbolic', encoded: false }),
   (schedule) => ({ ...schedule, network: { ...schedule.network, lossPerMille: 0 } }),
   (schedule) => ({ ...schedule, network: { ...schedule.network, duplicatePerMille: 0 } }),
@@ -190,5 +190,5 @@ const withFault = (schedule: Schedule, at: number, change: (fault: Fault) => Fau
   faults: schedule.faults.map((fault, i) => (i === at ? change(fault) : fault)),
 })
 
-export const sizeOf = ({ machines, faults, liar, endAt, calmAt }: Schedule): string =>
-  `${machines.length} machines, ${faults.length} faults${liar === null ? '' : ', a liar'}, ${((endAt ?? calmAt) / 1000).toFixed(1)} s`
+export const sizeOf = ({ machines, faults, byzantine, endAt, calmAt }: Schedule): string =>
+  `${machines.length} machines, ${faults.length} faults${byzantine === null ? '' : ', a Byzantine node'}, ${((endAt ?? calmAt) / 1000).toFixed(1)} s`

@@ -15,8 +15,11 @@ export interface Share extends Seeds {
   readonly step: number
 }
 
-export async function tallyEverywhere(seeds: Seeds): Promise<Tally[]> {
-  const step = Math.max(1, Math.min(availableParallelism(), Math.ceil(seeds.count / 50)))
+/** `step` is the number of threads. */
+export async function tallyInParallel(
+  seeds: Seeds,
+  step = Math.min(availableParallelism(), Math.ceil(seeds.count / 50)),
+): Promise<Tally[]> {
   if (step === 1) return [await tallyShare({ ...seeds, first: 0, step })]
   return await Promise.all(Array.from({ length: step }, (_, first) => inWorker({ ...seeds, first, step })))
 }

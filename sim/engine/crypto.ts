@@ -67,7 +67,7 @@ export function symbolicKeymaker(): Keymaker {
       verify: (signer, said, signature) => secrets.has(signer) && sameBytes(tag(signer, said), signature),
       seal: (key, context, plaintext) => Uint8Array.from([...key, ...contextTag(context), ...plaintext]),
       open: (context, sealed) =>
-        sameBytes(sealed.subarray(0, 40), Uint8Array.from([...sealKey, ...contextTag(context)]))
+        sameBytes(sealed.subarray(0, 32), sealKey) && sameBytes(sealed.subarray(32, 40), contextTag(context))
           ? sealed.slice(40)
           : null,
     }
@@ -87,7 +87,7 @@ const symbolicHash = (said: Statement | Uint8Array): Digest =>
     : digest(hexOf(saidBy(said)).repeat(4))
 
 const contextTag = (context: string): Uint8Array =>
-  hash('sha256', new TextEncoder().encode(context), 'buffer').subarray(0, 8)
+  hash('sha256', context, 'buffer').subarray(0, 8)
 
 export const realKeymaker: Keymaker = async (_word, random) => {
   const key = await generateKeyPairFromSeed('Ed25519', randomBytes(random, 32))
@@ -107,6 +107,6 @@ export const realKeymaker: Keymaker = async (_word, random) => {
 /** Returns the keys for a machine's n-th identity. A wiped machine gets new keys. */
 export function identityAt(identities: readonly Keys[], life: number): Keys {
   const keys = identities[life]
-  if (keys === undefined) throw new RangeError('more lives than identities')
+  if (keys === undefined) throw new RangeError('the machine has no identity left')
   return keys
 }

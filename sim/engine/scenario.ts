@@ -26,7 +26,7 @@ export interface Scenario {
   readonly operator?: boolean
   readonly hasSlots?: boolean
   readonly settleMs?: number
-  readonly liar?: ByzantinePlan
+  readonly byzantine?: ByzantinePlan
   readonly calmAt?: number
   readonly endAt?: number
 }
@@ -67,7 +67,7 @@ export function scheduleOf(scenario: Scenario): Schedule {
     settleMs: scenario.settleMs ?? 3_000,
     network: { ...QUIET_NETWORK, ...scenario.network },
     faults: [...faults].sort((a, b) => a.at - b.at),
-    liar: scenario.liar ?? null,
+    byzantine: scenario.byzantine ?? null,
     ...(scenario.operator === true ? { operator: true } : {}),
     ...(scenario.hasSlots === true ? { hasSlots: true } : {}),
     crypto: 'symbolic',

@@ -50,12 +50,12 @@ export interface Schedule {
   readonly settleMs: number
   readonly network: NetworkPlan
   readonly faults: readonly Fault[]
-  readonly liar: ByzantinePlan | null
+  readonly byzantine: ByzantinePlan | null
   readonly operator?: boolean
   /** The machines have A/B slots. */
   readonly hasSlots?: boolean
   /** Operators run guarded commands, and machines have boot IDs. */
-  readonly hasErrands?: boolean
+  readonly hasGuardedCommands?: boolean
   readonly crypto: 'symbolic' | 'real'
   /** Messages and disks pass through the real encoding and schemas. */
   readonly encoded: boolean
@@ -131,7 +131,7 @@ function drawMachinesAndFaults(seed: number, random: Random): Schedule {
     settleMs: random.pick([2_000, 5_000, 15_000]),
     network: drawNetwork(random, count),
     faults: [...drawTargetedFaults(random, focus, calmAt), ...drawFaults(random, count, calmAt)],
-    liar: random.perMille(150) ? drawLiar(random) : null,
+    byzantine: random.perMille(150) ? drawByzantine(random) : null,
     crypto: random.perMille(15) && count <= 5 ? 'real' : 'symbolic',
     encoded: random.perMille(60) && !isThousand,
     calmAt,
@@ -170,13 +170,13 @@ function drawSize(random: Random, count: number): { readonly expect: number; rea
   return { expect: random.between(1, count), early: count }
 }
 
-function drawLiar(random: Random): ByzantinePlan {
+function drawByzantine(random: Random): ByzantinePlan {
   return {
     everyMs: random.pick([20, 100, 500, 2_000]),
     startAt: random.pick([0, 0, 3_000, 20_000]),
-    founds: random.perMille(200),
+    bootstraps: random.perMille(200),
     replays: random.perMille(700),
     floods: random.perMille(200),
-    boasts: random.perMille(400),
+    advertises: random.perMille(400),
   }
 }

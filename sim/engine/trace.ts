@@ -91,26 +91,26 @@ function eventText(event: Event, nameOf: (id: string) => string): string | null 
     case 'errand.wanted':
       return null
     case 'address.leave':
-      return 'is about to end'
+      return 'is about to stop'
     case 'os': {
-      if (event.facts === null) return 'os: boots from no slots'
+      if (event.facts === null) return 'os: has no A/B slots'
       const { booted, staged, drained, trial, fallback } = event.facts
       return `os: runs ${booted.digest}, staged ${staged ?? 'nothing'}, drained for ${drained ?? 'nothing'}, trial ${trial ?? 'none'}, fallback ${fallback?.attempt ?? 'none'}`
     }
     case 'leader-records':
       return `finds in the DHT: ${event.records.map((r) => `${nameOf(r.leader)} leads term ${r.term}`).join(', ')}`
     case 'command':
-      return `is commanded by ${event.who}: ${commandText(event.command)}`
+      return `receives a command from ${event.who}: ${commandText(event.command)}`
     case 'errand.begin':
       return `is asked to begin a command under lock ${event.attempt}`
     case 'errand.cancel':
-      return `is told that nobody wants lock ${event.attempt}`
+      return `cancels its request for lock ${event.attempt}`
     case 'errand.verdict':
-      return `hears that the ordered command ${event.fault === null ? 'succeeded' : `failed: ${event.fault}`}`
+      return `learns that the rollout’s command ${event.fault === null ? 'succeeded' : `failed: ${event.fault}`}`
     case 'errand.over':
-      return `sees ${event.process} gone`
+      return `sees ${event.process} exit`
     case 'survey':
-      return `is asked by ${event.who} what is left`
+      return `is asked by ${event.who} for a recovery survey`
     case 'recover':
       return `is told to begin generation ${event.era.slice(0, 6)}`
     case 'shutdown':
@@ -118,7 +118,7 @@ function eventText(event: Event, nameOf: (id: string) => string): string | null 
     case 'leave':
       return 'is reset, and asks to leave'
     case 'clone':
-      return `meets its own key at ${event.address}`
+      return `finds a clone at ${event.address}`
     case 'addresses':
     case 'preflight':
     case 'adopt':
@@ -166,7 +166,7 @@ function effectText(effect: Effect, nameOf: (id: string) => string, everything: 
         ? 'has no rollout step any more'
         : `is to run ${effect.order.words.join(' ')} under lock ${effect.order.attempt}`
     case 'errand':
-      return `looks after ${effect.process}`
+      return `watches ${effect.process}`
     case 'answer':
       return `answers ${effect.request}: ${effect.ok ? 'yes' : 'no'}, ${effect.message}`
     case 'network-secret':
@@ -174,7 +174,7 @@ function effectText(effect: Effect, nameOf: (id: string) => string, everything: 
     case 'surveyed':
       return `answers ${effect.request}: ${surveyText(effect.survey)}`
     case 'shun':
-      return `has nothing to do with ${effect.peers.map(nameOf).join(', ') || 'nobody'} any more`
+      return `blocks ${effect.peers.map(nameOf).join(', ') || 'nobody'}`
     case 'bug':
       return `has a bug in ${effect.part}`
     case 'log':
@@ -248,11 +248,9 @@ export function messageText(message: Message, nameOf: (id: string) => string): s
       return `I promise you term ${message.promise.term}${knows}`
     }
     case 'trouble':
-      return message.problem === null
-        ? 'nothing stops me any more'
-        : `I am stopped: ${message.problem.message}`
+      return message.problem === null ? 'I am no longer blocked' : `I am blocked: ${message.problem.message}`
     case 'leave':
-      return 'I am reset, take me out'
+      return 'I was reset, remove me'
     case 'founding.refused':
       return `no (${message.reason}): I am at term ${message.promised} and expect ${message.expect}`
     case 'propose':
@@ -274,7 +272,7 @@ export function messageText(message: Message, nameOf: (id: string) => string): s
     case 'certify':
       return `plan ${message.term}.${message.index} is certified by ${message.signatures.map((s) => nameOf(s.node)).join('')}`
     case 'resign':
-      return `I lead term ${message.term} no more${message.successor === null ? '' : `, ${nameOf(message.successor)} should`}`
+      return `I step down in term ${message.term}${message.successor === null ? '' : `, ${nameOf(message.successor)} should`}`
     case 'plan.pull':
       return `send me what is newer than plan ${message.index}`
     case 'plan.share':
@@ -286,13 +284,13 @@ export function messageText(message: Message, nameOf: (id: string) => string): s
     case 'era.share':
       return `here is a generation after plan ${message.era.start.base.index} with ${message.era.start.survivors.map(nameOf).join('')}, confirmed by ${message.era.confirmations.map((c) => nameOf(c.node)).join('') || 'nobody'}${message.era.operator === null ? '' : ' and an operator'}`
     case 'survey':
-      return 'what is left of you?'
+      return 'which plan and data do you have?'
     case 'survey.word':
       return `I have plan ${message.plan.term}.${message.plan.index}${message.datastore === null ? '' : `, and data of epoch ${message.datastore.epoch}`}`
     case 'lead':
       return `I lead term ${message.term}, plan ${message.planIndex}`
     case 'beat':
-      return `beat in term ${message.term}, plan ${message.planIndex}${message.facts === null ? '' : `, ${message.facts.stage}`}`
+      return `heartbeat in term ${message.term}, plan ${message.planIndex}${message.facts === null ? '' : `, ${message.facts.stage}`}`
     case 'beat.answer':
       return `${whoLeads(message.leader, nameOf)} term ${message.term}, plan ${message.planIndex}`
     case 'address.ask':
@@ -300,13 +298,13 @@ export function messageText(message: Message, nameOf: (id: string) => string): s
     case 'address.answer':
       return `the shared address: ${message.answer}`
     case 'address.release':
-      return 'I gave the shared address back'
+      return 'I released the shared address'
     case 'join':
       return 'let me join'
     case 'join.answer':
       return `joining: ${message.state}${message.leader === null ? '' : `, ${nameOf(message.leader)} leads`}`
     case 'recall':
-      return 'what do you hold of my words?'
+      return 'which of my signatures do you have?'
     case 'recalled':
       return `you signed ${message.entry === null ? 'nothing' : `${message.entry.term}.${message.entry.index}`} and voted ${message.vote === null ? 'for nobody' : `for ${nameOf(message.vote.candidate)} in term ${message.vote.term}`}, as far as I know`
     case 'command':
@@ -320,7 +318,7 @@ export function messageText(message: Message, nameOf: (id: string) => string): s
     case 'probe.answer':
       return message.unreachable === null
         ? 'I am here'
-        : `I miss ${message.unreachable.map(nameOf).join(', ') || 'nobody'}`
+        : `I cannot reach ${message.unreachable.map(nameOf).join(', ') || 'nobody'}`
     case 'permit.ask':
       return `may I ${message.act} (lock ${message.attempt})?`
     case 'permit':

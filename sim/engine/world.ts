@@ -13,7 +13,7 @@ import { createNetwork, LARGE_FROM, type Network } from '../network/network.ts'
 import { upIn } from '../oracles/agreement.ts'
 import { createOracles, type Oracles } from '../oracles/all.ts'
 import { contentOf } from '../oracles/contents.ts'
-import { expectable, lacks, owes, told } from '../oracles/liveness.ts'
+import { expectedReady, outstandingWork, statusSummary, whyNotReady } from '../oracles/liveness.ts'
 import type { OwnFile } from '../seeds/differing-files.ts'
 import { type Counters, createCounters } from './counters.ts'
 import { type Keys, realKeymaker, sha256, symbolicKeymaker } from './crypto.ts'
@@ -29,9 +29,9 @@ export interface World {
   readonly encoded: boolean
   readonly hasSlots: boolean
   readonly hasServingChecks: boolean
-  readonly hasErrands: boolean
+  readonly hasGuardedCommands: boolean
   /** Network and disks are always fast. */
-  readonly swift: boolean
+  readonly isFast: boolean
   /** Messages are lost even in the fault-free phase, so some machine has always just missed a heartbeat. */
   readonly lossy: boolean
   /** The cluster is large and its network is permanently lossy, so some connection is always broken. */
@@ -70,7 +70,7 @@ export interface Violation {
 export interface Result {
   readonly violation: Violation | null
   /** The reason why this run is exempt from some rules. */
-  readonly excuse: string | null
+  readonly exemption: string | null
   readonly steps: number
   readonly virtualMs: number
   /** A hash of all events and of the final disk contents. */
@@ -84,8 +84,8 @@ export interface Result {
 const STEPS_PER_MOMENT = 20_000
 const STEPS_PER_MOMENT_OF_EACH = 400
 /** Faults after which a machine has another identity. */
-const NEW_LIFE: ReadonlySet<string> = new Set(['wipe', 'forget'])
-const SETTLE_LOOK_MS = 500
+const NEW_IDENTITY: ReadonlySet<string> = new Set(['wipe', 'forget'])
+const CONVERGENCE_CHECK_MS = 500
 /** Large clusters are checked less often, because checking a thousand machines takes a second. */
 const LARGE_CHECK_MS = 1_500
 const WATCH_MS = 1_000
@@ -120,7 +120,7 @@ export async function runSchedule(
   const identities: Keys[][] = []
   for (let i = 0; i < plans.length; i++) {
     const lives =
-      1 + schedule.faults.filter((fault) => NEW_LIFE.has(fault.kind) && fault.machine === i).length
+      1 + schedule.faults.filter((fault) => NEW_IDENTITY.has(fault.kind) && fault.machine === i).length
     const random = randomFrom(seed, `keys ${i}`)
     const list: Keys[] = []
     for (let life = 0; life < lives; life++) {
@@ -128,10 +128,10 @@ export async function runSchedule(
     }
     identities.push(list)
   }
-  const liarKeys = await keymaker('liar', randomFrom(seed, 'liar keys'))
+  const byzantineKeys = await keymaker('liar', randomFrom(seed, 'liar keys'))
   const operatorKeys =
     schedule.operator === true ? await keymaker('person', randomFrom(seed, 'operator keys')) : null
-  const liars = new Set(schedule.liar === null ? [] : [liarKeys.id])
+  const byzantineIds = new Set(schedule.byzantine === null ? [] : [byzantineKeys.id])
 
   const violate = (rule: number, message: string): void => {
     violation ??= { rule, message, at: now }
@@ -151,8 +151,8 @@ export async function runSchedule(
     hasServingChecks: schedule.faults.some(
       (fault) => fault.kind === 'upgrade' && fault.image.startsWith('podless'),
     ),
-    hasErrands: schedule.hasErrands === true,
-    swift:
+    hasGuardedCommands: schedule.hasGuardedCommands === true,
+    isFast:
       schedule.network.ordered &&
       schedule.network.bytesPerSecond === undefined &&
       Math.max(...schedule.network.delaysMs, ...plans.flatMap(({ diskMs }) => diskMs)) <= 200 &&
@@ -191,7 +191,7 @@ export async function runSchedule(
     meshes: { changes: 0, cutAt: 0, changedAt: plans.map(() => 0) },
     datastores: [],
     counters,
-    oracles: createOracles(violate, liars, Math.min(...plans.map((plan) => plan.expect)), () => world),
+    oracles: createOracles(violate, byzantineIds, Math.min(...plans.map((plan) => plan.expect)), () => world),
     trace,
     at: (time, run) => queue.add(time, run),
     stepped: (machine, event, effects) => {
@@ -200,7 +200,7 @@ export async function runSchedule(
       hashA = Math.imul(hashA ^ (now * 16 + machine), 0x01000193)
       hashB = Math.imul(hashB + ((codeOf(event) << 8) ^ effects), 0x85ebca6b) ^ (hashA >>> 15)
       if (momentSteps === Math.max(STEPS_PER_MOMENT, STEPS_PER_MOMENT_OF_EACH * plans.length))
-        violate(11, `the cores are busy without end, the last one by '${lastWoken}'`)
+        violate(11, `the cores are in a busy loop, last woken by '${lastWoken}'`)
     },
     woke: (machine, why) => {
       lastWoken = `${machines[machine]?.name ?? machine}: ${why}`
@@ -217,7 +217,8 @@ export async function runSchedule(
     network.plug(machine)
     queue.add(plan.startAt, () => machine.boot())
   })
-  if (schedule.liar !== null) network.plug(createByzantineNode(world, plans.length, schedule.liar, liarKeys))
+  if (schedule.byzantine !== null)
+    network.plug(createByzantineNode(world, plans.length, schedule.byzantine, byzantineKeys))
   for (const fault of schedule.faults) {
     queue.add(fault.at, () => inject(world, fault, schedule.calmAt))
     if (fault.kind === 'old-copy') queue.add(fault.copyAt, () => machines[fault.machine]?.keep())
@@ -225,39 +226,44 @@ export async function runSchedule(
 
   let readyAt: number | null = null
   let readySince: number | null = null
-  let lateExcuse: string | null = null
+  let livenessExemption: string | null = null
   let lastMissing: Machine | null = null
   const readyLast = new Map<Machine, number>()
   let isOver = false
-  const lookWhetherReady = (): void => {
+  const checkConvergence = (): void => {
     // A rollout may reboot machines after the last fault. They are not lost, so the run is neither over nor exempt.
     const rebooting = machines.filter(
       ({ state, isDead, leftAt }) => state === null && !isDead && now - leftAt <= Math.max(...REBOOT_MS),
     )
-    const { machines: wanted, excuse } =
-      rebooting.length > 0 ? { machines: rebooting, excuse: null } : expectable(world)
-    lateExcuse = excuse
+    const { machines: wanted, exemption } =
+      rebooting.length > 0 ? { machines: rebooting, exemption: null } : expectedReady(world)
+    livenessExemption = exemption
     const missing = world.neverQuiet
       ? longMissing(world, wanted, readyLast)
       : firstMissing(world, wanted, lastMissing)
     lastMissing = missing?.[0] ?? null
     const lacking =
       missing === undefined
-        ? (owes(world) ?? world.oracles.addresses.missing() ?? world.oracles.initialLevel.missing())
+        ? (outstandingWork(world) ??
+          world.oracles.addresses.missing() ??
+          world.oracles.initialLevel.missing())
         : notReady(missing)
-    if (lacking === null && excuse === null) readySince ??= now
+    if (lacking === null && exemption === null) readySince ??= now
     else readySince = null
     if (readySince !== null && now - readySince >= QUIET_MS) {
       readyAt = readySince
       isOver = true
-    } else if (excuse !== null && now - schedule.calmAt >= 60_000) {
+    } else if (exemption !== null && now - schedule.calmAt >= 60_000) {
       isOver = true
     } else if (now - schedule.calmAt >= schedule.boundMs) {
-      violate(11, `${schedule.boundMs / 1000} s after the last fault ${lacking ?? 'not all are there'}`)
+      violate(
+        11,
+        `${schedule.boundMs / 1000} s after the last fault ${lacking ?? 'not all machines are ready'}`,
+      )
     }
-    queue.add(now + (plans.length < LARGE_FROM ? SETTLE_LOOK_MS : LARGE_CHECK_MS), lookWhetherReady)
+    queue.add(now + (plans.length < LARGE_FROM ? CONVERGENCE_CHECK_MS : LARGE_CHECK_MS), checkConvergence)
   }
-  if (schedule.endAt === null) queue.add(schedule.calmAt + 1, lookWhetherReady)
+  if (schedule.endAt === null) queue.add(schedule.calmAt + 1, checkConvergence)
   else {
     queue.add(schedule.endAt, () => {
       isOver = true
@@ -278,14 +284,14 @@ export async function runSchedule(
     now = at
     run()
   }
-  world.oracles.bounds.weigh()
+  world.oracles.bounds.checkDiskSizes()
   atEnd({ machines })
   counters.add('steps', steps)
   const disks = machines.map(({ disk }) => (disk.durable === null ? 'empty' : contentOf(disk.durable)))
   const course = `${(hashA >>> 0).toString(16).padStart(8, '0')}${(hashB >>> 0).toString(16).padStart(8, '0')}`
   return {
     violation,
-    excuse: world.oracles.founding.excuse() ?? world.oracles.copies.excuse() ?? lateExcuse,
+    exemption: world.oracles.bootstrap.exemption() ?? world.oracles.copies.exemption() ?? livenessExemption,
     steps,
     virtualMs: now,
     digest: `${course}-${sha256(new TextEncoder().encode(disks.join())).slice(0, 8)}`,
@@ -302,7 +308,7 @@ function firstMissing(
 ): readonly [Machine, string] | undefined {
   const up = upIn(world)
   for (const machine of last !== null && wanted.includes(last) ? [last, ...wanted] : wanted) {
-    const why = lacks(world, machine, up)
+    const why = whyNotReady(world, machine, up)
     if (why !== null) return [machine, why]
   }
   return undefined
@@ -317,7 +323,7 @@ function longMissing(
   const up = upIn(world)
   let late: readonly [Machine, string] | undefined
   for (const machine of wanted) {
-    const why = lacks(world, machine, up)
+    const why = whyNotReady(world, machine, up)
     if (why === null) readyLast.set(machine, world.now)
     else if (world.now - (readyLast.get(machine) ?? Number.NEGATIVE_INFINITY) > RECENT_MS)
       late ??= [machine, why]
@@ -326,7 +332,7 @@ function longMissing(
 }
 
 const notReady = ([machine, why]: readonly [Machine, string]): string =>
-  `${machine.name} is not ready: ${why} (${told(machine)})`
+  `${machine.name} is not ready: ${why} (${statusSummary(machine)})`
 
 function codeOf(event: Event): number {
   if (event.kind === 'message') {

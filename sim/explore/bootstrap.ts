@@ -31,7 +31,7 @@ export function bootstrapModel(
   cluster: Partial<ClusterSettings> = {},
 ): Model {
   return {
-    name: `founding of ${machines} machines that expect ${expect}`,
+    name: `bootstrap of ${machines} machines that expect ${expect}`,
     machines,
     expect,
     bounds,
@@ -39,7 +39,7 @@ export function bootstrapModel(
     hears: new Set(['prepare', 'promise', 'founding.refused', 'propose', 'accepted', 'genesis.share']),
     moves: [
       {
-        name: 'stands',
+        name: 'campaigns',
         comes: ({ founding, durable }) => {
           if (founding.candidacy !== null || durable.genesis !== null) return null
           if (durable.founding.term >= bounds.terms) return null
@@ -49,7 +49,7 @@ export function bootstrapModel(
         },
       },
       {
-        name: 'waits no longer for the last founders',
+        name: 'stops waiting for the remaining machines',
         comes: ({ founding: { candidacy } }) => {
           if (candidacy === null || candidacy.quorumAt === null || candidacy.proposal !== null) return null
           candidacy.quorumAt = millis(LONG_AGO)
@@ -168,7 +168,10 @@ export function bootstrapModel(
             break
           case 'prepare':
             if (term < message.term)
-              return { rule: 2, message: `${id} stands in term ${message.term}, which is not on its disk` }
+              return {
+                rule: 2,
+                message: `${id} is a candidate in term ${message.term}, which is not on its disk`,
+              }
             break
           default:
             break

@@ -25,13 +25,13 @@ export function rivalsModel(keys: readonly Keys[], bounds: ModelBounds): Model {
     replicationModel({ ...beginning, bounds: NO_CRASH, disks: from, wanted: upTo(voters) })
   const [first] = disks[0]?.certified?.plan.voters ?? []
   const placeOf = (id: NodeId | undefined): number => keys.findIndex((one) => one.id === id)
-  const four = disksAfter(begun(disks, 4), keys, placeOf(first), ['stands', 'is asked for a change'])
+  const four = disksAfter(begun(disks, 4), keys, placeOf(first), ['campaigns', 'is asked for a change'])
   const plan = four[0]?.certified?.plan
   const [a, b, c, d] = plan?.voters ?? []
   const [e, f] = plan?.members.filter(({ role }) => role === 'agent').map(({ id }) => id) ?? []
   if (a === undefined || b === undefined || d === undefined || f === undefined)
     throw new Error('there are not four voters and two spares')
-  const asked = ['stands', 'is asked for a change']
+  const asked = ['campaigns', 'is asked for a change']
   const offered = disksAfter(begun(four, 5), keys, placeOf(a), asked, placeOf(e))
   const before = Math.max(...offered.map(({ voting }) => voting.term))
   const mayStand = (id: NodeId, term: number): boolean => id === a || (id === b && term === before)
@@ -49,7 +49,7 @@ export function rivalsModel(keys: readonly Keys[], bounds: ModelBounds): Model {
     ...model,
     reaches: (from, to) => sides.some((side) => side.includes(from) && side.includes(to)),
     moves: model.moves.map((move) =>
-      move.name === 'stands'
+      move.name === 'campaigns'
         ? {
             ...move,
             comes: (state) => (mayStand(state.id, state.durable.voting.term) ? move.comes(state) : null),

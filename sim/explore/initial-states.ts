@@ -40,19 +40,19 @@ export function disksAfter(
 
 export const NO_CRASH: ModelBounds = { terms: 1, crashes: 0 }
 
-export function founded(keys: readonly Keys[], machines: number, cluster: Partial<ClusterSettings>) {
-  const founding = bootstrapModel(machines, machines, NO_CRASH, cluster)
-  return { founding, disks: disksAfter(founding, keys, 0, ['stands']) }
+export function bootstrapped(keys: readonly Keys[], machines: number, cluster: Partial<ClusterSettings>) {
+  const bootstrap = bootstrapModel(machines, machines, NO_CRASH, cluster)
+  return { bootstrap, disks: disksAfter(bootstrap, keys, 0, ['campaigns']) }
 }
 
 /** Three voters, and a fourth machine that has asked each of them to join. */
 export function planModel(keys: readonly Keys[], bounds: ModelBounds): Model {
   const machines = keys.length - 1
-  const { founding, disks } = founded(keys, machines, {})
+  const { bootstrap, disks } = bootstrapped(keys, machines, {})
   const era = disks[0]?.certified?.plan.era
   const outsider = keys[machines]
   if (era === undefined || outsider === undefined) throw new Error('no cluster formed')
-  const { state } = startCore(outsider, machines, settingsOf(founding), null)
+  const { state } = startCore(outsider, machines, settingsOf(bootstrap), null)
   const record = recordIn(state)
   const messages = keys.slice(0, machines).map(
     ({ id }, to): SentMessage => ({
@@ -63,7 +63,7 @@ export function planModel(keys: readonly Keys[], bounds: ModelBounds): Model {
       message: { kind: 'join', era, record },
     }),
   )
-  const { cluster } = founding
+  const { cluster } = bootstrap
   const name = `a plan of ${machines} voters`
   return replicationModel({ name, bounds, cluster, disks, messages, wanted: () => [] })
 }
@@ -71,11 +71,11 @@ export function planModel(keys: readonly Keys[], bounds: ModelBounds): Model {
 /** Three voters, one of which should be removed. */
 export function leavingModel(keys: readonly Keys[], bounds: ModelBounds): Model {
   const machines = 3
-  const { founding, disks } = founded(keys, machines, {})
-  const { cluster } = founding
+  const { bootstrap, disks } = bootstrapped(keys, machines, {})
+  const { cluster } = bootstrap
   const goes = keys[2]?.id
   if (goes === undefined) throw new Error('nobody goes')
-  const beginning = { name: 'a plan of three voters, one of which goes', cluster, messages: [] }
+  const beginning = { name: 'a plan of three voters, one of which leaves', cluster, messages: [] }
   const begun = replicationModel({
     ...beginning,
     bounds: NO_CRASH,
@@ -85,7 +85,7 @@ export function leavingModel(keys: readonly Keys[], bounds: ModelBounds): Model 
   return replicationModel({
     ...beginning,
     bounds,
-    disks: disksAfter(begun, keys, 0, ['stands', 'is asked for a change']),
+    disks: disksAfter(begun, keys, 0, ['campaigns', 'is asked for a change']),
     wanted: ({ act }) => (act === null ? [] : [{ kind: 'left', node: goes, attempt: act.attempt }]),
   })
 }
@@ -99,14 +99,14 @@ export const upTo =
   }
 
 export function growingModel(keys: readonly Keys[], voters: 1 | 2, bounds: ModelBounds): Model {
-  const { founding, disks } = founded(keys, keys.length, { servers: 1, promote: 'any' })
-  const name = `a plan of ${voters === 1 ? 'one voter' : 'two voters'}, and another one comes`
-  const beginning = { name, cluster: founding.cluster, messages: [] }
+  const { bootstrap, disks } = bootstrapped(keys, keys.length, { servers: 1, promote: 'any' })
+  const name = `a plan of ${voters === 1 ? 'one voter' : 'two voters'}, and another one joins`
+  const beginning = { name, cluster: bootstrap.cluster, messages: [] }
   const grown = (): Durable[] => {
     const model = replicationModel({ ...beginning, bounds: NO_CRASH, disks, wanted: upTo(2) })
     const [only] = disks[0]?.certified?.plan.voters ?? []
     const machine = keys.findIndex(({ id }) => id === only)
-    return disksAfter(model, keys, machine, ['stands', 'is asked for a change'])
+    return disksAfter(model, keys, machine, ['campaigns', 'is asked for a change'])
   }
   return replicationModel({
     ...beginning,

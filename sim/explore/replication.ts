@@ -68,7 +68,7 @@ export function replicationModel({ name, bounds, cluster, disks, messages, wante
     hears: new Set(['poll', 'poll.answer', 'offer', 'signed', 'certify', 'join']),
     moves: [
       {
-        name: 'stands',
+        name: 'campaigns',
         comes: (state) => {
           const { id, replication, durable } = state
           const { term } = durable.voting
@@ -93,7 +93,7 @@ export function replicationModel({ name, bounds, cluster, disks, messages, wante
       asked('is asked for another change', 1),
       {
         // This happens once per leadership, to keep the state space finite.
-        name: 'waits no longer for the second voter',
+        name: 'stops waiting for the second voter',
         comes: ({ replication: { leadership } }) => {
           if (leadership?.pending?.withdrawAt == null || leadership.withdrawnIndex > 0) return null
           leadership.pending = { ...leadership.pending, withdrawAt: millis(LONG_AGO) }
@@ -165,7 +165,7 @@ export function replicationModel({ name, bounds, cluster, disks, messages, wante
       if (is.term < was.term) return { rule: 2, message: `${id} went back to term ${is.term}` }
       if (is.term === was.term && was.vote !== null && is.vote !== was.vote)
         return { rule: 2, message: `${id} changed its vote of term ${is.term}` }
-      if (after.restored) return { rule: 2, message: `${id} takes its whole disk for an old copy` }
+      if (after.restored) return { rule: 2, message: `${id} wrongly reports a stale disk` }
       const [index, earlier] = [after.certified?.index ?? -1, before.certified?.index ?? -1]
       if (index < earlier) return { rule: 3, message: `${id} went back from plan ${earlier} to ${index}` }
       if (isBefore(lastOf(after), lastOf(before)))
@@ -176,7 +176,10 @@ export function replicationModel({ name, bounds, cluster, disks, messages, wante
             return { rule: 2, message: `${id} votes in term ${message.term}, which is not on its disk` }
         } else if (message.kind === 'poll' && !message.pre) {
           if (is.term !== message.term || is.vote !== id)
-            return { rule: 2, message: `${id} stands in term ${message.term}, which is not on its disk` }
+            return {
+              rule: 2,
+              message: `${id} is a candidate in term ${message.term}, which is not on its disk`,
+            }
         } else if (message.kind === 'signed' || message.kind === 'offer') {
           if (is.term !== message.term)
             return { rule: 2, message: `${id} signs in term ${message.term} while in ${is.term}` }

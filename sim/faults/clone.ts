@@ -17,12 +17,12 @@ export const clone: FaultType<Clone> = {
     fingerprint: random.perMille(500),
     offMs: ms(),
   }),
-  inject: ({ world, machine, later, told }, { of, fingerprint, offMs }) => {
+  inject: ({ world, machine, later, trace }, { of, fingerprint, offMs }) => {
     const original = world.machines[of]
     // Skip a dead machine, which would only hide the original from lookups by ID.
     if (original === undefined || original.keys === machine.keys || machine.isDead) return
     machine.crash(true)
-    told(`gets a copy of ${original.name}'s disk`)
+    trace(`gets a copy of ${original.name}'s disk`)
     machine.become(original, fingerprint)
     world.counters.add('cloned disks')
     later(offMs, () => machine.boot())

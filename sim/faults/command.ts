@@ -6,7 +6,7 @@ export interface Ordering {
   readonly other: number
   readonly verb: (typeof COMMAND_VERBS)[number]
   readonly as: 'agent' | 'server'
-  readonly lawful: boolean
+  readonly authorized: boolean
 }
 
 export const COMMAND_VERBS = [
@@ -21,7 +21,7 @@ export const COMMAND_VERBS = [
 ] as const
 
 export const command: FaultType<Ordering> = {
-  counters: ['commands obeyed', 'commands refused'],
+  counters: ['commands accepted', 'commands refused'],
   inject: ({ world }, fault) => world.operator.give(fault),
   renumber: withOther,
 }

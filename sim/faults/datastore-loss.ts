@@ -9,11 +9,11 @@ export interface DatastoreLoss {
 export const datastoreLoss: FaultType<DatastoreLoss> = {
   counters: ['lost datastores'],
   draw: ({ ms }) => ({ kind: 'datastore-loss', offMs: ms() }),
-  inject: ({ world, machine, later, told }, { offMs }) => {
+  inject: ({ world, machine, later, trace }, { offMs }) => {
     machine.crash(true)
     if (machine.datastore.data !== null) world.counters.add('lost datastores')
     machine.datastore.restore(null)
-    told('loses the data of its datastore')
+    trace('loses the data of its datastore')
     later(offMs, () => machine.boot())
   },
 }

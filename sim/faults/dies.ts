@@ -7,9 +7,9 @@ export interface Dies {
 
 export const dies: FaultType<Dies> = {
   counters: ['deaths'],
-  inject: ({ world, machine, told }) => {
+  inject: ({ world, machine, trace }) => {
     if (machine.state === null) return
-    told('dies')
+    trace('dies')
     world.counters.add('deaths')
     machine.die()
   },

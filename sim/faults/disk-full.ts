@@ -8,9 +8,9 @@ export interface DiskFull {
 
 export const diskFull: FaultType<DiskFull> = {
   draw: ({ ms }) => ({ kind: 'disk-full', ms: ms() }),
-  inject: ({ machine, later, told }, { ms }) => {
+  inject: ({ machine, later, trace }, { ms }) => {
     machine.disk.full = true
-    told(`has a full disk for ${ms} ms`)
+    trace(`has a full disk for ${ms} ms`)
     later(ms, () => {
       machine.disk.full = false
     })

@@ -29,7 +29,7 @@ export interface FaultContext {
   /** Runs a function after a delay, at the latest when the fault-free phase begins. */
   later(ms: number, run: () => void): void
   /** Adds a line to the trace. */
-  told(text: string): void
+  trace(text: string): void
   inject(fault: Fault): void
 }
 

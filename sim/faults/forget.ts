@@ -7,8 +7,8 @@ export interface Forget {
 }
 
 export const forget: FaultType<Forget> = {
-  inject: ({ machine, later, told }, { offMs }) => {
-    told('loses everything but the data of its datastore')
+  inject: ({ machine, later, trace }, { offMs }) => {
+    trace('loses everything but the data of its datastore')
     machine.crash(true)
     machine.forget()
     later(offMs, () => machine.boot())

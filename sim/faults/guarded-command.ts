@@ -2,7 +2,7 @@
 import type { FaultType } from './fault.ts'
 
 export interface GuardedCommand {
-  readonly kind: 'errand'
+  readonly kind: 'guarded-command'
   readonly how: 'reboots' | 'stops' | 'nothing'
   readonly ms: number
   readonly patienceMs: number
@@ -11,7 +11,7 @@ export interface GuardedCommand {
   readonly acceptDowntime: boolean
 }
 
-export const errand: FaultType<GuardedCommand> = {
+export const guardedCommand: FaultType<GuardedCommand> = {
   counters: ['guarded commands begun', 'guarded commands abandoned'],
-  inject: ({ machine, calmAt }, fault) => machine.errand?.run(fault, calmAt),
+  inject: ({ machine, calmAt }, fault) => machine.guardedCommand?.run(fault, calmAt),
 }

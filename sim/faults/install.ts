@@ -9,11 +9,11 @@ export interface Install {
 }
 
 export const install: FaultType<Install> = {
-  inject: ({ world, machine, told }, { release }) => {
+  inject: ({ world, machine, trace }, { release }) => {
     const core = coreOf(release === 'needed' ? 'present' : release)
     const isTooOld = world.oracles.levels.isRaised() && machine.core.level < PRESENT.level
     if (core === machine.core || (release === 'needed' && !isTooOld)) return
-    told(`gets the ${release} release, of level ${core.level}`)
+    trace(`gets the ${release} release, of level ${core.level}`)
     world.counters.add(core === PRESENT ? 'updates of muster' : 'fallbacks to an earlier release')
     machine.install(core)
   },

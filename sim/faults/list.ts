@@ -5,30 +5,32 @@ import { breakLink } from './break.ts'
 import { clockJump } from './clock-jump.ts'
 import { clone } from './clone.ts'
 import { command } from './command.ts'
+import {
+  datastoreFails,
+  datastoreHang,
+  datastoreMute,
+  meshDown,
+  meshFails,
+  meshHangs,
+  meshMute,
+} from './components.ts'
 import { configure } from './configure.ts'
 import { crash } from './crash.ts'
 import { cut } from './cut.ts'
-import { datastoreFails } from './datastore-fails.ts'
-import { datastoreHang } from './datastore-hang.ts'
 import { datastoreLoss } from './datastore-loss.ts'
-import { datastoreMute } from './datastore-mute.ts'
 import { dies } from './dies.ts'
 import { diskFull } from './disk-full.ts'
 import type { FaultContext, FaultType, Target } from './fault.ts'
 import { forget } from './forget.ts'
-import { errand } from './guarded-command.ts'
+import { guardedCommand } from './guarded-command.ts'
 import { install } from './install.ts'
 import { k3sBroken } from './k3s-broken.ts'
 import { manifest } from './manifest.ts'
-import { meshDown } from './mesh-down.ts'
-import { meshFails } from './mesh-fails.ts'
-import { meshHangs } from './mesh-hangs.ts'
-import { meshMute } from './mesh-mute.ts'
 import { move } from './move.ts'
 import { oldCopy } from './old-copy.ts'
 import { pause } from './pause.ts'
 import { powerCut } from './power-cut.ts'
-import { ruin } from './quorum-loss.ts'
+import { quorumLoss } from './quorum-loss.ts'
 import { raise } from './raise.ts'
 import { recover } from './recover.ts'
 import { rotate } from './rotate.ts'
@@ -38,7 +40,7 @@ import { shutdown } from './shutdown.ts'
 import { slow } from './slow.ts'
 import { steer } from './steer.ts'
 import { steerOs } from './steer-os.ts'
-import { hunt } from './targeted.ts'
+import { targeted } from './targeted.ts'
 import { upgrade } from './upgrade.ts'
 import { wipe } from './wipe.ts'
 
@@ -53,7 +55,7 @@ const KINDS = {
   'power-cut': powerCut,
   'mesh-down': meshDown,
   'datastore-hang': datastoreHang,
-  hunt,
+  targeted,
   'old-copy': oldCopy,
   clone,
   'datastore-loss': datastoreLoss,
@@ -69,12 +71,12 @@ const KINDS = {
   command,
   configure,
   dies,
-  errand,
+  'guarded-command': guardedCommand,
   forget,
-  'k3s-spoilt': k3sBroken,
+  'k3s-broken': k3sBroken,
   recover,
   rotate,
-  ruin,
+  'quorum-loss': quorumLoss,
   steer,
   'steer-os': steerOs,
   upgrade,
@@ -103,7 +105,7 @@ export function inject(world: World, fault: Fault, calmAt: number): void {
     machine,
     calmAt,
     later: (ms, run) => world.at(Math.min(world.now + ms, calmAt), run),
-    told: (text) => world.trace?.machine(machine, text),
+    trace: (text) => world.trace?.machine(machine, text),
     inject: (other) => inject(world, other, calmAt),
   }
   kindOf(fault).inject(context, fault)

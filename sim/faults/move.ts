@@ -8,9 +8,9 @@ export interface Move {
 export const move: FaultType<Move> = {
   counters: ['moves'],
   draw: () => ({ kind: 'move' }),
-  inject: ({ world, machine, told }) => {
+  inject: ({ world, machine, trace }) => {
     world.counters.add('moves')
     machine.move()
-    told(`is found at ${machine.lanAddress} now`)
+    trace(`is found at ${machine.lanAddress} now`)
   },
 }

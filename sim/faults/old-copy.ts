@@ -14,10 +14,10 @@ export const oldCopy: FaultType<OldCopy> = {
     copyAt: Math.max(0, at - random.pick([100, 1_000, 5_000, 20_000, 100_000])),
     offMs: ms(),
   }),
-  inject: ({ world, machine, later, told }, { copyAt, offMs }) => {
+  inject: ({ world, machine, later, trace }, { copyAt, offMs }) => {
     machine.crash(true)
     if (machine.restore()) {
-      told(`gets its disk of ${copyAt / 1000} s back`)
+      trace(`gets its disk of ${copyAt / 1000} s back`)
       world.counters.add('restored disks')
     }
     later(offMs, () => machine.boot())

@@ -9,9 +9,9 @@ export interface Pause {
 export const pause: FaultType<Pause> = {
   counters: ['pauses'],
   draw: ({ ms }) => ({ kind: 'pause', ms: ms() }),
-  inject: ({ world, machine, later, told }, { ms }) => {
+  inject: ({ world, machine, later, trace }, { ms }) => {
     world.counters.add('pauses')
-    told(`freezes for ${ms} ms`)
+    trace(`freezes for ${ms} ms`)
     machine.pause()
     later(ms, () => machine.resume())
   },

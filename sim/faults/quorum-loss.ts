@@ -2,14 +2,14 @@
 import type { FaultType } from './fault.ts'
 
 export interface QuorumLoss {
-  readonly kind: 'ruin'
+  readonly kind: 'quorum-loss'
   /** The number of surviving servers, which is reduced if it would still be a majority. */
   readonly left: number
   readonly afterMs: number
   readonly signed: boolean
 }
 
-export const ruin: FaultType<QuorumLoss> = {
+export const quorumLoss: FaultType<QuorumLoss> = {
   isEverywhere: true,
   inject: ({ world }, { left: wanted, afterMs, signed }) => {
     const voters = world.oracles.plans.newest()?.plan.voters ?? []

@@ -12,10 +12,10 @@ export interface Shutdown {
 }
 
 export const shutdown: FaultType<Shutdown> = {
-  counters: ['machines powered off', 'shutdowns of thieves', 'shutdowns over'],
-  inject: ({ world, machine, calmAt, told }, { timeoutMs, offMs }) => {
+  counters: ['machines powered off', 'unauthorized shutdowns', 'shutdowns completed'],
+  inject: ({ world, machine, calmAt, trace }, { timeoutMs, offMs }) => {
     if (machine.state === null || machine.paused) return
-    told(`is told to shut the cluster down within ${timeoutMs} ms`)
+    trace(`is told to shut the cluster down within ${timeoutMs} ms`)
     // A machine that was frozen until the fault-free phase powers off then, and restarts immediately.
     for (const each of world.machines)
       each.shutdown.offMs = () => Math.max(0, Math.min(offMs[each.index] ?? 0, calmAt - world.now))

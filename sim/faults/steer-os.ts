@@ -10,7 +10,7 @@ export interface SteerOs {
 }
 
 export const steerOs: FaultType<SteerOs> = {
-  counters: ['systems back to what ran before'],
+  counters: ['rollbacks to the previous image'],
   inject: ({ world }, { machine, to, restoreSnapshot }) =>
     commandOnServer(world, machine, () =>
       to === 'limit'

@@ -2,16 +2,15 @@
 import { assertNever } from '../../src/core/base/ids.ts'
 import { type Random, randomFrom } from '../engine/random.ts'
 import type { Machine } from '../machine/machine.ts'
+import type { ComponentFault } from './components.ts'
 import type { Crash } from './crash.ts'
 import type { Cut } from './cut.ts'
-import type { DatastoreFails } from './datastore-fails.ts'
-import type { DatastoreHang } from './datastore-hang.ts'
 import type { FaultContext, FaultType, Target } from './fault.ts'
 import type { Pause } from './pause.ts'
 import type { Sever } from './sever.ts'
 
 export interface TargetedFault {
-  readonly kind: 'hunt'
+  readonly kind: 'targeted'
   readonly ms: number
   readonly everyMs: number
   readonly how: 'crash' | 'cut' | 'sever' | 'pause' | 'hang' | 'fail'
@@ -27,12 +26,12 @@ export interface TargetedFault {
   readonly once?: boolean
 }
 
-export const hunt: FaultType<TargetedFault> = {
+export const targeted: FaultType<TargetedFault> = {
   weight: 2,
   isEverywhere: true,
   counters: ['leaders targeted'],
   draw: ({ random, ms }) => ({
-    kind: 'hunt',
+    kind: 'targeted',
     everyMs: random.pick([20, 200, 1_500, 4_000, 9_000]),
     how: random.pick(['crash', 'cut', 'pause']),
     offMs: random.pick([0, 100, 3_000, 6_000, 20_000]),
@@ -55,21 +54,21 @@ function look(
   const until = Math.min(fault.at + fault.ms, calmAt)
   if (world.now >= until) return
   world.at(Math.min(until, world.now + fault.everyMs), () => look(context, fault, random, known))
-  const hunted = world.machines.filter((machine) => isPrey(machine, fault))
-  const fresh = fault.once === true ? hunted.filter(({ index }) => !known.has(index)) : hunted
+  const candidates = world.machines.filter((machine) => isTarget(machine, fault))
+  const fresh = fault.once === true ? candidates.filter(({ index }) => !known.has(index)) : candidates
   known.clear()
-  for (const { index } of hunted) known.add(index)
-  const prey = fresh.find(() => random.perMille(fault.perMille))
-  if (prey === undefined) return
+  for (const { index } of candidates) known.add(index)
+  const victim = fresh.find(() => random.perMille(fault.perMille))
+  if (victim === undefined) return
   world.counters.add('leaders targeted')
   context.inject({
     at: fault.at,
-    machine: prey.index,
-    ...blow(fault, prey.index, world.machines.length, random),
+    machine: victim.index,
+    ...faultFor(fault, victim.index, world.machines.length, random),
   })
 }
 
-function isPrey({ state, paused, keys, os }: Machine, { holder, beside, trial }: TargetedFault): boolean {
+function isTarget({ state, paused, keys, os }: Machine, { holder, beside, trial }: TargetedFault): boolean {
   if (state === null || paused) return false
   const plan = state.durable.certified?.plan
   if (beside === true) {
@@ -82,7 +81,12 @@ function isPrey({ state, paused, keys, os }: Machine, { holder, beside, trial }:
     : state.replication.leadership !== null || state.founding.candidacy !== null
 }
 
-function blow({ how, offMs }: TargetedFault, index: number, count: number, random: Random): Blow {
+function faultFor(
+  { how, offMs }: TargetedFault,
+  index: number,
+  count: number,
+  random: Random,
+): InjectedFault {
   switch (how) {
     case 'crash': {
       const point = random.pick(['in-write', 'after-write', 'after-write', 'between-effects', null] as const)
@@ -106,4 +110,10 @@ function blow({ how, offMs }: TargetedFault, index: number, count: number, rando
   }
 }
 
-type Blow = Crash | Cut | Sever | Pause | DatastoreHang | DatastoreFails
+type InjectedFault =
+  | Crash
+  | Cut
+  | Sever
+  | Pause
+  | ComponentFault<'datastore-hang'>
+  | ComponentFault<'datastore-fails'>

@@ -12,7 +12,7 @@ export interface Upgrade {
 export const upgrade: FaultType<Upgrade> = {
   counters: [
     ...['systems rebooted', 'systems confirmed', 'systems fallen back'],
-    ...['machines that their image cuts off', 'servers that go back unasked'],
+    ...['machines isolated by their image', 'fallbacks without permits'],
   ],
   inject: ({ world }, { machine, image, policy }) => {
     const images = [{ digest: image, arch: null, size: null, source: image, signature: null }]

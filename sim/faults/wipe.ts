@@ -9,8 +9,8 @@ export interface Wipe {
 export const wipe: FaultType<Wipe> = {
   counters: ['wipes'],
   draw: ({ ms }) => ({ kind: 'wipe', offMs: ms(30_000) }),
-  inject: ({ world, machine, later, told }, { offMs }) => {
-    told('loses its disk')
+  inject: ({ world, machine, later, trace }, { offMs }) => {
+    trace('loses its disk')
     machine.crash(true)
     machine.wipe()
     world.counters.add('wipes')

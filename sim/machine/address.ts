@@ -20,7 +20,7 @@ export function createAddressPart(world: World, machine: Machine): AddressPart {
   let readyAt = 0
 
   const drop = (): void => {
-    if (address !== null) world.trace?.machine(machine, `has ${address} no more`)
+    if (address !== null) world.trace?.machine(machine, `releases ${address}`)
     address = null
     change += 1
   }

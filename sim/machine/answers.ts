@@ -2,8 +2,8 @@
 import type { World } from '../engine/world.ts'
 
 export interface Answers {
-  /** Expects a response. `isOwed` returns whether the machine has been running throughout. */
-  expect(request: string, withinMs: number, isOwed: () => boolean): void
+  /** Expects a response. `isRequired` returns whether the machine has been running throughout. */
+  expect(request: string, withinMs: number, isRequired: () => boolean): void
   given(request: string): void
   forget(): void
 }
@@ -11,10 +11,10 @@ export interface Answers {
 export function createAnswers(world: World, name: string): Answers {
   const awaited = new Set<string>()
   return {
-    expect: (request, withinMs, isOwed) => {
+    expect: (request, withinMs, isRequired) => {
       awaited.add(request)
       world.at(world.now + withinMs, () => {
-        if (isOwed() && awaited.has(request))
+        if (isRequired() && awaited.has(request))
           world.oracles.violate(11, `${request} given to ${name} was never answered`)
       })
     },

@@ -24,7 +24,7 @@ const RETRY_MS = 1_000
 const LATE_MS = 45_000
 const CUT_SHORT = 'it did not come to its end'
 
-interface Turn {
+interface RolloutStep {
   readonly order: GuardedCommandOrder
   readonly process: string
   isRunning: boolean
@@ -38,15 +38,15 @@ export function createGuardedCommandRunnerPart(world: World, machine: Machine): 
   /** Results on disk, by attempt. */
   const codes = new Map<number, string | null>()
   const reported = new Set<number>()
-  let turn: Turn | null = null
+  let current: RolloutStep | null = null
   let asked = 0
 
-  const later = (ms: number, one: Turn, run: () => void): void =>
+  const later = (ms: number, one: RolloutStep, run: () => void): void =>
     world.at(world.now + ms, () => {
-      if (turn === one) run()
+      if (current === one) run()
     })
 
-  const ask = (one: Turn): void => {
+  const ask = (one: RolloutStep): void => {
     if (one.isRunning || one.isCancelled) return
     if (machine.state !== null && !machine.paused) {
       asked += 1
@@ -59,18 +59,18 @@ export function createGuardedCommandRunnerPart(world: World, machine: Machine): 
     later(GUARDED_COMMAND_ASK_MS + LATE_MS, one, () => ask(one))
   }
 
-  const run = (one: Turn): void => {
+  const run = (one: RolloutStep): void => {
     if (one.isCancelled) world.oracles.violate(23, `${machine.name} starts a command of an aborted rollout`)
     one.isRunning = true
     const [how, ms = '0'] = one.order.words
     counters.add('ordered commands begun')
     world.oracles.commandStarted(machine, one.order.attempt)
-    world.trace?.machine(machine, `runs the command that goes round: ${one.order.words.join(' ')}`)
+    world.trace?.machine(machine, `runs the rollout’s command: ${one.order.words.join(' ')}`)
     if (how === 'stops') machine.datastore.hang(true)
     later(Number(ms), one, () => finish(one))
   }
 
-  const finish = (one: Turn): void => {
+  const finish = (one: RolloutStep): void => {
     const [how, , end] = one.order.words
     const reboots = how === 'reboots' && end !== 'fails'
     // The simulator can reboot a machine only while its daemon runs.
@@ -80,13 +80,13 @@ export function createGuardedCommandRunnerPart(world: World, machine: Machine): 
     }
     codes.set(one.order.attempt, end === 'fails' ? 'it failed' : null)
     if (reboots) {
-      turn = null
+      current = null
       machine.crash(true)
       world.at(world.now + random.pick(REBOOT_MS), () => machine.boot())
       return
     }
     if (how === 'stops') machine.datastore.hang(false)
-    turn = null
+    current = null
     tell(one.order)
   }
 
@@ -101,23 +101,28 @@ export function createGuardedCommandRunnerPart(world: World, machine: Machine): 
 
   return {
     order: (order) => {
-      if (turn?.isRunning === true) return
+      if (current?.isRunning === true) return
       // Like the real runner, wait for the answer to a pending request, and run the command if it is permitted.
-      if (order === null && turn?.request != null) {
-        turn.isCancelled = true
+      if (order === null && current?.request != null) {
+        current.isCancelled = true
         return
       }
-      turn = null
+      current = null
       if (order === null) return
       if (order.process !== null) {
         tell(order)
         return
       }
-      turn = { order, process: `ordered ${machine.index} ${order.attempt}`, isRunning: false, request: null }
-      ask(turn)
+      current = {
+        order,
+        process: `ordered ${machine.index} ${order.attempt}`,
+        isRunning: false,
+        request: null,
+      }
+      ask(current)
     },
     answered: ({ request, ok }) => {
-      const one = turn
+      const one = current
       if (one === null || one.request !== request || one.isRunning) return
       one.request = null
       if (ok) run(one)
@@ -125,11 +130,11 @@ export function createGuardedCommandRunnerPart(world: World, machine: Machine): 
     },
     stopped: (power) => {
       // A command that has not started yet exits with the daemon.
-      if (turn === null || (turn.isRunning && !power)) return
-      if (turn.isRunning && turn.order.words[0] === 'stops') machine.datastore.hang(false)
-      turn = null
+      if (current === null || (current.isRunning && !power)) return
+      if (current.isRunning && current.order.words[0] === 'stops') machine.datastore.hang(false)
+      current = null
     },
     isUnreported: (attempt) => codes.has(attempt) && !reported.has(attempt),
-    runs: (process) => turn?.isRunning === true && turn.process === process,
+    runs: (process) => current?.isRunning === true && current.process === process,
   }
 }

@@ -82,7 +82,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
   let fails = false
   let mute = false
   let polling = 0
-  let told = ''
+  let lastReport = ''
   let muteUntil = Number.NEGATIVE_INFINITY
   let servedAt = Number.NEGATIVE_INFINITY
   let leftoverSince: number | null = null
@@ -137,8 +137,8 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
     if (machine.state === null || mute) return
     const current = facts()
     const key = `${current.dataPresent} ${current.dataBegun} ${current.dataEpoch} ${current.running} ${current.healthy} ${current.voter} ${current.leaderless} ${current.clusterId} ${current.members.map((m) => `${m.name}${m.voter}${m.healthy}`).join()} ${current.problems.map(({ code }) => code).join()} ${k3sSummary(current)}`
-    if (key === told) return
-    told = key
+    if (key === lastReport) return
+    lastReport = key
     reportedProblems = current.problems
     machine.handle({ kind: 'distribution', facts: current })
   }
@@ -170,7 +170,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
   const wasRemoved = (of: Data): boolean =>
     of.store !== null && of.member !== null && !of.store.members.includes(of.member)
 
-  const turn = (given: KeptOrder): void => {
+  const reconcile = (given: KeptOrder): void => {
     problem = null
     const isOurs = data !== null && data.genesis === given.genesis && data.epoch === given.epoch
     switch (given.action) {
@@ -377,7 +377,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
     if (up.length * 2 <= others.length) return
     store.members = store.members.filter((member) => member !== target)
     counters.add('datastore members removed')
-    world.trace?.machine(machine, `takes ${target.name} out of ${store.id}`)
+    world.trace?.machine(machine, `removes ${target.name} from ${store.id}`)
     world.oracles.datastoreLeft(machine, target.id)
   }
 
@@ -395,7 +395,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
       if (polling !== thisPoll || machine.state === null) return
       if (order !== null && order.kind !== 'none' && !hangs && !machine.paused) {
         if (fails) end()
-        else if (order.kind === 'etcd' || k3s.look(order, control)) turn(order)
+        else if (order.kind === 'etcd' || k3s.look(order, control)) reconcile(order)
       }
       if (data?.store != null && serves(data.store.id)) servedAt = world.now
       report()
@@ -411,7 +411,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
       return data
     },
     started: () => {
-      told = ''
+      lastReport = ''
     },
     stopped: () => {
       // The next daemon process has not received any problem reports yet.

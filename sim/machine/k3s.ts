@@ -80,7 +80,7 @@ const BAD_ARTEFACT: HostProblem = {
   code: 'k3s.wrong-checksum',
   severity: 'error',
   message: 'the binary has another checksum than the configuration says',
-  hint: 'mend the checksum',
+  hint: 'fix the checksum',
 }
 const NAME_TAKEN: HostProblem = {
   code: 'k3s.node-password',
@@ -213,7 +213,7 @@ export function createK3s(world: World, machine: Machine): K3s {
     return true
   }
 
-  const lookAsAgent = (order: K3sOrder): void => {
+  const reconcileAgent = (order: K3sOrder): void => {
     isUp = true
     const servers = serversOf(order)
     const store = servers[0]?.datastore.data?.store ?? null
@@ -233,7 +233,7 @@ export function createK3s(world: World, machine: Machine): K3s {
     if (isReady && !wasReady) counters.add('k3s agents ready')
   }
 
-  const lookAsServer = (order: K3sOrder, control: DatastoreControl): void => {
+  const reconcileServer = (order: K3sOrder, control: DatastoreControl): void => {
     const store = control.store()
     const api = store === null ? undefined : apis.get(store)
     const isRunning = control.isRunning() && api !== undefined
@@ -294,8 +294,8 @@ export function createK3s(world: World, machine: Machine): K3s {
         problem = WRONG_TOKEN
         return down()
       }
-      if (order.role === 'agent') lookAsAgent(order)
-      else lookAsServer(order, control)
+      if (order.role === 'agent') reconcileAgent(order)
+      else reconcileServer(order, control)
       return order.role === 'server'
     },
     facts: (order, base) => {

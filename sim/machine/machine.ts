@@ -39,7 +39,7 @@ export interface Machine extends Endpoint {
   readonly mesh: MeshPart
   readonly datastore: DatastorePart
   readonly os: OsPart | null
-  readonly errand: GuardedCommandPart | null
+  readonly guardedCommand: GuardedCommandPart | null
   readonly address: AddressPart
   readonly shutdown: ShutdownPart
   readonly settings: Settings
@@ -130,7 +130,7 @@ export function createMachine(
     if (state !== null || isDead) return
     isTooOld = disk.durable !== null && levelOfState(disk.durable) > core.level
     if (isTooOld) {
-      counters.add('states left to a newer muster')
+      counters.add('starts refused for a newer format level')
       return
     }
     oracles.levels.started(machine)
@@ -358,7 +358,7 @@ export function createMachine(
         guarded?.watch(effect.process)
         return
       case 'answer':
-        counters.add(effect.ok ? 'commands obeyed' : 'commands refused')
+        counters.add(effect.ok ? 'commands accepted' : 'commands refused')
         answers.given(effect.request)
         guarded?.answered(effect)
         guarded?.orders.answered(effect)
@@ -458,7 +458,7 @@ export function createMachine(
     get os() {
       return os
     },
-    get errand() {
+    get guardedCommand() {
       return guarded
     },
     get shutdown() {

@@ -36,7 +36,7 @@ const PEER = 1
 const FOUND = 2
 
 const INTERFACE_MS = [20, 60, 60, 400] as const
-const LOOK_MS = 1_000
+const POLL_INTERVAL_MS = 1_000
 
 const COMMAND_FAILED: HostProblem = {
   code: 'mesh.failed',
@@ -56,7 +56,7 @@ export function createMeshPart(world: World, machine: Machine): MeshPart {
   let fails = false
   let mute = false
   let looking = false
-  let told: MeshFacts | null = null
+  let lastReport: MeshFacts | null = null
   /** These tables are indexed by machine, and rebuilt when the configuration or a machine's address changes. */
   let surveyed = -1
   let known: Known[] = []
@@ -103,7 +103,7 @@ export function createMeshPart(world: World, machine: Machine): MeshPart {
     if (order === null || machine.state === null || mute || hangs) return
     survey()
     const { peers } = order
-    const before = told
+    const before = lastReport
     const up = isUp && applied?.address === order.address
     const { changes, changedAt, cutAt } = world.meshes
     // Recompute a path only if one of its ends or a partition has changed.
@@ -121,18 +121,18 @@ export function createMeshPart(world: World, machine: Machine): MeshPart {
     )
       return
     const problems = fails ? [COMMAND_FAILED] : []
-    told = { up, peers: peers.map(({ id }, i) => ({ id, path: paths[i] ?? 'none' })), problems }
-    machine.handle({ kind: 'mesh', facts: told })
+    lastReport = { up, peers: peers.map(({ id }, i) => ({ id, path: paths[i] ?? 'none' })), problems }
+    machine.handle({ kind: 'mesh', facts: lastReport })
   }
 
-  const lookAgain = (): void => {
+  const pollAgain = (): void => {
     if (looking) return
     looking = true
-    world.at(world.now + LOOK_MS, () => {
+    world.at(world.now + POLL_INTERVAL_MS, () => {
       looking = false
       if (order === null || machine.state === null) return
       look()
-      lookAgain()
+      pollAgain()
     })
   }
 
@@ -162,7 +162,7 @@ export function createMeshPart(world: World, machine: Machine): MeshPart {
       if (power) isUp = false
       order = null
       applied = null
-      told = null
+      lastReport = null
       changed()
     },
     wiped: () => {
@@ -194,10 +194,10 @@ export function createMeshPart(world: World, machine: Machine): MeshPart {
       surveyed = -1
       changed()
       apply()
-      lookAgain()
+      pollAgain()
     },
     get reportedProblems() {
-      return told?.problems ?? []
+      return lastReport?.problems ?? []
     },
     address: () => (isUp ? (applied?.address ?? null) : null),
     isUp: () => isUp,

@@ -37,7 +37,7 @@ import { type Random, randomFrom } from '../engine/random.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from './machine.ts'
 
-const LOOK_MS = { going: 250, returning: 2_000 } as const
+const POLL_INTERVAL_MS = { going: 250, returning: 2_000 } as const
 const WAY_MS = [5, 5, 5, 50, 1_200] as const
 const WORK_MS = [100, 3_000, 3_600_000] as const
 const POWER_OFF_MS = [10, 500, 3_000] as const
@@ -83,9 +83,9 @@ export class ShutdownPart {
       ...{ ids, who: 'UPS', why: null, boot, until: now + timeoutMs, timeoutMs },
       ...{ stage: 'announce', remarks: { apps: null, backup: null } },
     })
-    const isThief = !this.#isServer(this.#machine.keys.id)
-    if (isThief) counters.add('shutdowns of thieves')
-    for (const { shutdown, state, paused } of isThief ? machines : [this.#machine])
+    const isAttacker = !this.#isServer(this.#machine.keys.id)
+    if (isAttacker) counters.add('unauthorized shutdowns')
+    for (const { shutdown, state, paused } of isAttacker ? machines : [this.#machine])
       if (state !== null && !paused) shutdown.#answer(orderAt(shutdown.#uptime()), this.#machine.keys.id)
   }
 
@@ -140,7 +140,7 @@ export class ShutdownPart {
     this.#keep(record)
     const hold = holdOf(record)
     if (hold === before) return
-    if (hold === null) this.#world.counters.add('shutdowns over')
+    if (hold === null) this.#world.counters.add('shutdowns completed')
     this.#beginPhase()
     this.#machine.handle({ kind: 'shutdown', hold })
   }
@@ -150,7 +150,7 @@ export class ShutdownPart {
     const hold = holdOf(this.#record)
     if (hold === null) return
     const look = (record: ShutdownRecord, state: NodeState): void => {
-      this.#after(LOOK_MS[hold], look)
+      this.#after(POLL_INTERVAL_MS[hold], look)
       const aged = recordAt(record, this.#uptime())
       if (aged.phase !== hold) this.#change(aged)
       else if (hold === 'going') this.#goDown(aged, state)
@@ -174,7 +174,7 @@ export class ShutdownPart {
     this.#world.at(this.#world.now + ms, () => {
       const { state, paused } = this.#machine
       if (work !== this.#work || state === null || this.#record === null) return
-      if (paused) this.#after(LOOK_MS.going, run)
+      if (paused) this.#after(POLL_INTERVAL_MS.going, run)
       else run(this.#record, state)
     })
   }
@@ -243,7 +243,7 @@ export class ShutdownPart {
     const [{ state }, from] = [other, machine.keys.id]
     const arrive = (): void => {
       if (other.state !== state) return
-      if (other.paused) world.at(world.now + LOOK_MS.going, arrive)
+      if (other.paused) world.at(world.now + POLL_INTERVAL_MS.going, arrive)
       else {
         const report = other.shutdown.#answer(order, from)
         this.#after(this.#random.pick(WAY_MS), () => end(report))

@@ -26,14 +26,14 @@ export interface OsPart {
   readonly isOnTrial: boolean
   /** The attempt that is being retried after a power cut during its trial boot. */
   readonly again: number | null
-  readonly isSick: boolean
+  readonly isUnhealthy: boolean
   readonly isCutOff: boolean
   /** How long after the end of the maintenance window the last reboot into a new image was requested. */
   readonly lateMs: number
   errorOf(os: OsRollout): string | null
 }
 
-const LOOK_MS = 500
+const POLL_INTERVAL_MS = 500
 const STAGE_MS = [500, 2_000, 10_000] as const
 const CHECK_MS = [500, 3_000, 15_000] as const
 const DRAIN_MS = [200, 3_000] as const
@@ -75,7 +75,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
   let order: OsOrder | null = null
   let doing: { readonly key: string; readonly at: number } | null = null
   let looking = false
-  let told = ''
+  let lastReport = ''
   /** The attempt for which the machine has been drained before a rollback. */
   let leaving: number | null = null
   let heal: (() => void) | null = null
@@ -84,7 +84,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
   let serving: ServingOrder | null = null
   /** The change whose baseline is on the disk. */
   let baseline: string | null = null
-  const dusk = randomFrom(world.seed, `dusk ${machine.index}`).below(DAY_MS)
+  const windowOffsetMs = randomFrom(world.seed, `dusk ${machine.index}`).below(DAY_MS)
   const kept = new Set<string>([FIRST_IMAGE])
   const isFirstNamed = randomFrom(world.seed, 'first image').perMille(500)
 
@@ -104,7 +104,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
 
   /** Returns the time since the maintenance window closed, by the machine's own clock. */
   const sinceNight = (): number =>
-    order?.window == null ? 0 : Math.max(0, ((world.now + dusk) % DAY_MS) - NIGHT_MS)
+    order?.window == null ? 0 : Math.max(0, ((world.now + windowOffsetMs) % DAY_MS) - NIGHT_MS)
 
   const trial = (): number | null => (disk.armed?.isTried === true ? disk.armed.attempt : null)
 
@@ -113,7 +113,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
     boot()
     const kind = CUTTING.find((cuts) => isOf(booted, cuts))
     if (kind === undefined) return
-    counters.add('machines that their image cuts off')
+    counters.add('machines isolated by their image')
     const side = kind === 'router' ? siteOf(machine) : [machine.index]
     // The last index belongs to the Byzantine node.
     const others = [...world.machines.keys(), world.machines.length].filter((i) => !side.includes(i))
@@ -186,12 +186,12 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
     }
   }
 
-  const tell = (): void => {
+  const report = (): void => {
     if (machine.state === null) return
     const now = facts()
     const text = JSON.stringify({ ...now, trialForMs: 0 })
-    if (text === told) return
-    told = text
+    if (text === lastReport) return
+    lastReport = text
     machine.handle({ kind: 'os', facts: now })
   }
 
@@ -208,10 +208,10 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
     disk = { ...disk, armed: null, staged: null }
   }
 
-  const goDown = (attempt: number, turn: number | null): void => {
+  const goDown = (attempt: number, stepAttempt: number | null): void => {
     disk = { ...disk, rebooted: attempt }
     counters.add('systems rebooted')
-    oracles.rebooted(machine, turn)
+    oracles.rebooted(machine, stepAttempt)
     world.trace?.machine(machine, `reboots for attempt ${attempt}`)
     machine.crash(true)
     world.at(world.now + random.pick(REBOOT_MS), () => machine.boot())
@@ -256,7 +256,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
       }
       case 'reboot':
         if (disk.rebooted === step.attempt || (disk.armed?.attempt ?? leaving) !== step.attempt) break
-        if (target === null) counters.add('systems back to what ran before')
+        if (target === null) counters.add('rollbacks to the previous image')
         lateMs = sinceNight()
         goDown(step.attempt, step.attempt)
         return
@@ -278,25 +278,25 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
         goDown(step.attempt, null)
         return
     }
-    tell()
+    report()
   }
 
-  const lookAgain = (): void => {
+  const pollAgain = (): void => {
     if (looking) return
     looking = true
-    world.at(world.now + LOOK_MS, () => {
+    world.at(world.now + POLL_INTERVAL_MS, () => {
       looking = false
       if (order === null || machine.state === null) return
       look()
-      lookAgain()
+      pollAgain()
     })
   }
 
   return {
     started: () => {
       if (!isPowered) bootMachine()
-      told = ''
-      tell()
+      lastReport = ''
+      report()
     },
     stopped: (power) => {
       if (power) {
@@ -317,7 +317,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
     order: (given) => {
       order = given
       look()
-      lookAgain()
+      pollAgain()
     },
     orderServing: (given) => {
       serving = given
@@ -349,7 +349,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
     get again() {
       return disk.armed === null && disk.fallback === null ? (disk.again?.attempt ?? null) : null
     },
-    get isSick() {
+    get isUnhealthy() {
       return isOf(booted, 'sick') || isOf(booted, 'podless')
     },
     get isCutOff() {

@@ -17,10 +17,10 @@ const KINDS: Readonly<Record<string, (schedule: Schedule) => boolean>> = {
   slots: ({ hasSlots }) => hasSlots === true,
   address: ({ cluster }) => cluster.address !== undefined,
   failover: ({ cluster }) => cluster.failoverAfterMs !== undefined,
-  'guarded-commands': ({ hasErrands }) => hasErrands === true,
+  'guarded-commands': ({ hasGuardedCommands }) => hasGuardedCommands === true,
   manifests: ({ faults }) => faults.some(({ kind }) => kind === 'manifest'),
   shutdowns: ({ faults }) => faults.some(({ kind }) => kind === 'shutdown'),
-  'quorum-losses': ({ faults }) => faults.some(({ kind }) => kind === 'ruin'),
+  'quorum-losses': ({ faults }) => faults.some(({ kind }) => kind === 'quorum-loss'),
 }
 
 export interface MutantResult {

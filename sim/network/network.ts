@@ -226,12 +226,12 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
 
   const open = (link: Link): void => {
     if (link.lanes.some(({ to }) => isFull(to))) {
-      counters.add('connections turned away')
+      counters.add('connections refused')
       tryLater(link, plan.redialMs)
       return
     }
     if (!relays.connect(link.lanes[0].from.index, link.lanes[0].to.index)) {
-      counters.add('relays asked in vain')
+      counters.add('failed relay requests')
       tryLater(link, plan.redialMs)
       return
     }
@@ -337,7 +337,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
     if (lane.waiting.length === 1) world.at(at, () => pump(lane, epoch))
   }
 
-  const sendWild = (lane: Lane, sender: NodeId, message: Message | Uint8Array): void => {
+  const sendUnordered = (lane: Lane, sender: NodeId, message: Message | Uint8Array): void => {
     if (random.perMille(plan.lossPerMille)) {
       counters.add('lost')
       return
@@ -393,7 +393,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
       world.oracles.bounds.carried(machine, content.length)
     }
     if (plan.ordered) sendOrdered(lane, sender, content)
-    else sendWild(lane, sender, content)
+    else sendUnordered(lane, sender, content)
   }
 
   const cutsChanged = (): void => {

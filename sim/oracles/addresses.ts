@@ -14,14 +14,14 @@ export function createAddressOracle(
   violate: Violate,
   world: () => World,
   copies: Copies,
-  liars: ReadonlySet<NodeId>,
+  byzantineIds: ReadonlySet<NodeId>,
 ): AddressOracle {
   const planOf = ({ disk }: Machine) => disk.durable?.certified?.plan
   return {
     taken: (machine, address) => {
       const plan = planOf(machine)
       // A Byzantine voter may grant the lease to every server.
-      if (plan === undefined || plan.voters.some((id) => liars.has(id))) return
+      if (plan === undefined || plan.voters.some((id) => byzantineIds.has(id))) return
       for (const other of world().machines) {
         if (other === machine || other.address.held() !== address || planOf(other)?.era !== plan.era) continue
         if (copies.has(machine.keys.id) || copies.has(other.keys.id)) continue
@@ -31,7 +31,8 @@ export function createAddressOracle(
     missing: () => {
       const plan = world().oracles.plans.newest()?.plan
       const address = plan?.settings.address
-      if (plan === undefined || address === undefined || plan.voters.some((id) => liars.has(id))) return null
+      if (plan === undefined || address === undefined || plan.voters.some((id) => byzantineIds.has(id)))
+        return null
       const isHeld = world().machines.some((machine) => machine.address.held() === address)
       return isHeld ? null : `nobody has ${address}`
     },

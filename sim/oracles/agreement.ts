@@ -37,13 +37,13 @@ export function differs(
   const isAgreed = isLater && replication.isElected(plan.era, term, leader, plan.voters)
   const hasBadSettings = mayMislead(world, plan)
   if (!isAgreed && newest !== null && (cluster.leader !== newest.leader || cluster.term !== newest.term)) {
-    if (hasBadSettings) world.counters.add('excused: a status believes a Byzantine voter')
+    if (hasBadSettings) world.counters.add('exempt: a status believes a Byzantine voter')
     else
-      return `it takes ${cluster.leader} for the leader of term ${cluster.term}, not ${newest.leader} of ${newest.term}`
+      return `it shows ${cluster.leader} as the leader of term ${cluster.term}, not ${newest.leader} of ${newest.term}`
   }
   const servers = plan.members.filter(({ role }) => role === 'server')
   if (plan.settings.distribution === 'etcd') {
-    if (!distribution.healthy) return 'it takes the datastore for unhealthy'
+    if (!distribution.healthy) return 'it shows the datastore as unhealthy'
     const store = world.datastores.find(({ id }) => id === plan.datastore.clusterId)
     const known = distribution.members.map(({ name }) => name).sort()
     const real = (store?.members ?? []).map(({ name }) => name).sort()
@@ -59,7 +59,7 @@ export function differs(
 /** Whether a Byzantine node is a voter in the plan, or in an uncommitted entry that a machine has signed. */
 export const mayMislead = (world: World, plan: Plan): boolean =>
   [plan, ...world.machines.flatMap(({ disk }) => disk.durable?.voting.accepted?.plan ?? [])].some(
-    ({ voters }) => voters.some((id) => world.oracles.liars.has(id)),
+    ({ voters }) => voters.some((id) => world.oracles.byzantineIds.has(id)),
   )
 
 /** Compares the reported health with the real state. Message loss can make machines appear to flap. */
@@ -70,23 +70,24 @@ function differsInHealth(
   up: ReadonlyMap<string, Machine>,
 ): string | null {
   if (world.lossy || world.neverQuiet) return null
-  const { liars } = world.oracles
+  const { byzantineIds } = world.oracles
   const shown = new Map(status.nodes.map((node) => [node.id, node]))
   const codes = new Set(status.problems.map(({ code }) => code))
   const wrong = plan.members.find(
-    (member) => !liars.has(member.id) && seesWrongly(shown.get(member.id), codes, member, up.get(member.id)),
+    (member) =>
+      !byzantineIds.has(member.id) && seesWrongly(shown.get(member.id), codes, member, up.get(member.id)),
   )
   if (wrong !== undefined) return `it is wrong about ${wrong.name}`
   const servers = plan.members
-    .filter(({ role, id }) => role === 'server' && !liars.has(id))
+    .filter(({ role, id }) => role === 'server' && !byzantineIds.has(id))
     .map(({ id }) => up.get(id))
-  const isHurt = servers.some((server) => server === undefined)
+  const isDegraded = servers.some((server) => server === undefined)
   // A blocked machine sends no heartbeats, but may still appear alive at times.
   const isUnclear = servers.some((server) => server?.state?.blocked != null)
   const isBlamed = status.problems.some(({ severity }) => severity === 'error')
   const { state } = status.cluster
-  if (isHurt && state === 'formed') return 'it is formed, though a server is gone'
-  if (!isHurt && !isUnclear && !isBlamed && state !== 'formed')
+  if (isDegraded && state === 'formed') return 'it is formed, though a server is gone'
+  if (!isDegraded && !isUnclear && !isBlamed && state !== 'formed')
     return `it is ${state}, though all servers are here`
   return null
 }

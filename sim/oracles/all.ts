@@ -32,15 +32,15 @@ export interface Oracles extends Required<Omit<Oracle, 'persisted'>> {
   readonly violate: Violate
   readonly copies: Copies
   readonly bounds: BoundsOracle
-  readonly liars: ReadonlySet<NodeId>
+  readonly byzantineIds: ReadonlySet<NodeId>
   readonly plans: PlanOracle
   readonly commands: CommandLog
   readonly replication: ReplicationOracle
   /** Called after a machine has run a batch of steps and all of their effects. */
   settled(machine: Machine): void
   watch(): void
-  readonly founding: ReturnType<typeof createBootstrapOracle>
-  readonly eras: GenerationOracle
+  readonly bootstrap: ReturnType<typeof createBootstrapOracle>
+  readonly generations: GenerationOracle
   readonly levels: LevelOracle
   readonly initialLevel: InitialLevelOracle
   readonly addresses: AddressOracle
@@ -51,47 +51,47 @@ export interface Oracles extends Required<Omit<Oracle, 'persisted'>> {
 
 export function createOracles(
   report: Violate,
-  liars: ReadonlySet<NodeId>,
+  byzantineIds: ReadonlySet<NodeId>,
   leastExpect: number,
   world: () => World,
 ): Oracles {
   const copies = createCopies(report, world)
   const { violate } = copies
-  const founding = createBootstrapOracle(violate, liars, leastExpect, world, copies)
+  const bootstrap = createBootstrapOracle(violate, byzantineIds, leastExpect, world, copies)
   const replication = createReplicationOracle(violate)
   const commands = createCommandLog(violate, world)
-  const eras = createGenerationOracle(violate)
-  const plans = createPlanOracle(violate, replication, liars, copies, commands, eras)
+  const generations = createGenerationOracle(violate)
+  const plans = createPlanOracle(violate, replication, byzantineIds, copies, commands, generations)
   const datastores = createDatastoreOracle(violate, plans, world, copies)
   const records = createRecordOracle(violate)
-  const turns = createStepOracle(violate, world, copies)
-  const rollouts = createRolloutOracle(violate, world, copies, plans, turns)
+  const rolloutSteps = createStepOracle(violate, world, copies)
+  const rollouts = createRolloutOracle(violate, world, copies, plans, rolloutSteps)
   const quorums = createQuorums(world, plans)
-  const os = createOsOracle(violate, world, copies, liars, turns, quorums)
-  const returns = createRestoreOracle(violate)
+  const os = createOsOracle(violate, world, copies, byzantineIds, rolloutSteps, quorums)
+  const restores = createRestoreOracle(violate)
   const levels = createLevelOracle(violate, world)
-  const initialLevel = createInitialLevelOracle(world, copies, liars)
+  const initialLevel = createInitialLevelOracle(world, copies, byzantineIds)
   const all: readonly Oracle[] = [
     levels,
     initialLevel,
-    founding,
+    bootstrap,
     replication,
-    eras,
+    generations,
     plans,
     datastores,
     records,
-    turns,
+    rolloutSteps,
     rollouts,
     os,
   ]
-  const manifests = createManifestOracle(violate, world, copies, liars)
+  const manifests = createManifestOracle(violate, world, copies, byzantineIds)
   const shutdowns = createShutdownOracle(violate, world, copies)
   const disks = new Map<NodeId, Durable>()
-  const status = createStatusOracle(violate, world, plans, replication, liars)
-  const bounds = createBounds(violate, world, liars.size > 0)
+  const status = createStatusOracle(violate, world, plans, replication, byzantineIds)
+  const bounds = createBounds(violate, world, byzantineIds.size > 0)
   return {
     violate,
-    liars,
+    byzantineIds,
     copies,
     bounds,
     levels,
@@ -104,12 +104,12 @@ export function createOracles(
     plans,
     commands,
     replication,
-    founding,
-    eras,
-    addresses: createAddressOracle(violate, world, copies, liars),
+    bootstrap,
+    generations,
+    addresses: createAddressOracle(violate, world, copies, byzantineIds),
     manifests,
     shutdowns,
-    failover: createFailoverOracle(violate, world, copies, liars),
+    failover: createFailoverOracle(violate, world, copies, byzantineIds),
     settled: (machine) => {
       status.settled(machine)
       datastores.settled(machine)
@@ -139,7 +139,7 @@ export function createOracles(
       shutdowns.logged(machine, event)
     },
     datastoreJoined: (machine, datastore) => datastores.datastoreJoined?.(machine, datastore),
-    datastoreServed: (machine, datastore) => returns.datastoreServed?.(machine, datastore),
+    datastoreServed: (machine, datastore) => restores.datastoreServed?.(machine, datastore),
     datastoreLeft: (machine, target) => datastores.datastoreLeft?.(machine, target),
     k3sChanged: (machine, order, before, wasRunning) =>
       rollouts.k3sChanged?.(machine, order, before, wasRunning),

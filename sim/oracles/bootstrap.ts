@@ -22,7 +22,7 @@ interface Said {
 
 export interface BootstrapOracle extends Oracle {
   geneses(): number
-  excuse(): string | null
+  exemption(): string | null
 }
 
 /** The time within which gossip must spread the existence of a genesis. */
@@ -33,7 +33,7 @@ const quorumOf = (expect: number): number => (expect === 1 ? 1 : Math.floor((exp
 
 export function createBootstrapOracle(
   violate: Violate,
-  liars: ReadonlySet<NodeId>,
+  byzantineIds: ReadonlySet<NodeId>,
   leastExpect: number,
   world: () => World,
   copies: Copies,
@@ -59,10 +59,12 @@ export function createBootstrapOracle(
     return entry
   }
 
-  const excuse = (): string | null => {
+  const exemption = (): string | null => {
     const surplus = promisers.size + copies.surplus(promisers) - (leastExpect === 1 ? 1 : leastExpect + 1)
     if (surplus > 0) return `${surplus} more machines promised than expect and slack allow`
-    return [...promisers].some((id) => liars.has(id)) ? 'a founder lies' : null
+    return [...promisers].some((id) => byzantineIds.has(id))
+      ? 'a Byzantine node takes part in bootstrap'
+      : null
   }
 
   const once = <K, V>(map: Map<K, V>, key: K, value: V, what: string, id: NodeId): void => {
@@ -107,23 +109,23 @@ export function createBootstrapOracle(
     if (!geneses.has(genesis)) {
       geneses.set(genesis, id)
       const others = [...geneses.keys()]
-      if (others.length > 1 && excuse() === null) {
+      if (others.length > 1 && exemption() === null) {
         violate(1, `two geneses are certified: ${others.map(short).join(' and ')} (the second on ${id})`)
       }
     }
     const { term, acceptances } = certified.certificate
     const really = accepted.get(`${term} ${genesis}`) ?? new Set()
     const count = new Set(
-      acceptances.map(({ node }) => node).filter((node) => really.has(node) || liars.has(node)),
+      acceptances.map(({ node }) => node).filter((node) => really.has(node) || byzantineIds.has(node)),
     ).size
     const stranger = certified.genesis.members.find(
-      ({ id: member }) => !promisers.has(member) && !liars.has(member),
+      ({ id: member }) => !promisers.has(member) && !byzantineIds.has(member),
     )
-    const liar = certified.genesis.members.find(
-      ({ id: member }) => liars.has(member) && !promisers.has(member),
+    const byzantine = certified.genesis.members.find(
+      ({ id: member }) => byzantineIds.has(member) && !promisers.has(member),
     )
-    if (stranger !== undefined || liar !== undefined) {
-      violate(9, `${id} holds a genesis with ${stranger?.id ?? liar?.id}, who never promised`)
+    if (stranger !== undefined || byzantine !== undefined) {
+      violate(9, `${id} holds a genesis with ${stranger?.id ?? byzantine?.id}, who never promised`)
     }
     if (count < quorumOf(certified.genesis.expect)) {
       violate(9, `${id} holds a genesis that only ${count} really accepted in term ${term}`)
@@ -135,13 +137,13 @@ export function createBootstrapOracle(
     const { network, machines, now } = world()
     const isAwake = (other: Machine | undefined): boolean =>
       other !== undefined && !other.paused && now - other.awakeSince >= KNOWN_AFTER_MS
-    if (liars.size > 0 || !isAwake(machine)) return
+    if (byzantineIds.size > 0 || !isAwake(machine)) return
     const holder = network.peersOf(machine.index, KNOWN_AFTER_MS).find((index) => {
       const since = heldSince.get(machines[index]?.keys.id ?? machine.keys.id)
       return since !== undefined && isAwake(machines[index]) && now - since >= KNOWN_AFTER_MS
     })
     if (holder !== undefined) {
-      violate(1, `${machine.keys.id} promises beside ${machines[holder]?.name}, who has a genesis`)
+      violate(1, `${machine.keys.id} promises although its peer ${machines[holder]?.name} has a genesis`)
     }
   }
 
@@ -185,7 +187,7 @@ export function createBootstrapOracle(
       }
       case 'prepare':
         if ((onDisk?.term ?? -1) < message.term && onDisk !== undefined) {
-          violate(2, `${id} stands in term ${message.term}, but its disk knows ${onDisk.term}`)
+          violate(2, `${id} is a candidate in term ${message.term}, but its disk knows ${onDisk.term}`)
         }
         return
       case 'propose':
@@ -198,7 +200,7 @@ export function createBootstrapOracle(
 
   return {
     geneses: () => geneses.size,
-    excuse,
+    exemption,
     persisted: (id, durable, before) => {
       if (durable.founding !== before?.founding) noteBootstrap(id, durable.founding, before?.founding ?? null)
       if (durable.genesis === (before?.genesis ?? null)) return

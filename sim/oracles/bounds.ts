@@ -11,7 +11,7 @@ export interface BoundsOracle {
   sent(machine: Machine): void
   carried(machine: Machine, bytes: number): void
   /** Checks the size of the disks. This is expensive, because it encodes their state. */
-  weigh(): void
+  checkDiskSizes(): void
 }
 
 const WINDOW_MS = 10_000
@@ -55,7 +55,7 @@ export function createBounds(violate: Violate, world: () => World, isProvoked: b
       if (isTooMuch(window.messages, MESSAGES_MAX * peers)) {
         violate(
           11,
-          `${machine.name} says more than ${MESSAGES_MAX} messages to each in ${WINDOW_MS / 1000} s`,
+          `${machine.name} sends more than ${MESSAGES_MAX} messages per peer in ${WINDOW_MS / 1000} s`,
         )
       }
     },
@@ -66,10 +66,10 @@ export function createBounds(violate: Violate, world: () => World, isProvoked: b
       const largest = MESSAGE_BYTES_MAX + MESSAGE_BYTES_PER_MACHINE_MAX * world().machines.length
       if (bytes > largest) violate(11, `${machine.name} sends a message of ${bytes} bytes`)
       if (isTooMuch(window.bytes, BYTES_MAX * peers)) {
-        violate(11, `${machine.name} sends more than ${BYTES_MAX} bytes to each in ${WINDOW_MS / 1000} s`)
+        violate(11, `${machine.name} sends more than ${BYTES_MAX} bytes per peer in ${WINDOW_MS / 1000} s`)
       }
     },
-    weigh: () => {
+    checkDiskSizes: () => {
       // All disks are similar, so check only one unless they are already encoded.
       const { machines, encoded } = world()
       for (const { name, disk } of encoded ? machines : machines.slice(0, 1)) {

@@ -25,7 +25,7 @@ export interface Copies {
   persisted(id: NodeId, durable: Durable): void
   /** Counts the copies made before the genesis. Each can make one additional promise (rule 1). */
   surplus(promisers: ReadonlySet<NodeId>): number
-  excuse(): string | null
+  exemption(): string | null
 }
 
 /** The time that a stale node needs to query its peers, even over the slowest links. */
@@ -79,8 +79,8 @@ export function createCopies(violate: Violate, world: () => World): Copies {
   const checkBeside = (machine: Machine): void => {
     const { id } = machine.keys
     const entry = ids.get(id)
-    const { network, machines, now, swift } = world()
-    const knownMs = swift ? KNOWN_SOON_MS : KNOWN_AFTER_MS
+    const { network, machines, now, isFast } = world()
+    const knownMs = isFast ? KNOWN_SOON_MS : KNOWN_AFTER_MS
     if (entry === undefined || entry.cloned || now - machine.awakeSince < knownMs) return
     const holder = network.peersOf(machine.index, knownMs).find((index) => {
       const other = machines[index]
@@ -101,7 +101,7 @@ export function createCopies(violate: Violate, world: () => World): Copies {
     if (holder !== undefined) {
       violate(
         11,
-        `${machine.name} speaks beside ${machines[holder]?.name}, who holds what it signed and forgot`,
+        `${machine.name} still votes although its peer ${machines[holder]?.name} can prove that its disk is stale`,
       )
     }
   }
@@ -110,13 +110,13 @@ export function createCopies(violate: Violate, world: () => World): Copies {
     violate: (rule, message) => {
       const who = [...ids.keys()].find((id) => message.startsWith(id))
       if (rule === 2 && who !== undefined) {
-        counters()?.add('excused: a copied disk equivocated')
+        counters()?.add('exempt: a copied disk equivocated')
         // Two records with the same sequence number do no lasting harm, and no other rule depends on them.
         if (!message.includes(' record ')) markEquivocation()
         return
       }
       if (broken === null) violate(rule, message)
-      else counters()?.add(`excused: rule ${rule} after a copied disk equivocated`)
+      else counters()?.add(`exempt: rule ${rule} after a copied disk equivocated`)
     },
     copied: (id, how, durable, before) => {
       const entry = ids.get(id) ?? {
@@ -193,6 +193,6 @@ export function createCopies(violate: Violate, world: () => World): Copies {
     },
     surplus: (promisers) =>
       [...ids].reduce((sum, [id, { early }]) => sum + (promisers.has(id) ? early : 0), 0),
-    excuse: () => broken,
+    exemption: () => broken,
   }
 }

@@ -55,8 +55,8 @@ export function createDatastoreOracle(
     }
     if (agentSecret === null) return
     const text = [...agentSecret].join()
-    if (isOneTooMany(agentSecrets, plan, text)) violate(9, `${id} has another agents' secret`)
-    if (text === [...(secret ?? [])].join()) violate(9, `the agents' secret of ${id} is the servers'`)
+    if (isOneTooMany(agentSecrets, plan, text)) violate(9, `${id} has the wrong agent secret`)
+    if (text === [...(secret ?? [])].join()) violate(9, `the agent secret of ${id} equals the server secret`)
   }
 
   const checkOrder = (machine: Machine, order: ObservedOrder): void => {
@@ -75,7 +75,7 @@ export function createDatastoreOracle(
     if (!has && isServer && action !== 'stop') violate(9, `${id} lacks the servers' secret`)
     if (isServer && has) {
       const text = [...secret].join()
-      if (isOneTooMany(secrets, plan, text)) violate(9, `${id} has another server secret`)
+      if (isOneTooMany(secrets, plan, text)) violate(9, `${id} has the wrong server secret`)
     }
     if (order.order.kind === 'k3s') checkAgentSecret(id, order.order, plan)
     const isAgent = order.order.kind === 'k3s' && order.order.role === 'agent'
@@ -85,23 +85,23 @@ export function createDatastoreOracle(
     doubtful.delete(id)
     const isServing = isServer && plan.datastore.members.includes(id)
     if (isServing && has && action === 'stop' && !isFirstBack(plan, id) && !copies.has(id))
-      doubt('is to stop its datastore, and the plan counts on it', 6)
+      doubt('is ordered to stop its datastore, although the plan lists it as a member', 6)
     if (action === 'run' && !isAgent && !plan.datastore.members.includes(id))
-      doubt('runs a datastore that it is no member of')
+      doubt('runs a datastore that it is not a member of')
     if (action !== 'initialise' && action !== 'join' && action !== 'reset') return
     const { act } = plan
     if (act === null || act.node !== id || act.kind !== action) {
-      doubt(`is to ${action}, but its plan does not say so`)
+      doubt(`is ordered to ${action}, but its plan does not say so`)
       return
     }
     if (action === 'initialise' && plan.datastore.clusterId !== null) {
-      violate(4, `${id} is to initialise beside the datastore ${plan.datastore.clusterId}`)
+      violate(4, `${id} is ordered to initialise despite the existing datastore ${plan.datastore.clusterId}`)
     }
     const inPlace = machine.datastore.data?.store?.id
     // A server with an undetected stale disk continues from its old state, and its driver finds the existing data.
     const goesOn = copies.has(id) && machine.datastore.data?.epoch === plan.datastore.epoch
     if (action === 'initialise' && inPlace !== undefined && plans.done().has(inPlace) && !goesOn) {
-      violate(4, `${id} is to initialise over its data of ${inPlace}`)
+      violate(4, `${id} is ordered to initialise over its data of ${inPlace}`)
     }
     const key = `${id} ${machine.state?.session} ${act.attempt}`
     // If the settings change while the lock is held, the desired state is sent again and needs no new permits.
@@ -112,7 +112,8 @@ export function createDatastoreOracle(
     // A machine that was frozen or blocked by its disk may act late on a timely decision.
     const since = now - machine.awakeSince >= 2 * PERMIT_MS ? now - PERMIT_MS : 0
     const count = plan.voters.filter((voter) => voter === id || (given?.get(voter) ?? -1) >= since).length
-    if (count * 2 <= plan.voters.length) violate(4, `${id} is to ${action} with the permit of ${count} only`)
+    if (count * 2 <= plan.voters.length)
+      violate(4, `${id} is ordered to ${action} with the permit of ${count} only`)
   }
 
   /** Whether this server restores the snapshot, and therefore leaves the datastore first. */
@@ -140,7 +141,7 @@ export function createDatastoreOracle(
       const isTarget = plan?.act?.kind === 'remove' && plan.act.node === target
       const isStillIn = plan?.members.some(({ id, role }) => id === target && role === 'server') ?? true
       if (isStillIn && !isTarget)
-        violate(6, `${machine.keys.id} takes ${target} out of the datastore, which no plan says`)
+        violate(6, `${machine.keys.id} removes ${target} from the datastore, although no plan orders that`)
     },
     datastoreJoined: (machine: Machine, datastore: Datastore) => {
       if (!plans.done().has(datastore.id)) {

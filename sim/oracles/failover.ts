@@ -28,7 +28,7 @@ export function createFailoverOracle(
   violate: Violate,
   world: () => World,
   copies: Copies,
-  liars: ReadonlySet<NodeId>,
+  byzantineIds: ReadonlySet<NodeId>,
 ): FailoverOracle {
   /** Keyed by the receiver's index and then by sender. These maps stay empty if failover is disabled. */
   const receivedAt = new Map<number, Map<NodeId, number>>()
@@ -37,16 +37,17 @@ export function createFailoverOracle(
   const planOf = ({ disk }: Machine): Plan | undefined => disk.durable?.certified?.plan
 
   const errorOf = (leader: Machine, plan: Plan, id: NodeId, isNew: boolean): string | null => {
-    const { now, swift } = world()
+    const { now, isFast } = world()
     const waitMs = settingsOf(plan).failoverAfterMs ?? null
     if (!waitMs) return 'failover_after is off'
-    if (!swift) return null
+    if (!isFast) return null
     const witnesses = plan.voters.filter(
       (voter) => now - (missedAt.get(`${voter} ${id}`) ?? -RECENT_MS) < RECENT_MS,
     )
-    if (2 * witnesses.length <= plan.voters.length) return 'no majority of the servers has missed its kubelet'
+    if (2 * witnesses.length <= plan.voters.length)
+      return 'no majority of the servers has failed to reach its kubelet'
     const silentMs = now - (receivedAt.get(leader.index)?.get(id) ?? Number.NEGATIVE_INFINITY)
-    if (silentMs > UNDER_WAY_MS && silentMs < 0.95 * waitMs) return `it spoke ${silentMs} ms ago`
+    if (silentMs > UNDER_WAY_MS && silentMs < 0.95 * waitMs) return `it sent a message ${silentMs} ms ago`
     const lost = world().machineOf(id)
     if (lost === undefined || !isNew) return null
     const talking = plan.voters.filter((voter) => isTalking(world(), world().machineOf(voter), lost))
@@ -75,7 +76,7 @@ export function createFailoverOracle(
         lost.map(({ name }) => name),
       )
       const plan = planOf(machine)
-      if (plan === undefined || plan.members.some(({ id }) => liars.has(id) || copies.has(id))) return
+      if (plan === undefined || plan.members.some(({ id }) => byzantineIds.has(id) || copies.has(id))) return
       for (const { id, name } of plan.members) {
         if (!lost.some((each) => each.name === name)) continue
         const isNew = !before.includes(name)

@@ -39,12 +39,12 @@ export function createGenerationOracle(violate: Violate): GenerationOracle {
     if (!given.has(null) && missing.length > 0)
       violate(
         9,
-        `${id} is in generation ${era.slice(0, 6)}, to which nobody said yes on ${missing.join(', ')}`,
+        `${id} is in generation ${era.slice(0, 6)}, which no operator confirmed on ${missing.join(', ')}`,
       )
     const { members, clusterId } = base.plan.datastore
     const isKept = certified.plan.datastore.clusterId !== null && base.plan.settings.k3s?.external !== true
     if (isKept && members.filter((node) => survivors.includes(node)).length * 2 <= members.length)
-      violate(4, `a new generation takes ${clusterId} over, of whose members too few go on`)
+      violate(4, `a new generation keeps the datastore ${clusterId}, although too few of its members survive`)
     const stranger = voters.find((node) => !base.plan.voters.includes(node))
     if (stranger !== undefined)
       violate(9, `${stranger} votes in a new generation, and did not in the one before`)
@@ -69,17 +69,17 @@ export function createGenerationOracle(violate: Violate): GenerationOracle {
       if (durable.eras.length !== (before?.eras.length ?? 0) + 1)
         violate(
           3,
-          `${id} came from generation ${own.slice(0, 6)} to ${now.slice(0, 6)} without a way between`,
+          `${id} came from generation ${own.slice(0, 6)} to ${now.slice(0, 6)} without a chain of recoveries`,
         )
     },
     sent: (machine, _to, message) => {
-      const isWord =
+      const isSignedMessage =
         (message.kind === 'poll' && !message.pre) ||
         (message.kind === 'poll.answer' && message.granted && !message.pre) ||
         message.kind === 'signed' ||
         message.kind === 'offer' ||
         message.kind === 'permit'
-      if (!isWord) return
+      if (!isSignedMessage) return
       const { id } = machine.keys
       if (left.get(id)?.has(message.era) === true)
         violate(

@@ -17,7 +17,7 @@ export interface InitialLevelOracle extends Oracle {
 export function createInitialLevelOracle(
   world: () => World,
   copies: Copies,
-  liars: ReadonlySet<NodeId>,
+  byzantineIds: ReadonlySet<NodeId>,
 ): InitialLevelOracle {
   /** The records that each machine held when it wrote its state during bootstrap. */
   const seenBy = new Map<NodeId, Set<NodeId>>()
@@ -29,7 +29,7 @@ export function createInitialLevelOracle(
     persisted: (id, { founding, genesis, certified }, before) => {
       if (isDecided || (founding.term === 0 && genesis === null)) return
       const { machines, counters } = world()
-      isDecided = liars.size > 0 || machines.some(({ core }) => core !== PRESENT)
+      isDecided = byzantineIds.size > 0 || machines.some(({ core }) => core !== PRESENT)
       if (isDecided) return
       const first = certified?.plan.history[0]
       if (first === undefined) {
@@ -43,7 +43,8 @@ export function createInitialLevelOracle(
       const seen = seenBy.get(first.node)
       if (genesis?.genesis.members.every((member) => seen?.has(member.id)))
         expectedGeneration = certified?.plan.era ?? null
-      else if (levelOf(certified?.plan) < LEVEL) counters.add('excused: the first leader never saw a founder')
+      else if (levelOf(certified?.plan) < LEVEL)
+        counters.add('exempt: the first leader never saw an initial member')
     },
     missing: () => {
       const { machines, oracles } = world()

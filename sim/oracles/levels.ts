@@ -33,7 +33,7 @@ export function createLevelOracle(violate: Violate, world: () => World): LevelOr
     const old = plan.members.find(({ id }) => ranEarlier.has(id) && !supportedLevel.has(id))
     if (old !== undefined) violate(16, `${old.id} is a member at level ${plan.level}, and was never updated`)
     if (/MUSTER_|reader:|etcd-heartbeat:/.test(JSON.stringify([plan.settings, plan.rollout])))
-      violate(16, `a plan of level ${plan.level} still keeps a fact in another’s field`)
+      violate(16, `a plan of level ${plan.level} still stores a value in a field of the old format`)
     if (raised.has(plan.era)) return
     raised.add(plan.era)
     world().counters.add(plan.raisedFrom === undefined ? 'clusters begun at the new level' : 'levels raised')
@@ -48,7 +48,7 @@ export function createLevelOracle(violate: Violate, world: () => World): LevelOr
       if (core === PRESENT) return
       ranEarlier.add(id)
       if (durable !== null && !core.durableSchema.safeParse(durable).success)
-        violate(16, `an earlier release takes the state of ${id} for damaged, and moves it aside`)
+        violate(16, `an earlier release treats the state of ${id} as corrupt, and moves it aside`)
     },
     reads: ({ core, keys, awakeSince }, message) => {
       if (core === PRESENT || core.messageSchema.safeParse(message).success) return true

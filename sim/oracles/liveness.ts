@@ -22,7 +22,7 @@ import type { Machine } from '../machine/machine.ts'
 import { differs, mayMislead } from './agreement.ts'
 
 /** Returns why this machine is not ready, based on its observable state, or null. */
-export function lacks(world: World, machine: Machine, up: ReadonlyMap<string, Machine>): string | null {
+export function whyNotReady(world: World, machine: Machine, up: ReadonlyMap<string, Machine>): string | null {
   const { state, disk } = machine
   const { id } = machine.keys
   const certified = disk.durable?.certified ?? null
@@ -35,20 +35,20 @@ export function lacks(world: World, machine: Machine, up: ReadonlyMap<string, Ma
   const kind = certified.plan.settings.distribution
   if (kind === 'k3s' && !machine.datastore.isReady()) return 'its k3s is not ready'
   if (member.role === 'server' && kind !== 'none') {
-    if (!members.includes(id) || !machine.datastore.serves(clusterId)) return 'its datastore does not serve'
+    if (!members.includes(id) || !machine.datastore.serves(clusterId)) return 'its datastore is unhealthy'
   }
-  const isOwed = isWhole(world, certified.plan) && !asksForDowntime(certified.plan)
-  if (certified.plan.rollout?.state === 'running' && isOwed) return 'the rollout is not over'
+  const isRequired = isWhole(world, certified.plan) && !asksForDowntime(certified.plan)
+  if (certified.plan.rollout?.state === 'running' && isRequired) return 'the rollout is not over'
   const { errand, voters } = certified.plan
   const isSpared = voters.length > 2 || errand?.acceptDowntime === true
-  if (errand?.state === 'running' && isOwed && isSpared) return 'the command has not run everywhere'
-  if (certified.plan.os?.state === 'running' && owesUpgrade(world, certified.plan))
+  if (errand?.state === 'running' && isRequired && isSpared) return 'the command has not run everywhere'
+  if (certified.plan.os?.state === 'running' && mustFinishUpgrade(world, certified.plan))
     return 'the upgrade is not over'
   if (stageOf(state, machine.clock()) !== 'ready') return 'its status says otherwise'
   if (state.replication.leader === null) {
     // A Byzantine voter can repeatedly pose as the leader, although it cannot certify anything.
     if (!mayMislead(world, certified.plan)) return 'it knows no leader'
-    world.counters.add('excused: a voter that lies keeps others from a leader')
+    world.counters.add('exempt: a Byzantine voter prevents an election')
   }
   const difference = differs(world, machine.core.statusOf(state, machine.clock()), certified.plan, up)
   return difference === null ? null : `by its status ${difference}`
@@ -68,14 +68,14 @@ const isWhole = (world: World, plan: Plan): boolean =>
   )
 
 /** Whether the OS rollout must finish: all machines are up, the image works, and a reboot leaves enough servers. */
-function owesUpgrade(world: World, plan: Plan): boolean {
+function mustFinishUpgrade(world: World, plan: Plan): boolean {
   const { os } = plan
-  const isLied = plan.members.some(({ id }) => world.oracles.liars.has(id))
+  const hasByzantineMember = plan.members.some(({ id }) => world.oracles.byzantineIds.has(id))
   // A machine with broken k3s settings blocks the OS rollout.
   const hasBadSettings = world.machines.some(({ datastore }) => datastore.hasBadSettings())
   if (
     os === null ||
-    isLied ||
+    hasByzantineMember ||
     hasBadSettings ||
     !isWhole(world, plan) ||
     world.machines.some((m) => m.os?.errorOf(os) != null)
@@ -87,69 +87,70 @@ function owesUpgrade(world: World, plan: Plan): boolean {
   return os.policy.acceptDowntime || (plan.voters.length >= 3 && !isFew)
 }
 
-export function told({ state, clock, core }: Machine): string {
+export function statusSummary({ state, clock, core }: Machine): string {
   if (state === null) return 'nothing'
   const { self, waitingFor, problems } = core.statusOf(state, clock())
   return `${self.stage}; waits for ${waitingFor.join('; ') || 'nothing'}; problems: ${problems.map((p) => p.code).join(', ') || 'none'}`
 }
 
 /** Returns the machines that must become ready. Blocked machines and lost quorums are exempt. */
-export function expectable(world: World): {
+export function expectedReady(world: World): {
   readonly machines: readonly Machine[]
-  readonly excuse: string | null
+  readonly exemption: string | null
 } {
   const on = world.machines.filter((machine) => machine.state !== null)
-  const excuse = world.oracles.founding.excuse()
-  const broken = world.oracles.copies.excuse()
-  if (broken !== null) return { machines: [], excuse: broken }
-  if (world.oracles.founding.geneses() > 1) return { machines: [], excuse: excuse ?? 'two geneses' }
+  const exemption = world.oracles.bootstrap.exemption()
+  const broken = world.oracles.copies.exemption()
+  if (broken !== null) return { machines: [], exemption: broken }
+  if (world.oracles.bootstrap.geneses() > 1) return { machines: [], exemption: exemption ?? 'two geneses' }
   // Both cluster generations keep running until an operator resets the machines of one of them.
-  if (world.oracles.eras.hasRivals()) return { machines: [], excuse: 'two conflicting cluster generations' }
+  if (world.oracles.generations.hasRivals())
+    return { machines: [], exemption: 'two conflicting cluster generations' }
   // A machine that reports that it needs an operator need not become ready.
   const able = on.filter(
     (machine) => needsOperator(world, machine) === null && !isKeptOnTrial(world, machine),
   )
   const alive = new Set(able.map((machine) => machine.keys.id))
   const expects = new Set(on.map((machine) => machine.settings.expect))
-  if (expects.size > 1) return { machines: [], excuse: 'machines expect different numbers' }
+  if (expects.size > 1) return { machines: [], exemption: 'machines expect different numbers' }
   const plan = on
     .flatMap(({ disk }) => disk.durable?.certified ?? [])
     .reduce<CertifiedPlan | null>((a, b) => (a === null || b.index > a.index ? b : a), null)?.plan
   if (plan === undefined) {
     const enough = alive.size >= quorumOf(on[0]?.settings.expect ?? 1)
-    return { machines: enough ? able : [], excuse: enough ? null : 'too few machines to found' }
+    return { machines: enough ? able : [], exemption: enough ? null : 'too few machines to form a cluster' }
   }
   // Clones of a single voter cannot see each other's plans, because nodes with the same key never connect.
   const [only] = plan.voters
   if (plan.voters.length === 1 && on.filter(({ keys }) => keys.id === only).length > 1)
-    return { machines: [], excuse: 'the only server runs twice' }
+    return { machines: [], exemption: 'the only server has a running clone' }
   // An isolated single server stays leader, so it cannot tell that its image is at fault rather than its agents.
   const isAlone = ({ keys, os }: Machine): boolean =>
     keys.id === only && os?.isCutOff === true && !os.isOnTrial
   if (plan.voters.length === 1 && on.some(isAlone))
-    return { machines: [], excuse: 'the only server keeps an image that cuts it off' }
+    return { machines: [], exemption: 'the only server keeps an image that cuts it off' }
   const voters = plan.voters.filter((id) => alive.has(id))
   if (voters.length * 2 <= plan.voters.length)
-    return { machines: [], excuse: 'too many servers are lost or need an operator' }
+    return { machines: [], exemption: 'too many servers are lost or need an operator' }
   // A signed voter change cannot be withdrawn, even if the new voters can no longer certify it.
   const next = able
     .flatMap(({ disk }) => disk.durable?.voting.accepted ?? [])
     .map(({ plan: { voters: after } }) => after)
   if (next.some((after) => after.filter((id) => alive.has(id)).length * 2 <= after.length))
-    return { machines: [], excuse: 'a change of the voters lost its quorum' }
+    return { machines: [], exemption: 'a change of the voters lost its quorum' }
   if (mayMislead(world, plan) && on.every(({ state }) => state?.replication.leadership == null))
-    return { machines: [], excuse: 'a voter that lies keeps others from a leader' }
+    return { machines: [], exemption: 'a Byzantine voter prevents an election' }
   const stores = datastoreLost(world, plan.datastore.clusterId)
-  if (stores !== null) return { machines: [], excuse: stores }
+  if (stores !== null) return { machines: [], exemption: stores }
   // While this holder is stuck, no other machine can get the disruption lock.
   const holder = world.machines.find(({ keys }) => keys.id === plan.act?.node)
   const isHeldUp = holder?.datastore.hasBadSettings() === true
   if (isHeldUp && plan.act?.kind === 'initialise')
-    return { machines: [], excuse: 'the datastore begins with settings that do not work' }
+    return { machines: [], exemption: 'the datastore begins with settings that do not work' }
   if (plan.act?.kind === 'reset' && holder?.datastore.data === null)
-    return { machines: [], excuse: 'what the new generation was to begin with is lost' }
+    return { machines: [], exemption: 'the source data of the recovery is lost' }
   if (plan.os?.state === 'paused' && plan.os.restore !== null)
-    return { machines: [], excuse: 'an operator holds up the machines that the datastore waits for' }
+    return { machines: [], exemption: 'an operator has paused the rollback that restores the datastore' }
   // etcd accepts no new members while one of its voters is permanently down.
   const store = world.datastores.find((candidate) => candidate.id === plan.datastore.clusterId)
   const isClosed =
@@ -158,7 +159,7 @@ export function expectable(world: World): {
     (store?.members.some(({ voter, machine }) => voter && !isLeft(world, store, machine)) ?? false)
   return {
     machines: isClosed ? able.filter(({ keys }) => !waitsToJoin(plan, keys.id)) : able,
-    excuse: null,
+    exemption: null,
   }
 }
 
@@ -166,10 +167,10 @@ export function expectable(world: World): {
 const PATIENCE_SEEN_MS = 5 * 60_000
 
 /** Describes outstanding work, such as a dead server that a spare should replace, or returns null. */
-export function owes(world: World): string | null {
+export function outstandingWork(world: World): string | null {
   const plan = world.oracles.plans.newest()?.plan
   if (plan === undefined) return null
-  if (plan.act?.kind === 'remove') return `${plan.act.node} is still being taken out`
+  if (plan.act?.kind === 'remove') return `${plan.act.node} is still being removed`
   const { replaceAfterMs, promote, servers: wanted } = plan.settings
   const machineOf = (id: NodeId): Machine | undefined =>
     world.machines.find(({ keys, state }) => keys.id === id && state !== null)
@@ -177,19 +178,19 @@ export function owes(world: World): string | null {
     const unaware = world.machines.find((machine) => isUnaware(world, plan, machine))
     if (unaware !== undefined)
       return `lock ${plan.act.attempt} waits for an operator, and ${unaware.name} does not say so`
-    world.counters.add('excused: a lock waits for an operator')
+    world.counters.add('exempt: a lock waits for an operator')
     return null
   }
   if (plan.act?.kind === 'run') return `${plan.act.node} keeps the lock of its command`
-  if (plan.act?.kind === 'reboot' && isSickOnTrial(machineOf(plan.act.node)))
-    return `${plan.act.node} keeps an image on trial that is sick`
+  if (plan.act?.kind === 'reboot' && isUnhealthyOnTrial(machineOf(plan.act.node)))
+    return `${plan.act.node} stays on an unhealthy trial image`
   const servers = plan.members.filter(({ role }) => role === 'server')
   const dead = servers.filter(({ id }) => machineOf(id) === undefined)
   // A blocked server still sends messages, so it does not count as dead.
-  if (servers.some(({ id }) => asks(world, machineOf(id)))) return null
+  if (servers.some(({ id }) => isBlocked(world, machineOf(id)))) return null
   // Only an operator can tell that a Byzantine server does no work.
-  if (servers.some(({ id }) => world.oracles.liars.has(id))) {
-    world.counters.add('excused: a server that lies is not replaced')
+  if (servers.some(({ id }) => world.oracles.byzantineIds.has(id))) {
+    world.counters.add('exempt: a Byzantine server is not replaced')
     return null
   }
   const spares = plan.members.filter(
@@ -197,18 +198,18 @@ export function owes(world: World): string | null {
       role === 'agent' &&
       (mayServe || promote === 'any') &&
       machineOf(id) !== undefined &&
-      !asks(world, machineOf(id)),
+      !isBlocked(world, machineOf(id)),
   )
   const { length } = servers
   const auto = plan.members.length < 3 ? 1 : plan.members.length <= 6 ? 3 : 5
   const isFormed = plan.settings.distribution === 'none' || plan.datastore.clusterId !== null
   if (dead.length > 0) {
-    const isOwed = dead.length * 2 < length && replaceAfterMs > 0 && spares.length > 0 && isFormed
-    if (isOwed && replaceDelayMs(plan) > PATIENCE_SEEN_MS) {
-      world.counters.add('excused: servers that come and go are waited for')
+    const isRequired = dead.length * 2 < length && replaceAfterMs > 0 && spares.length > 0 && isFormed
+    if (isRequired && replaceDelayMs(plan) > PATIENCE_SEEN_MS) {
+      world.counters.add('exempt: flapping servers have a longer grace period')
       return null
     }
-    return isOwed ? `${dead[0]?.name} is dead, and ${spares[0]?.name} could take its place` : null
+    return isRequired ? `${dead[0]?.name} is dead, and ${spares[0]?.name} could take its place` : null
   }
   const isShort = length < (wanted === 'auto' ? auto : wanted) && spares.length >= (length % 2 === 1 ? 2 : 1)
   return isShort && isFormed ? `there are ${length} servers, and ${spares[0]?.name} could be one` : null
@@ -226,21 +227,21 @@ function keepsLock(
   holder: Machine | undefined,
 ): boolean {
   if (lock.kind === 'run')
-    return holder === undefined || asks(world, holder) || awaitsUnknownReboot(holder, lock)
+    return holder === undefined || isBlocked(world, holder) || awaitsUnknownReboot(holder, lock)
   if (lock.kind !== 'upgrade' && lock.kind !== 'reboot') return false
   if (holder === undefined || (lock.kind === 'upgrade' && !holder.datastore.isReady())) return true
   const mayGoBack = voters.length > 2 && voters.every((id) => !isLost(world, id))
-  return lock.kind === 'reboot' && isSickOnTrial(holder) && !mayGoBack
+  return lock.kind === 'reboot' && isUnhealthyOnTrial(holder) && !mayGoBack
 }
 
 /** After an abort, the daemon cannot tell whether the command will reboot the machine, so it asks an operator. */
 const awaitsUnknownReboot = (holder: Machine, { attempt }: DisruptionLock): boolean =>
   holder.state !== null &&
-  holder.errand?.orders.isUnreported(attempt) === true &&
+  holder.guardedCommand?.orders.isUnreported(attempt) === true &&
   holder.core.statusOf(holder.state, holder.clock()).problems.some(({ code }) => code === 'act.no-reboot')
 
-const isSickOnTrial = (machine: Machine | undefined): boolean =>
-  machine?.os?.isOnTrial === true && (machine.os.isSick || machine.os.isCutOff)
+const isUnhealthyOnTrial = (machine: Machine | undefined): boolean =>
+  machine?.os?.isOnTrial === true && (machine.os.isUnhealthy || machine.os.isCutOff)
 
 /** Whether a trial image isolates the machine, which cannot fall back because the datastore may need it. */
 const isKeptOnTrial = (world: World, { os, disk }: Machine): boolean =>
@@ -251,17 +252,17 @@ const isKeptOnTrial = (world: World, { os, disk }: Machine): boolean =>
 /** Whether the member fails to report a stuck disruption lock. */
 function isUnaware(world: World, plan: Plan, machine: Machine): boolean {
   const { state, keys } = machine
-  if (state === null || memberOf(plan, keys.id) === undefined || asks(world, machine)) return false
+  if (state === null || memberOf(plan, keys.id) === undefined || isBlocked(world, machine)) return false
   const { problems } = machine.core.statusOf(state, machine.clock())
   return problems.every(({ code }) => code !== 'act.long' && code !== 'act.ghost')
 }
 
 const isLost = (world: World, id: NodeId): boolean => {
   const machine = world.machines.find(({ keys, state }) => keys.id === id && state !== null)
-  return machine === undefined || asks(world, machine)
+  return machine === undefined || isBlocked(world, machine)
 }
 
-const asks = (world: World, machine: Machine | undefined): boolean =>
+const isBlocked = (world: World, machine: Machine | undefined): boolean =>
   machine !== undefined && needsOperator(world, machine) !== null
 
 const waitsToJoin = (plan: Plan, id: NodeId): boolean =>
@@ -283,7 +284,7 @@ function needsOperator(world: World, machine: Machine): string | null {
   if (!isCopied && !hasBadSettings && !isLost && !isKeptOut(world, keys.id, state.root)) return null
   const { problems, waitingFor } = machine.core.statusOf(state, machine.clock())
   const waits = waitingFor.some((text) => text.includes('to approve this node'))
-  return problems.find(({ code }) => PERSONAL.has(code))?.code ?? (waits ? 'node.pending' : null)
+  return problems.find(({ code }) => OPERATOR_PROBLEMS.has(code))?.code ?? (waits ? 'node.pending' : null)
 }
 
 /**
@@ -293,12 +294,12 @@ function needsOperator(world: World, machine: Machine): string | null {
 function isKeptOut(world: World, id: NodeId, root: GenerationRoot | null): boolean {
   const plan = world.oracles.plans.newest()?.plan
   if (plan === undefined || memberOf(plan, id) !== undefined) return false
-  const isGivenUp = root?.id !== plan.era || departedOf(root.first.plan, id) !== undefined
+  const isDropped = root?.id !== plan.era || departedOf(root.first.plan, id) !== undefined
   if (departedOf(plan, id) === undefined) return plan.settings.admission === 'approve'
-  return isGivenUp || !mayComeBack(plan, id)
+  return isDropped || !mayComeBack(plan, id)
 }
 
-const PERSONAL: ReadonlySet<string> = new Set([
+const OPERATOR_PROBLEMS: ReadonlySet<string> = new Set([
   'node.removed',
   'node.revoked',
   // The node is excluded by a cluster generation that it does not follow automatically.

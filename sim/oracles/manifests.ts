@@ -33,7 +33,7 @@ export function createManifestOracle(
   violate: Violate,
   world: () => World,
   copies: Copies,
-  liars: ReadonlySet<NodeId>,
+  byzantineIds: ReadonlySet<NodeId>,
 ): ManifestOracle {
   /** Both maps are keyed by the daemon's state, so their entries end with the process. */
   const placed = new WeakMap<NodeState, readonly Placed[]>()
@@ -60,7 +60,7 @@ export function createManifestOracle(
       newest.set(one.key, one)
     }
     // The handover has a margin of one second, so the rule does not cover slower heartbeats.
-    if (all.length > 0 && world().swift) compare()
+    if (all.length > 0 && world().isFast) compare()
   }
 
   return {
@@ -77,7 +77,7 @@ export function createManifestOracle(
       const { plan, index, term } = certified
       placed.delete(state)
       if (until === null || until <= machine.clock()) return
-      if (plan.members.some(({ id }) => liars.has(id) || copies.has(id))) return
+      if (plan.members.some(({ id }) => byzantineIds.has(id) || copies.has(id))) return
       // Another node may have certified a newer plan at the end of that term.
       if (until - MANIFEST_LEASE_MS > (termLeftAt.get(state) ?? Number.POSITIVE_INFINITY))
         violate(13, `${machine.name} renews its lease by a plan of term ${term}, after it has left that term`)

@@ -12,7 +12,7 @@ type How = 'unsigned' | 'signed'
 export interface CommandLog {
   readonly approved: Set<NodeId>
   readonly approvedAsServers: Set<NodeId>
-  isPerson(who: string): boolean
+  isOperator(who: string): boolean
   counts(name: string): void
   /** Called when a server's removal starts, either automatically or by a command. */
   removalBegan(before: Plan, target: NodeId, by: NodeId, isDead: boolean): void
@@ -109,13 +109,13 @@ export function createCommandLog(violate: Violate, world: () => World): CommandL
     },
     approved: new Set(),
     approvedAsServers: new Set(),
-    isPerson: (who) => who === OPERATOR || who.startsWith('operator …'),
+    isOperator: (who) => who === OPERATOR || who.startsWith('operator …'),
     counts: (name) => world().counters.add(name),
     removalBegan: (before, target, by, isDead) => {
       const leader = world().machines.find(({ keys }) => keys.id === by)
       const { replaceAfterMs } = before.settings
       if (isDead && leader !== undefined && isHeard(leader.index, target, replaceAfterMs))
-        violate(6, `${target} is replaced as dead, and ${by} hears it all the time`)
+        violate(6, `${target} is replaced as dead, although ${by} keeps receiving its messages`)
       world().counters.add('removals begun')
       const there = new Set(
         world()
@@ -134,7 +134,7 @@ export function createCommandLog(violate: Violate, world: () => World): CommandL
         if (ids.includes(target) && rest.length > 0 && left.length * 2 <= rest.length)
           violate(
             6,
-            `${target} is taken out, while only ${left.length} of the other ${rest.length} ${what} are there`,
+            `${target} is removed while only ${left.length} of the other ${rest.length} ${what} are up`,
           )
       }
     },

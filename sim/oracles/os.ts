@@ -18,8 +18,8 @@ export function createOsOracle(
   violate: Violate,
   world: () => World,
   copies: Copies,
-  liars: ReadonlySet<NodeId>,
-  turns: StepOracle,
+  byzantineIds: ReadonlySet<NodeId>,
+  rolloutSteps: StepOracle,
   quorums: Quorums,
 ): Oracle {
   const through = new Set<string>()
@@ -33,10 +33,10 @@ export function createOsOracle(
 
   const checkServer = (machine: Machine, plan: Plan, kind: 'reboot' | 'run', attempt: number): void => {
     const { id } = machine.keys
-    turns.begin(machine, plan, { kind, attempt, isAccepted: isAccepted(plan) })
+    rolloutSteps.begin(machine, plan, { kind, attempt, isAccepted: isAccepted(plan) })
     if (!isPermitted(plan, id, attempt))
       violate(6, `${machine.name} reboots for ${attempt} without a majority’s permit`)
-    if (isAccepted(plan) || turns.isHeldUp(machine)) return
+    if (isAccepted(plan) || rolloutSteps.isHeldUp(machine)) return
     if (plan.voters.length > 1 && machine.state?.replication.leadership != null)
       world().counters.add('leaders that reboot')
     const { now } = world()
@@ -59,23 +59,23 @@ export function createOsOracle(
     const given = voters.filter((voter) =>
       voter === id ? isAccepted(plan) : (signed?.get(voter) ?? -1) >= since,
     )
-    return given.length * 2 > voters.length || voters.some((voter) => liars.has(voter))
+    return given.length * 2 > voters.length || voters.some((voter) => byzantineIds.has(voter))
   }
 
   /** Whether a server falls back without permits, which is allowed only if no quorum depends on it. */
   const isUnasked = (machine: Machine, plan: Plan, attempt: number): boolean => {
     const { name, keys, leftAt } = machine
-    if (turns.isHeldUp(machine) || isPermitted(plan, keys.id, attempt, leftAt)) return false
+    if (rolloutSteps.isHeldUp(machine) || isPermitted(plan, keys.id, attempt, leftAt)) return false
     if (!isAccepted(plan) && quorums.misses(machine))
       violate(6, `${name} falls back without permits although a quorum needs it`)
-    world().counters.add('servers that go back unasked')
+    world().counters.add('fallbacks without permits')
     return true
   }
 
   const checkEntry = (id: NodeId, { plan, causes }: NonNullable<Durable['voting']['accepted']>): void => {
     const last = causes.at(-1)?.what
-    const isTurn = last?.kind === 'reboot' || last?.kind === 'os-turn'
-    if (isTurn && plan.os?.state !== 'running')
+    const isRolloutStep = last?.kind === 'reboot' || last?.kind === 'os-turn'
+    if (isRolloutStep && plan.os?.state !== 'running')
       violate(6, `${id} signs that ${last.node} reboots in a rollout that is ${plan.os?.state}`)
     for (const { what, by } of causes) {
       const isOwnGuardedCommand =
@@ -83,7 +83,7 @@ export function createOsOracle(
       if (isOwnGuardedCommand && plan.voters.length > 1)
         violate(6, `${id} signs that the leader ${by} goes down itself`)
       if (what.kind === 'errand' && what.node === by && plan.voters.length > 1)
-        violate(6, `${id} signs that the leader ${by} runs what may take it down`)
+        violate(6, `${id} signs that the leader ${by} runs a guarded command`)
       if (what.kind === 'reboot' && what.node === by && plan.voters.length > 1)
         violate(6, `${id} signs that the leader ${by} reboots itself`)
     }
@@ -101,11 +101,11 @@ export function createOsOracle(
     if (os?.state !== 'running' && os?.state !== 'paused') return
     const last = history.findLast(({ cause }) => FAILS.has(cause) || GOES_ON.has(cause))
     if (last !== undefined && FAILS.has(last.cause))
-      violate(7, `${last.node} did not stay with the image of rollout ${os.number}, which is ${os.state}`)
+      violate(7, `${last.node} fell back from the image of rollout ${os.number}, which is ${os.state}`)
   }
 
   /** Checks that machines count as upgraded only with the right image (rule 7). */
-  const checkThrough = ({ era, os }: Plan): void => {
+  const checkCompleted = ({ era, os }: Plan): void => {
     if (os === null) return
     const digests = os.target.images.map(({ digest }) => digest)
     for (const node of os.moved) {
@@ -113,43 +113,49 @@ export function createOsOracle(
       const machine = world().machineOf(node)
       if (through.has(key) || machine === undefined) continue
       through.add(key)
-      if (liars.has(node) || copies.has(node)) continue
+      if (byzantineIds.has(node) || copies.has(node)) continue
       const { kept, booted = '' } = machine.os ?? {}
       if (os.isBack && digests.includes(booted))
-        violate(7, `${machine.name} is said to have gone back from ${booted}, and boots it`)
+        violate(7, `${machine.name} is recorded as rolled back from ${booted}, but still boots it`)
       if (!os.isBack && !digests.some((digest) => kept?.has(digest) === true))
-        violate(7, `${machine.name} is said to run ${digests.join()}, and never kept it`)
+        violate(7, `${machine.name} is recorded as running ${digests.join()}, but never confirmed it`)
     }
   }
 
   /** A voter may grant a permit only if its own datastore member is healthy. */
   const checkPermit = (machine: Machine, to: NodeId): void => {
     const plan = machine.disk.durable?.certified?.plan
-    if (plan === undefined || isAccepted(plan) || turns.isHeldUp(machine) || !plan.voters.includes(to)) return
+    if (plan === undefined || isAccepted(plan) || rolloutSteps.isHeldUp(machine) || !plan.voters.includes(to))
+      return
     if (plan.settings.distribution === 'none' || plan.settings.k3s?.external === true) return
     if (isOutOfRestored(plan, to)) return
     if (
       plan.datastore.clusterId === null ||
-      !turns.isTold() ||
+      !rolloutSteps.isTold() ||
       world().now - machine.datastore.servedAt <= RECENT_MS
     )
       return
-    violate(6, `${machine.name} permits ${to} to reboot, and its own member does not serve`)
+    violate(6, `${machine.name} permits ${to} to reboot, although its own etcd member is unhealthy`)
   }
 
   /** A machine may release the disruption lock only when it is healthy and its command has exited. */
-  const checkGivenBack = (machine: Machine, attempt: number): void => {
+  const checkReleased = (machine: Machine, attempt: number): void => {
     const plan = machine.disk.durable?.certified?.plan
     const key = `${plan?.era} ${attempt}`
-    if (plan === undefined || givenBack.has(key) || copies.has(machine.keys.id) || turns.isHeldUp(machine))
+    if (
+      plan === undefined ||
+      givenBack.has(key) ||
+      copies.has(machine.keys.id) ||
+      rolloutSteps.isHeldUp(machine)
+    )
       return
     givenBack.add(key)
-    if (machine.errand?.isRunning === true)
-      violate(6, `${machine.name} releases lock ${attempt}, and its command runs`)
+    if (machine.guardedCommand?.isRunning === true)
+      violate(6, `${machine.name} releases lock ${attempt} while its command runs`)
     const isMember = plan.datastore.members.includes(machine.keys.id)
     const isTold = world().now - machine.datastore.muteUntil > RECENT_MS
     if (isMember && isTold && world().now - machine.datastore.servedAt > RECENT_MS)
-      violate(6, `${machine.name} releases lock ${attempt}, and its datastore does not serve`)
+      violate(6, `${machine.name} releases lock ${attempt} while its datastore is unhealthy`)
   }
 
   /** Only an operator may release the lock of a running command, and every reported reboot must have happened. */
@@ -160,27 +166,27 @@ export function createOsOracle(
       if (
         cause === 'unguarded' &&
         machine !== undefined &&
-        (machine.errand?.boots ?? 0) < 2 &&
+        (machine.guardedCommand?.boots ?? 0) < 2 &&
         !copies.has(machine.keys.id)
       )
-        violate(6, `${machine.name} is said to have rebooted, and never did`)
+        violate(6, `${machine.name} is recorded as rebooted, but never rebooted`)
     }
     if (held?.kind !== 'run' || act !== null || before?.era !== era) return
     const line = history.findLast(({ node }) => node === held.node)
     const machine = world().machineOf(held.node)
     const isRunning =
-      machine?.errand?.isRunning === true && latest.get(held.node) === `${era} ${held.attempt}`
+      machine?.guardedCommand?.isRunning === true && latest.get(held.node) === `${era} ${held.attempt}`
     if (isRunning && line?.cause === 'ran')
       violate(6, `lock ${held.attempt} is over, and the command of ${machine?.name} runs`)
     // A machine with a stale disk may not know that the command started.
     if (line?.cause === 'returned' && began.has(`${era} ${held.attempt}`) && !copies.has(held.node))
-      violate(6, `lock ${held.attempt} is said never to have begun, and it did`)
+      violate(6, `lock ${held.attempt} is recorded as unused, but its command started`)
   }
 
   return {
     sent: (machine, to, message) => {
       if (message.kind === 'beat' && message.facts?.ran?.began === true)
-        checkGivenBack(machine, message.facts.ran.attempt)
+        checkReleased(machine, message.facts.ran.attempt)
       if (message.kind !== 'permit' || (message.act !== 'reboot' && message.act !== 'run')) return
       const key = `${message.era} ${message.attempt}`
       permits.set(key, (permits.get(key) ?? new Map()).set(machine.keys.id, world().now))
@@ -190,16 +196,16 @@ export function createOsOracle(
       const plan = machine.disk.durable?.certified?.plan
       if (plan === undefined) return
       const { id } = machine.keys
-      const held = [plan.act, ...(plan.os?.under ?? [])].find((turn) => turn?.node === id)
+      const held = [plan.act, ...(plan.os?.under ?? [])].find((step) => step?.node === id)
       // A machine may fall back in a later rollout step than the one that started its trial boot.
       const attempt = tried ?? held?.attempt ?? 0
       const { lateMs = 0 } = machine.os ?? {}
-      if (lateMs > RECENT_MS && !turns.isHeldUp(machine))
+      if (lateMs > RECENT_MS && !rolloutSteps.isHeldUp(machine))
         violate(6, `${machine.name} reboots, and its window closed ${lateMs} ms ago`)
       const isServer = plan.voters.includes(id)
       if (isServer && tried === null && isUnasked(machine, plan, attempt)) return
       if (isServer) checkServer(machine, plan, 'reboot', attempt)
-      else if (plan.os?.under.some((turn) => turn.node === id && turn.attempt === attempt) !== true)
+      else if (plan.os?.under.some((step) => step.node === id && step.attempt === attempt) !== true)
         violate(6, `${machine.name} reboots for ${attempt} outside its rollout step`)
     },
     tried: (machine, attempt, awakeMs) => {
@@ -232,9 +238,9 @@ export function createOsOracle(
       if (accepted !== null && accepted !== before?.voting.accepted) checkEntry(id, accepted)
       const plan = durable.certified?.plan
       if (plan === undefined || plan === before?.certified?.plan) return
-      if ([plan.act, ...(plan.os?.under ?? [])].some((turn) => turn?.node === id)) withoutStepSince.delete(id)
+      if ([plan.act, ...(plan.os?.under ?? [])].some((step) => step?.node === id)) withoutStepSince.delete(id)
       else if (!withoutStepSince.has(id)) withoutStepSince.set(id, world().now)
-      checkThrough(plan)
+      checkCompleted(plan)
       checkHalted(plan)
       checkReturned(plan, before?.certified?.plan ?? null)
     },

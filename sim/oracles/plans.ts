@@ -43,7 +43,7 @@ const CHANGES_VOTERS: ReadonlySet<string> = new Set(['promote', 'promoted', 'lef
 export function createPlanOracle(
   violate: Violate,
   replication: ReplicationOracle,
-  liars: ReadonlySet<NodeId>,
+  byzantineIds: ReadonlySet<NodeId>,
   copies: Copies,
   commands: CommandLog,
   beginnings: GenerationOracle,
@@ -108,18 +108,18 @@ export function createPlanOracle(
       (plan.act?.kind === 'remove' && plan.act.node === id) ||
       plan.departed.some((left) => left.id === id && left.why === 'revoked')
     const intruder = plan.voters.find((id) => !isAuthorized(id))
-    if (intruder !== undefined) violate(9, `${intruder} votes in plan ${index}, and is no server`)
+    if (intruder !== undefined) violate(9, `${intruder} votes in plan ${index}, but is not a server`)
     // A revoked node may come back with another key, as long as it knows the current token.
     const knows = plan.departed.some(
       ({ why, generation }) => why === 'revoked' && generation === plan.agentGeneration,
     )
     if (knows && plan.settings.admission === 'open')
-      violate(10, `somebody was revoked, and plan ${index} lets everybody in`)
+      violate(10, `a node was revoked, but plan ${index} has open admission`)
     for (const { id, why } of plan.departed) {
       if (why === 'revoked') era.revoked.set(id, Math.min(index, era.revoked.get(id) ?? index))
     }
     commands.commandedLines(plan.history)
-    const thief = plan.history.find(({ by }) => by !== null && !commands.isPerson(by.who))
+    const thief = plan.history.find(({ by }) => by !== null && !commands.isOperator(by.who))
     if (thief !== undefined) violate(9, `${thief.by?.who} commanded '${thief.cause}' in plan ${index}`)
     const { clusterId, members, initialiser } = plan.datastore
     const servers = [
@@ -164,10 +164,11 @@ export function createPlanOracle(
       lower.plan.members.some((member) => member.id === id) ||
       lower.plan.departed.some((left) => left.id === id && left.why === 'dead')
     const isNew = (id: NodeId): boolean => !isKnown(id)
-    const sneaked = higher.plan.members.find(({ id }) => isNew(id) && !commands.approved.has(id))
-    if (wasRevoked && sneaked !== undefined)
-      violate(10, `${sneaked.id} came in between ${where}, unapproved after somebody was revoked`)
-    if (isClosed && sneaked !== undefined) violate(9, `${sneaked.id} came in between ${where}, unapproved`)
+    const unapproved = higher.plan.members.find(({ id }) => isNew(id) && !commands.approved.has(id))
+    if (wasRevoked && unapproved !== undefined)
+      violate(10, `${unapproved.id} joined between ${where}, unapproved after a revocation`)
+    if (isClosed && unapproved !== undefined)
+      violate(9, `${unapproved.id} joined between ${where}, unapproved`)
     const { act } = higher.plan
     const isNewLock = act !== null && act.attempt !== lower.plan.act?.attempt
     if (isNewLock && act.kind === 'remove')
@@ -200,8 +201,8 @@ export function createPlanOracle(
     if (higher.plan.nextAddress < lower.plan.nextAddress)
       violate(5, `the address counter goes back between ${where}`)
     if (higher.plan.acts < lower.plan.acts) violate(3, `the lock counter decreases between ${where}`)
-    const isGivenUp = commands.isSnapshotWanted && higher.plan.os?.restore?.isBegun === true
-    if (lower.plan.datastore.clusterId !== null && higher.plan.datastore.clusterId === null && !isGivenUp) {
+    const isDropped = commands.isSnapshotWanted && higher.plan.os?.restore?.isBegun === true
+    if (lower.plan.datastore.clusterId !== null && higher.plan.datastore.clusterId === null && !isDropped) {
       violate(4, `the datastore is forgotten between ${where}`)
     }
   }
@@ -255,7 +256,7 @@ export function createPlanOracle(
       const skipped = certified.chain.findLast((change) => change.index > before && change.index < index)
       const old = skipped?.voters ?? era.plans.get(before)?.plan.voters ?? era.founders.voters
       const signedOf = (voters: readonly NodeId[]): NodeId[] =>
-        voters.filter((voter) => really.has(voter) || liars.has(voter))
+        voters.filter((voter) => really.has(voter) || byzantineIds.has(voter))
       const signed = signedOf([...new Set([...old, ...certified.plan.voters])])
       const isMajority = (voters: readonly NodeId[]): boolean => signedOf(voters).length * 2 > voters.length
       if (!isMajority(old) || !isMajority(certified.plan.voters)) {
@@ -300,7 +301,7 @@ export function createPlanOracle(
       // A false report of a stale or cloned disk stops a node needlessly.
       const isCopied = copies.has(machine.keys.id)
       if ((event === 'state.restored' || event === 'node.cloned') && !isCopied) {
-        violate(11, `${machine.keys.id} takes itself for a copy (${event}), and is none`)
+        violate(11, `${machine.keys.id} wrongly reports a copied disk (${event})`)
       }
     },
     persisted: (id, durable, before) => {

@@ -132,7 +132,7 @@ export function createReplicationOracle(violate: Violate): ReplicationOracle {
         if (message.pre) return
         noteVote(id, message.era, message.term, id)
         if ((durable?.voting.term ?? -1) < message.term) {
-          violate(2, `${id} stands in term ${message.term}, which is not on its disk`)
+          violate(2, `${id} is a candidate in term ${message.term}, which is not on its disk`)
         }
         return
       }

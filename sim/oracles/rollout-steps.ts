@@ -65,9 +65,9 @@ export function createStepOracle(violate: Violate, world: () => World, copies: C
     if (held?.era !== era || copies.has(id)) return
     const machine = world().machineOf(id)
     if (held.attempt === attempt && machine?.os?.again !== attempt)
-      violate(6, `${held.name} releases lock ${attempt}, and went down for it`)
+      violate(6, `${held.name} releases lock ${attempt} as unused after going down`)
     else if (machine !== undefined && isMember(machine) && !isHeldUp(machine) && !serves(machine))
-      violate(6, `${held.name} releases lock ${attempt}, and does not serve`)
+      violate(6, `${held.name} releases lock ${attempt} while it is unhealthy`)
   }
 
   return {

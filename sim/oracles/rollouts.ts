@@ -16,7 +16,7 @@ export function createRolloutOracle(
   world: () => World,
   copies: Copies,
   plans: PlanOracle,
-  turns: StepOracle,
+  rolloutSteps: StepOracle,
 ): Oracle {
   const snapshots = new Set<string>()
   /** When each node last wrote a plan, and the index of its previous plan. */
@@ -60,7 +60,7 @@ export function createRolloutOracle(
   const checkDown = (machine: Machine, plan: Plan): void => {
     const { rollout, act } = plan
     const isAccepted = rollout?.acceptDowntime === true
-    turns.begin(machine, plan, { kind: 'upgrade', attempt: act?.attempt, isAccepted })
+    rolloutSteps.begin(machine, plan, { kind: 'upgrade', attempt: act?.attempt, isAccepted })
     const name = rollout?.snapshot?.name
     if (name !== undefined && !snapshots.has(name)) violate(6, `${machine.name} changes before a snapshot`)
   }
@@ -80,10 +80,11 @@ export function createRolloutOracle(
       (act?.kind === 'upgrade' && act.node === id) ||
       machine.datastore.k3s.revision === rollout.number ||
       (order.role === 'server' && !datastore.members.includes(id))
-    if (!isEntitled) violate(6, `${machine.name} is to change outside its rollout step`)
+    if (!isEntitled) violate(6, `${machine.name} is ordered to change its settings outside its rollout step`)
     if (order.role !== 'agent' || !rollout.under.includes(id)) return
     const late = datastore.members.find((server) => !rollout.moved.includes(server))
-    if (late !== undefined) violate(6, `the agent ${machine.name} is to change before the server ${late}`)
+    if (late !== undefined)
+      violate(6, `the agent ${machine.name} is ordered to change its settings before the server ${late}`)
   }
 
   const checkEntry = (id: NodeId, { plan, causes }: NonNullable<Durable['voting']['accepted']>): void => {
@@ -100,7 +101,7 @@ export function createRolloutOracle(
     }
   }
 
-  const checkThrough = (plan: Plan): void => {
+  const checkCompleted = (plan: Plan): void => {
     const { rollout } = plan
     if (rollout === null || rollout.before === null) return
     for (const node of rollout.moved) {
@@ -110,7 +111,7 @@ export function createRolloutOracle(
       through.add(key)
       const { revision, version } = machine.datastore.k3s
       if (copies.has(node) || (revision !== null && revision >= rollout.number)) continue
-      violate(6, `${machine.name} is said to be through, and has revision ${revision} (${version})`)
+      violate(6, `${machine.name} is recorded as updated, but has revision ${revision} (${version})`)
     }
   }
 
@@ -136,7 +137,7 @@ export function createRolloutOracle(
       const plan = durable.certified?.plan
       if (plan === undefined || plan === before?.certified?.plan) return
       basis.set(id, { at: world().now, index: before?.certified?.index ?? 0 })
-      checkThrough(plan)
+      checkCompleted(plan)
     },
     k3sChanged: (machine, order, before, wasRunning) => {
       const plan = machine.disk.durable?.certified?.plan

@@ -63,17 +63,21 @@ export function createShutdownOracle(violate: Violate, world: () => World, copie
           .machines.filter(isBound)
           .map((each) => [each, stillAwake(each)]),
       )
-      const isOwed = (each: Machine): boolean => awake.get(each)?.() === true && isBound(each)
+      const isRequired = (each: Machine): boolean => awake.get(each)?.() === true && isBound(each)
       first =
-        ends.size > 1 ? null : { server, owed: () => (isOwed(server) ? world().machines.filter(isOwed) : []) }
+        ends.size > 1
+          ? null
+          : { server, owed: () => (isRequired(server) ? world().machines.filter(isRequired) : []) }
       return id
     },
     unreachable: (id) => unreachable.add(id),
     taken: (machine, from, ids) => {
       const { now, at } = world()
       const end = Math.min(...ids.map((id) => ends.get(id) ?? 0))
-      if (roleAt(machine, from) !== 'server') violate(15, `${machine.name} obeys ${from}, which is no server`)
-      if (now >= end) violate(15, `${machine.name} takes an order ${now - end} ms after its end`)
+      if (roleAt(machine, from) !== 'server')
+        violate(15, `${machine.name} obeys ${from}, which is not a server`)
+      if (now >= end)
+        violate(15, `${machine.name} accepts a shutdown order ${now - end} ms after its deadline`)
       reached.add(machine)
       if (holds.get(machine)?.phase !== 'going') {
         if (ids.every((id) => obeyed.get(machine)?.includes(id)))
@@ -83,7 +87,7 @@ export function createShutdownOracle(violate: Violate, world: () => World, copie
       const isAwake = stillAwake(machine)
       at(Math.max(end, now + UNDER_WAY_MS), () => {
         if (isAwake() && !obeyed.has(machine))
-          violate(15, `${machine.name} is still on at the end of its order`)
+          violate(15, `${machine.name} is still on at the shutdown’s deadline`)
       })
     },
     poweredOff: (machine, ids) => {
@@ -105,7 +109,7 @@ export function createShutdownOracle(violate: Violate, world: () => World, copie
     },
     logged: (machine, event) => {
       const since = holds.get(machine)?.since
-      if (since !== undefined && event in FORBIDDEN && world().swift && world().now - since > UNDER_WAY_MS)
+      if (since !== undefined && event in FORBIDDEN && world().isFast && world().now - since > UNDER_WAY_MS)
         violate(15, `${machine.name} ${FORBIDDEN[event]} during a shutdown`)
     },
   }

@@ -23,7 +23,7 @@ export interface StatusOracle {
 const READ_EVERY = 97
 /** The drivers poll the mesh and the datastore twice within this many checks. */
 const STALE_LOOKS = 12
-const LOOK_MS = 500
+const POLL_INTERVAL_MS = 500
 /** The time that a node needs to detect a lost leader and to wait for an election. */
 const NO_QUORUM_MS = 50_000
 /** A repeatedly frozen machine can still appear alive if it ran within this time. */
@@ -50,9 +50,9 @@ export function createStatusOracle(
   world: () => World,
   plans: PlanOracle,
   replication: ReplicationOracle,
-  liars: ReadonlySet<NodeId>,
+  byzantineIds: ReadonlySet<NodeId>,
 ): StatusOracle {
-  let turns = 0
+  let batches = 0
   /** Term of the plan on each machine's disk. A new term changes the status, which is then read at once. */
   const terms = new Map<number, number>()
   const followed = new Set<number>()
@@ -83,11 +83,11 @@ export function createStatusOracle(
     if (certified !== null && lacksKey(state.settings.cluster, certified.plan.settings))
       world().counters.add('statuses where the file lacks a key of the plan')
     const mute = problems.find(({ message, hint, since }) => !(message && hint && Date.parse(since) > 0))
-    if (mute !== undefined) violate(11, `${id}'s status says ${mute.code} without words, time or hint`)
+    if (mute !== undefined) violate(11, `${id}'s status says ${mute.code} without a message, time or hint`)
     if (self.stage !== 'ready' && problems.length + waitingFor.length === 0 && certified === null) {
       violate(11, `${id}'s status is ${self.stage}, and does not say what it waits for`)
     }
-    if (pretends(machine) !== null) follow(machine, STALE_LOOKS)
+    if (falseReadiness(machine) !== null) follow(machine, STALE_LOOKS)
   }
 
   /** The status must show every problem that the host has reported. */
@@ -101,7 +101,7 @@ export function createStatusOracle(
     for (const { code } of [...mesh.reportedProblems, ...datastore.reportedProblems]) {
       world().counters.add('problems of the host shown')
       if (!problems.some((problem) => problem.code === code))
-        violate(11, `${keys.id}'s status does not show ${code}, which its host said`)
+        violate(11, `${keys.id}'s status does not show ${code}, which its host reported`)
     }
   }
 
@@ -118,8 +118,8 @@ export function createStatusOracle(
       return
     }
     // Nodes cannot detect that a Byzantine voter falsely claims to lead, but such a voter certifies nothing.
-    if ([...voters, ...next].some((voter) => liars.has(voter))) {
-      world().counters.add('excused: a status may believe a voter that lies')
+    if ([...voters, ...next].some((voter) => byzantineIds.has(voter))) {
+      world().counters.add('exempt: a status may believe a Byzantine voter')
       return
     }
     if (leader !== null && !replication.isElected(era, term, leader, voters)) {
@@ -132,17 +132,17 @@ export function createStatusOracle(
     }
   }
 
-  const pretends = (machine: Machine): string | null => {
+  const falseReadiness = (machine: Machine): string | null => {
     const { state, disk, mesh, datastore, keys } = machine
     if (state === null || machine.paused || mesh.muted() || datastore.muted()) return null
-    if (world().now - machine.awakeSince < 2 * LOOK_MS) return null
+    if (world().now - machine.awakeSince < 2 * POLL_INTERVAL_MS) return null
     if (machine.core.statusOf(state, machine.clock()).self.stage !== 'ready') return null
     const plan = disk.durable?.certified?.plan
     const own = plan === undefined ? undefined : memberOf(plan, keys.id)
     if (plan === undefined || own === undefined) return 'it is in no plan'
     if (mesh.address() !== own.address) return 'its mesh is down'
     const needs = own.role === 'server' && plan.settings.distribution === 'etcd'
-    return needs && !datastore.serves(plan.datastore.clusterId) ? 'its datastore does not serve' : null
+    return needs && !datastore.serves(plan.datastore.clusterId) ? 'its datastore is unhealthy' : null
   }
 
   /** Checks that the host's state reaches the status within a bounded time. */
@@ -152,8 +152,8 @@ export function createStatusOracle(
       if (followed.has(index)) return
       followed.add(index)
     }
-    world().at(world().now + LOOK_MS, () => {
-      const wrong = pretends(machine)
+    world().at(world().now + POLL_INTERVAL_MS, () => {
+      const wrong = falseReadiness(machine)
       if (wrong === null || looks === 0) followed.delete(index)
       if (wrong === null) return
       if (looks === 0) violate(11, `${machine.keys.id}'s status says ready, but ${wrong}`)
@@ -184,7 +184,7 @@ export function createStatusOracle(
     if (certified != null) {
       const { voters } = certified.plan
       // A lying voter can claim to be the leader, and is not counted among the machines.
-      if (voters.some((id) => world().oracles.liars.has(id))) return null
+      if (voters.some((id) => world().oracles.byzantineIds.has(id))) return null
       const isCutOff = !reached.some(({ keys: { id } }) => id !== keys.id && voters.includes(id))
       const leadsAlone = voters.join() === keys.id
       return (isCutOff && !leadsAlone) || !hasQuorum(voters) ? 'leader' : null
@@ -241,11 +241,11 @@ export function createStatusOracle(
 
   return {
     settled: (machine) => {
-      turns += 1
+      batches += 1
       const term = machine.disk.durable?.certified?.term ?? 0
       const isNew = term !== terms.get(machine.index)
       if (isNew) terms.set(machine.index, term)
-      if (isNew || turns % Math.max(READ_EVERY, world().machines.length) === 0) read(machine)
+      if (isNew || batches % Math.max(READ_EVERY, world().machines.length) === 0) read(machine)
     },
     watch: () => {
       const { now, machines, counters } = world()

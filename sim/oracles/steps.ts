@@ -133,7 +133,7 @@ function unrotated(before: Plan, after: Plan, lines: Plan['history']): string | 
   // Plain etcd keeps the server secret, because its CA is derived from it.
   if (rotations === 0 || after.settings.distribution === 'etcd') return null
   const kept = after.secrets.find(({ sealed }) => before.secrets.some((one) => isSame(one.sealed, sealed)))
-  return kept === undefined ? null : `'rotated' leaves ${kept.node} the servers’ secret of before`
+  return kept === undefined ? null : `'rotated' leaves ${kept.node} the previous server secret`
 }
 
 const isSame = (a: unknown, b: unknown): boolean => a === b || hexOf(saidBy(a)) === hexOf(saidBy(b))

@@ -38,5 +38,11 @@ export const withCommandsForAll: ScheduleExtension = (schedule) => {
     if (random.perMille(200)) faults.push({ at: when(), machine: machine(), kind: 'steer-all', to })
   const to = random.perMille(800) ? 'resume' : 'abort'
   faults.push({ at: calmAt, machine: 0, kind: 'steer-all', to })
-  return { ...schedule, hasErrands: true, calmAt, boundMs: Math.max(schedule.boundMs, BOUND_MS), faults }
+  return {
+    ...schedule,
+    hasGuardedCommands: true,
+    calmAt,
+    boundMs: Math.max(schedule.boundMs, BOUND_MS),
+    faults,
+  }
 }

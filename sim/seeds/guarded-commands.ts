@@ -18,7 +18,7 @@ export const withOwnCommands: ScheduleExtension = (schedule, random) => {
     const everywhere = random.perMille(300)
     const guarded = {
       at,
-      kind: 'errand',
+      kind: 'guarded-command',
       how: random.pick(['reboots', 'reboots', 'stops', 'nothing'] as const),
       ms: random.pick([200, 2_000, 15_000, 40_000]),
       patienceMs: random.pick([5_000, 40_000, 200_000]),
@@ -31,5 +31,5 @@ export const withOwnCommands: ScheduleExtension = (schedule, random) => {
     if (random.perMille(400))
       faults.push(targetFrom(random, at, { calmAt, how, perMille: 250, holderPerMille: 600 }))
   }
-  return { ...schedule, hasErrands: true, calmAt, faults }
+  return { ...schedule, hasGuardedCommands: true, calmAt, faults }
 }

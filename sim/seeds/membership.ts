@@ -20,17 +20,25 @@ export const withMembership: ScheduleExtension = (schedule, random) => {
   const faults = Array.from({ length: verbs.length === 0 ? 0 : intensity }, (): Fault => {
     const about = { at: when(), machine: random.below(count), other: random.below(count) }
     const as = random.perMille(700) ? 'server' : 'agent'
-    return { ...about, kind: 'command', verb: random.pick(verbs), as, lawful: random.perMille(800) }
+    return { ...about, kind: 'command', verb: random.pick(verbs), as, authorized: random.perMille(800) }
   })
   // Remove a server at the worst moment, just after another server has gone down.
   if (count >= 3 && random.perMille(300)) {
     const at = 10_000 + random.below(Math.max(1, calmAt - 10_000))
     const [off, gone, taker] = [random.below(count), random.below(count), random.below(count)]
-    const lull = { point: null, skip: 0, power: true, offMs: 45_000 }
-    faults.push({ at, machine: off, kind: 'crash', ...lull })
+    const outage = { point: null, skip: 0, power: true, offMs: 45_000 }
+    faults.push({ at, machine: off, kind: 'crash', ...outage })
     const verb = random.pick(['remove', 'demote', 'revoke'] as const)
     const late = at + random.pick([4_000, 20_000])
-    faults.push({ at: late, machine: taker, other: gone, kind: 'command', verb, as: 'agent', lawful: true })
+    faults.push({
+      at: late,
+      machine: taker,
+      other: gone,
+      kind: 'command',
+      verb,
+      as: 'agent',
+      authorized: true,
+    })
   }
   // At most one machine dies, so that the quorum can survive.
   if (count >= 3 && random.perMille(400))

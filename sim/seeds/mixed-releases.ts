@@ -12,7 +12,7 @@ import type { Fault } from '../faults/list.ts'
 export const MIXED_REQUIRED_COUNTERS = [
   'levels raised',
   'fallbacks to an earlier release',
-  'states left to a newer muster',
+  'starts refused for a newer format level',
   'ruins',
   'power cuts during bootstrap',
 ]
@@ -74,7 +74,7 @@ export function drawMixed(seed: number): Schedule {
     ...schedule,
     machines,
     network,
-    liar: null,
+    byzantine: null,
     calmAt,
     faults: faults.toSorted((a, b) => a.at - b.at),
   }

@@ -20,9 +20,11 @@ export const withNewImages: ScheduleExtension = (schedule, random) => {
   if (isLarge || !isOne || !random.perMille(200)) return schedule
   const calmAt = Math.max(schedule.calmAt, random.pick([120_000, 250_000]))
   const upgrades = drawUpgrades(random, schedule.machines.length, calmAt)
-  const wayBack = drawRollback(random, upgrades)
-  const hunts = drawHuntsOnTrial(schedule.seed, upgrades)
-  const ends = [...wayBack, ...hunts].map((fault) => fault.at + ('ms' in fault ? fault.ms : 0) + 20_000)
+  const rollbackFaults = drawRollback(random, upgrades)
+  const trialFaults = drawTrialBootFaults(schedule.seed, upgrades)
+  const ends = [...rollbackFaults, ...trialFaults].map(
+    (fault) => fault.at + ('ms' in fault ? fault.ms : 0) + 20_000,
+  )
   return {
     ...schedule,
     hasSlots: true,
@@ -31,13 +33,13 @@ export const withNewImages: ScheduleExtension = (schedule, random) => {
     faults: [
       ...schedule.faults,
       ...upgrades.map(withoutPods(schedule)).map(cuttingOff(schedule.seed)),
-      ...wayBack,
-      ...hunts,
+      ...rollbackFaults,
+      ...trialFaults,
     ],
   }
 }
 
-function drawHuntsOnTrial(seed: number, upgrades: readonly Fault[]): Fault[] {
+function drawTrialBootFaults(seed: number, upgrades: readonly Fault[]): Fault[] {
   const random = randomFrom(seed, 'hunts on trial')
   const last = upgrades.findLast(({ kind }) => kind === 'upgrade')
   if (last === undefined || !random.perMille(300)) return []

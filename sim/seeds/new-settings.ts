@@ -45,7 +45,7 @@ function drawRollouts(random: Random, count: number, calmAt: number): Fault[] {
     })
     if (random.perMille(300)) {
       const ms = Math.min(calmAt - at, random.pick([5_000, 30_000, 100_000]))
-      faults.push({ kind: 'k3s-spoilt', at, machine: random.below(count), ms })
+      faults.push({ kind: 'k3s-broken', at, machine: random.below(count), ms })
     }
     const how = ['crash', 'cut', 'pause', 'hang'] as const
     if (random.perMille(400))

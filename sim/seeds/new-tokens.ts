@@ -22,7 +22,7 @@ export const withNewTokens: ScheduleExtension = (schedule, random) => {
       kind: 'command',
       verb: 'config',
       as: 'agent',
-      lawful: true,
+      authorized: true,
     } as const
     faults.push({ at: Math.min(at + SOON_MS, calmAt), ...open })
   }

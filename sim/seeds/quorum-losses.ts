@@ -7,15 +7,19 @@ const WAY_MS = 60_000
 export const withQuorumLoss: ScheduleExtension = (schedule, random) => {
   const { machines } = schedule
   const isOne = machines.every(({ expect }) => expect === machines[0]?.expect)
-  if (!isOne || machines.length > 9 || schedule.liar !== null || !random.perMille(130)) return schedule
+  if (!isOne || machines.length > 9 || schedule.byzantine !== null || !random.perMille(130)) return schedule
   const at = random.between(25_000, 90_000)
-  const ruin = {
-    kind: 'ruin',
+  const quorumLoss = {
+    kind: 'quorum-loss',
     at,
     machine: 0,
     left: random.pick([1, 1, 2, 3]),
     afterMs: random.pick([3_000, 15_000, 30_000]),
     signed: schedule.operator === true && random.perMille(600),
   } as const
-  return { ...schedule, faults: [...schedule.faults, ruin], calmAt: Math.max(schedule.calmAt, at + WAY_MS) }
+  return {
+    ...schedule,
+    faults: [...schedule.faults, quorumLoss],
+    calmAt: Math.max(schedule.calmAt, at + WAY_MS),
+  }
 }

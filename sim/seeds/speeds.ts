@@ -14,7 +14,7 @@ const DELAYS: readonly (readonly number[])[] = [
 ]
 
 export const drawNetwork = (random: Random, count: number): NetworkPlan => ({
-  ...bearable(drawSpeeds(random), count),
+  ...cappedForSize(drawSpeeds(random), count),
   ...drawNoise(random),
   ...drawWidth(random),
 })
@@ -23,18 +23,18 @@ export const drawNetwork = (random: Random, count: number): NetworkPlan => ({
  * Limits message loss in large clusters. With 20 % loss and fifty machines, or 5 % and a thousand, some machine has
  * always just missed two heartbeats, so they are never all ready at once.
  */
-function bearable(network: NetworkPlan, count: number): NetworkPlan {
+function cappedForSize(network: NetworkPlan, count: number): NetworkPlan {
   if (count < 20) return network
   return { ...network, lossPerMille: Math.min(network.lossPerMille, count < THOUSAND ? 50 : 0) }
 }
 
 function drawSpeeds(random: Random): NetworkPlan {
-  const wild = random.perMille(350)
+  const isUnordered = random.perMille(350)
   return {
-    ordered: !wild,
+    ordered: !isUnordered,
     delaysMs: random.pick(DELAYS),
-    lossPerMille: wild ? random.pick([0, 10, 50, 200]) : 0,
-    duplicatePerMille: wild ? random.pick([0, 10, 50, 200]) : 0,
+    lossPerMille: isUnordered ? random.pick([0, 10, 50, 200]) : 0,
+    duplicatePerMille: isUnordered ? random.pick([0, 10, 50, 200]) : 0,
     discoverMs: random.pick([
       [5, 20, 50],
       [100, 500, 1_000],

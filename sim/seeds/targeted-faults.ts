@@ -4,7 +4,7 @@ import { DECLINE_MS, ISOLATED_MS } from '../../src/core/base/timing.ts'
 import type { Random } from '../engine/random.ts'
 import type { Fault } from '../faults/list.ts'
 
-type TargetedFault = Extract<Fault, { kind: 'hunt' }>
+type TargetedFault = Extract<Fault, { kind: 'targeted' }>
 
 export type Focus = 'founding' | 'leader' | 'datastore' | 'mixed'
 
@@ -12,24 +12,24 @@ export function drawTargetedFaults(random: Random, focus: Focus, calmAt: number)
   if (focus === 'mixed' || random.perMille(150)) return []
   const at = random.pick([0, 0, 2_000, 5_000])
   const how = random.pick(['crash', 'crash', 'cut', 'pause'] as const)
-  const hunt = { kind: 'hunt', at, machine: 0, ms: calmAt - at, how } as const
+  const targeted = { kind: 'targeted', at, machine: 0, ms: calmAt - at, how } as const
   switch (focus) {
     case 'founding': {
       const everyMs = random.pick([2, 10, 40])
       const offMs = random.pick([1_000, 8_000, 8_000, 25_000])
       return [
-        { ...hunt, how: random.perMille(750) ? 'crash' : how, everyMs, offMs, perMille: 450, once: true },
+        { ...targeted, how: random.perMille(750) ? 'crash' : how, everyMs, offMs, perMille: 450, once: true },
       ]
     }
     case 'leader': {
       const everyMs = random.pick([300, 1_500, 4_000, 7_000])
-      return [{ ...hunt, everyMs, offMs: random.pick([0, 1_500, 4_500, 9_000]), perMille: 500 }]
+      return [{ ...targeted, everyMs, offMs: random.pick([0, 1_500, 4_500, 9_000]), perMille: 500 }]
     }
     case 'datastore': {
       const offMs = random.pick([3_000, 30_000, 90_000, 90_000, 200_000])
       return [
         {
-          ...hunt,
+          ...targeted,
           how: random.pick(['crash', 'hang', 'cut', 'fail'] as const),
           everyMs: random.pick([200, 700, 2_500]),
           offMs,
@@ -56,7 +56,7 @@ export function targetFrom(
 ): TargetedFault {
   const ms = given.calmAt - at
   return {
-    kind: 'hunt',
+    kind: 'targeted',
     at,
     machine: 0,
     ms,
@@ -73,7 +73,7 @@ export function targetFrom(
  * servers return just as the holder declines.
  */
 export const targetOthers = (random: Random, at: number, calmAt: number): TargetedFault => ({
-  kind: 'hunt',
+  kind: 'targeted',
   at,
   machine: 0,
   ms: calmAt - at,
@@ -90,7 +90,7 @@ export const targetOthers = (random: Random, at: number, calmAt: number): Target
  * partitions heal just as it falls back.
  */
 export const targetTrialBoot = (random: Random, at: number, calmAt: number): TargetedFault => ({
-  kind: 'hunt',
+  kind: 'targeted',
   at,
   machine: 0,
   ms: calmAt - at,

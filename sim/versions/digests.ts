@@ -9,7 +9,7 @@ const RARE: readonly ((schedule: Schedule) => boolean)[] = [
   ({ crypto }) => crypto === 'real',
   ({ encoded }) => encoded,
   ({ cluster }) => cluster.distribution === 'k3s',
-  ({ liar }) => liar !== null,
+  ({ byzantine }) => byzantine !== null,
 ]
 
 function handful(): Schedule[] {

@@ -172,10 +172,10 @@ export class Scenario {
       (one) => chosen && isSound(one) && (isNewer(one, chosen) || !isSound(chosen)),
     )
     // A warning is enough only if a server could not know better.
-    const isExcused = warnings.length > 0 && (!this.#isStable || this.#has('old-release'))
+    const isExempt = warnings.length > 0 && (!this.#isStable || this.#has('old-release'))
     this.world.require(
       19,
-      isBest || isExcused,
+      isBest || isExempt,
       `a restore passes over the newest sound backup, and takes that of ${chosen?.storedAt} ms`,
     )
   }

@@ -115,7 +115,7 @@ export const scenarios: readonly TranscriptScenario[] = [
       distribution: 'none',
       membership: { replaceAfterMs: 0 },
       faults: [
-        { at: 20_000, machine: 1, other: 0, kind: 'command', verb: 'revoke', as: 'agent', lawful: true },
+        { at: 20_000, machine: 1, other: 0, kind: 'command', verb: 'revoke', as: 'agent', authorized: true },
         { at: 25_000, machine: 0, kind: 'wipe', offMs: 1_000 },
       ],
       calmAt: 27_000,

@@ -16,6 +16,7 @@ describe('invalid simulator flags', () => {
     ['run', '--seeds', '0'],
     ['run', '--seed', '1', '--seeds', '2'],
     ['run', 'seed'],
+    ['run', '--shrink'],
     ['run', '--seed'],
     ['run', '--schedule', '/nowhere.json'],
     ['mutants', '--only', 'no such bug'],

@@ -1,59 +1,22 @@
 import { beforeEach, describe, expect, test } from 'vitest'
-import type { World } from '../../sim/engine/world.ts'
-import type { Machine } from '../../sim/machine/machine.ts'
-import { createOracles, type Oracles } from '../../sim/oracles/all.ts'
-import { type NodeId, term } from '../../src/core/base/ids.ts'
+import { term } from '../../src/core/base/ids.ts'
 import type { Message } from '../../src/core/protocol.ts'
-import type { Durable } from '../../src/core/state.ts'
-import { type Actor, createWorld, formed, genesisIn } from '../core/harness.ts'
+import { createWorld, formed, genesisIn } from '../core/harness.ts'
+import {
+  begin,
+  broken,
+  diskOf,
+  forget,
+  found,
+  machineOf,
+  machines,
+  oracles,
+  say,
+  setTime,
+  written,
+} from './oracle-harness.ts'
 
-let found: { readonly rule: number; readonly message: string }[] = []
-let oracles: Oracles
-let now = 0
-let disks = new Map<NodeId, Durable>()
-/** These machines are all connected to each other. */
-let machines: Machine[] = []
-
-beforeEach(() => {
-  disks = new Map()
-  found = []
-  now = 0
-  machines = []
-  const world = {
-    get now() {
-      return now
-    },
-    get machines() {
-      return machines
-    },
-    machineOf: (id: string) => machines.find(({ keys }) => keys.id === id),
-    network: { peersOf: (index: number) => machines.map((_, i) => i).filter((i) => i !== index) },
-  } as unknown as World
-  oracles = createOracles(
-    (rule, message) => found.push({ rule, message }),
-    new Set(),
-    3,
-    () => world,
-  )
-})
-
-const diskOf = ({ disk, name }: Actor): Durable => {
-  if (disk === null) throw new Error(`${name} has written nothing`)
-  return disk
-}
-const machineOf = (actor: Actor, durable: Durable = diskOf(actor)): Machine =>
-  ({ keys: actor.keys, name: actor.name, index: 0, awakeSince: 0, disk: { durable } }) as unknown as Machine
-const written = (actor: Actor, changes: Partial<Durable>): void => {
-  const durable = { ...(disks.get(actor.id) ?? diskOf(actor)), ...changes }
-  disks.set(actor.id, durable)
-  oracles.persisted(actor.id, durable)
-}
-const say = (actor: Actor, to: Actor, message: Message, durable: Durable): void =>
-  oracles.sent(machineOf(actor, durable), to.id, message)
-const broken = (rule: number, words: string): void => {
-  expect(found.map((each) => each.rule)).toContain(rule)
-  expect(found.map((each) => each.message).join('\n')).toContain(words)
-}
+beforeEach(begin)
 
 describe('the simulator’s oracle for copied disks', () => {
   test('exempts a copy’s double vote, and then suspends the checks that depend on that vote', async () => {
@@ -71,11 +34,11 @@ describe('the simulator’s oracle for copied disks', () => {
     written(a, held(b))
     say(a, b, vote, held(b))
     oracles.copied(a.id, 'restored', diskOf(a))
-    expect(oracles.copies.excuse()).toBeNull()
-    found = []
+    expect(oracles.copies.exemption()).toBeNull()
+    forget()
     say(a, c, vote, held(c))
     expect(found).toEqual([])
-    expect(oracles.copies.excuse()).toContain('equivocated')
+    expect(oracles.copies.exemption()).toContain('equivocated')
   })
 
   test('does not exempt a machine whose own disk was not copied', async () => {
@@ -97,9 +60,9 @@ describe('the simulator’s oracle for copied disks', () => {
     const newer = { ...certified, index: certified.index + 1, signatures: [own] }
     written(a, { certified: newer })
     oracles.copied(a.id, 'restored', diskOf(a))
-    now = 100_000
+    setTime(100_000)
     written(b, { certified: newer })
-    machines = [machineOf(a), { ...machineOf(b), index: 1 }]
+    machines.push(machineOf(a), { ...machineOf(b), index: 1 })
     const vote: Message = {
       kind: 'poll.answer',
       pre: false,
@@ -108,10 +71,10 @@ describe('the simulator’s oracle for copied disks', () => {
       granted: true,
       signature: own.signature,
     }
-    const blamed = (): boolean => found.some(({ message }) => message.includes('speaks beside'))
+    const blamed = (): boolean => found.some(({ message }) => message.includes('its disk is stale'))
     say(a, b, vote, diskOf(a))
     expect(blamed()).toBe(false)
-    now += 30_000
+    setTime(130_000)
     say(a, b, vote, diskOf(a))
     expect(blamed()).toBe(true)
   })
@@ -131,10 +94,10 @@ describe('the simulator’s oracle for copied disks', () => {
     written(a, { certified: then('admitted', index + 1) })
     written(a, { certified })
     written(a, { certified: then('admitted', index + 1) })
-    expect(oracles.copies.excuse()).toBeNull()
+    expect(oracles.copies.exemption()).toBeNull()
     // One write contains two entries, so the intermediate state is on no disk.
     written(a, { certified: then('removed', index + 2) })
-    expect(oracles.copies.excuse()).toContain('equivocated')
+    expect(oracles.copies.exemption()).toContain('equivocated')
   })
 
   test('counts a copy from before bootstrap as one more machine that made a promise', async () => {
@@ -142,9 +105,9 @@ describe('the simulator’s oracle for copied disks', () => {
     for (const actor of cluster.actors) {
       written(actor, { founding: { term: term(1), candidate: cluster.actor(0).id, accepted: null } })
     }
-    expect(oracles.founding.excuse()).toBeNull()
+    expect(oracles.bootstrap.exemption()).toBeNull()
     oracles.copied(cluster.actor(1).id, 'restored', null)
-    expect(oracles.founding.excuse()).toContain('1 more machines promised')
+    expect(oracles.bootstrap.exemption()).toContain('1 more machines promised')
   })
 })
 
@@ -153,11 +116,11 @@ describe('the simulator’s traffic oracle', () => {
     const cluster = await createWorld({ count: 2, expect: 9 })
     const a = machineOf(cluster.actor(0))
     for (let i = 0; i < 500; i++) oracles.bounds.sent(a)
-    now += 10_000
+    setTime(10_000)
     for (let i = 0; i < 500; i++) oracles.bounds.sent(a)
     expect(found).toEqual([])
     oracles.bounds.sent(a)
-    broken(11, 'more than 500 messages to each in 10 s')
+    broken(11, 'more than 500 messages per peer in 10 s')
   })
 
   test('reports an oversized message, and too many bytes in total', async () => {
@@ -167,7 +130,7 @@ describe('the simulator’s traffic oracle', () => {
     expect(found).toEqual([])
     oracles.bounds.carried(a, 16 * 1024 + 1)
     broken(11, 'a message of 16385 bytes')
-    found = []
+    forget()
     for (let i = 0; i < 10; i++) oracles.bounds.carried(a, 10_000)
     broken(11, 'more than 100000 bytes')
   })

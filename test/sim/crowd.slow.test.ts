@@ -18,8 +18,8 @@ describe('a large simulated cluster', () => {
     const result = await runSchedule({ ...scenario, cluster: { ...scenario.cluster, maxNodes: 2 * COUNT } })
     expect(result.violation).toBeNull()
     expect(result.readyAt).not.toBeNull()
-    expect(result.counts.get('newcomers')).toBe(COUNT - 3)
-    expect(result.counts.get('relays asked in vain')).toBeGreaterThan(0)
+    expect(result.counts.get('joining nodes')).toBe(COUNT - 3)
+    expect(result.counts.get('failed relay requests')).toBeGreaterThan(0)
     expect(result.counts.get('messages beyond the budget')).toBeUndefined()
     // Every member counts each plan. One entry per new node would give ten times as many.
     expect(result.counts.get('plans certified')).toBeLessThan(40 * COUNT)
@@ -33,6 +33,6 @@ describe('a large simulated cluster', () => {
     const result = await runSchedule({ ...scenario, cluster: { ...scenario.cluster, maxNodes: 2 * COUNT } })
     expect(result.violation).toBeNull()
     expect(result.readyAt).not.toBeNull()
-    expect(result.counts.get('connections turned away')).toBeGreaterThan(0)
+    expect(result.counts.get('connections refused')).toBeGreaterThan(0)
   })
 })

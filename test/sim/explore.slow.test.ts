@@ -36,10 +36,10 @@ test('model checking of a voter removal or addition is exhaustive, and reaches t
 
 describe('the model checker', () => {
   test.each([
-    ['bootstrap: the quorum is one too small', 'founding', '1'],
-    ['bootstrap: a candidate ignores what was accepted', 'founding', '2'],
-    ['bootstrap: a promise is not persisted', 'founding', '1'],
-    ['bootstrap: a value is accepted after a higher promise', 'founding', '2'],
+    ['bootstrap: the quorum is one too small', 'bootstrap', '1'],
+    ['bootstrap: a candidate ignores what was accepted', 'bootstrap', '2'],
+    ['bootstrap: a promise is not persisted', 'bootstrap', '1'],
+    ['bootstrap: a value is accepted after a higher promise', 'bootstrap', '2'],
     ['replication: less than a majority', 'plan of 3', '1'],
     ['replication: a new leader issues at an index that it signed', 'plan of 3', '2'],
     ['voters: a change counts by the old majority only', 'goes', '1'],
@@ -48,7 +48,7 @@ describe('the model checker', () => {
   ])('finds the planted bug "%s"', (mutant, only, terms) => {
     const { status, stdout } = explore(mutant, '--only', only, '--terms', terms, '--crashes', '0')
     expect(status).toBe(1)
-    expect(stdout).toMatch(/rule \d+ broke: .*The shortest way there:\n {2}[abc] {2}stands/)
+    expect(stdout).toMatch(/rule \d+ broke: .*Shortest path:\n {2}[abc] {2}campaigns/)
   })
 })
 

@@ -23,7 +23,7 @@ const scenario = (
   calmAt: AT + 200_000,
   endAt: AT + afterMs,
 })
-const givenUp = async (told: Scenario): Promise<number> =>
+const failedOver = async (told: Scenario): Promise<number> =>
   (await simulate(told)).count('machines marked as failed')
 const cutOff = (machine: number, other: number): Fault => ({
   kind: 'sever',
@@ -38,25 +38,25 @@ describe('simulated failover', () => {
   test.each([0, 1, 2, 3])(
     'starts within 9 s of a power cut on machine %i, whichever is the leader',
     async (machine) => {
-      expect(await givenUp(scenario(4, [crash(AT, machine, 100_000)], 9_000))).toBe(1)
+      expect(await failedOver(scenario(4, [crash(AT, machine, 100_000)], 9_000))).toBe(1)
     },
   )
 
   test('waits for the configured failover_after', async () => {
     const cut = [crash(AT, 3, 100_000)]
-    expect(await givenUp(scenario(4, cut, 25_000, 30_000))).toBe(0)
-    expect(await givenUp(scenario(4, cut, 35_000, 30_000))).toBe(1)
+    expect(await failedOver(scenario(4, cut, 25_000, 30_000))).toBe(0)
+    expect(await failedOver(scenario(4, cut, 35_000, 30_000))).toBe(1)
   })
 
   test('handles the simultaneous loss of half of the machines', async () => {
     const cuts = [2, 3, 4].map((machine) => crash(AT, machine, 100_000))
-    expect(await givenUp(scenario(6, cuts, 30_000))).toBe(3)
+    expect(await failedOver(scenario(6, cuts, 30_000))).toBe(3)
   })
 
   test('handles a new failure while most machines have been off for a long time', async () => {
     const off = [4, 5, 6, 7, 8].map((machine) => crash(AT, machine, 2_000_000))
     const late = scenario(9, [...off, crash(AT + 700_000, 3, 100_000)], 720_000)
-    expect(await givenUp({ ...late, calmAt: 3_000_000 })).toBe(1)
+    expect(await failedOver({ ...late, calmAt: 3_000_000 })).toBe(1)
   })
 
   test('ends when the machine returns', async () => {
@@ -68,7 +68,7 @@ describe('simulated failover', () => {
 
 describe('simulated failover does not start', () => {
   test.each([null, 0])('if failover_after is %s', async (waitMs) => {
-    expect(await givenUp(scenario(4, [crash(AT, 3, 100_000)], 90_000, waitMs))).toBe(0)
+    expect(await failedOver(scenario(4, [crash(AT, 3, 100_000)], 90_000, waitMs))).toBe(0)
   })
 
   test.each([0, 1, 2, 3])('if only the muster daemon of machine %i is down', async (machine) => {
@@ -78,19 +78,19 @@ describe('simulated failover does not start', () => {
   })
 
   test.each([0, 1, 2])('for an agent that only server %i cannot reach', async (server) => {
-    expect(await givenUp(scenario(4, [cutOff(server, 3)], 50_000))).toBe(0)
+    expect(await failedOver(scenario(4, [cutOff(server, 3)], 50_000))).toBe(0)
   })
 
   test.each([0, 1, 2])(
     'for an agent without a mesh, whose daemon all servers except %i can reach',
     async (server) => {
       const faults: Fault[] = [cutOff(server, 3), { kind: 'mesh-down', at: AT, machine: 3, ms: 60_000 }]
-      expect(await givenUp(scenario(4, faults, 50_000))).toBe(0)
+      expect(await failedOver(scenario(4, faults, 50_000))).toBe(0)
     },
   )
 
   test('if most machines fail at once', async () => {
     const cuts = [3, 4, 5, 6].map((machine) => crash(AT, machine, 100_000))
-    expect(await givenUp(scenario(7, cuts, 90_000))).toBe(0)
+    expect(await failedOver(scenario(7, cuts, 90_000))).toBe(0)
   })
 })

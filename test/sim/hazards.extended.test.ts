@@ -70,12 +70,12 @@ describe('a simulated bootstrap', () => {
       endAt: 200_000,
     }
     let ending: FinalWorld | null = null
-    const { violation, excuse } = await runSchedule(scheduleOf(scenario), null, (end) => {
+    const { violation, exemption } = await runSchedule(scheduleOf(scenario), null, (end) => {
       ending = end
     })
     expect(violation).toBeNull()
     // Two extra machines make promises, which is more than rule 1 covers.
-    expect(excuse).toContain('more machines promised')
+    expect(exemption).toContain('more machines promised')
     if (ending === null) throw new Error('it did not end')
     const all: readonly Machine[] = (ending as FinalWorld).machines
     const [a, b, c, d, newcomer] = all
@@ -93,11 +93,18 @@ describe('a simulated bootstrap', () => {
   })
 
   test('is not blocked by a token holder that advertises a nonexistent cluster', async () => {
-    const liar = { everyMs: 2_000, startAt: 0, founds: false, replays: false, floods: false, boasts: true }
+    const byzantine = {
+      everyMs: 2_000,
+      startAt: 0,
+      bootstraps: false,
+      replays: false,
+      floods: false,
+      advertises: true,
+    }
     const run = await simulate({
       expect: 3,
       machines: [{ startAt: 5_000 }, { startAt: 5_000 }, { startAt: 5_000 }, { startAt: 90_000 }],
-      liar,
+      byzantine,
       calmAt: 91_000,
     })
     ends(run)
@@ -107,10 +114,17 @@ describe('a simulated bootstrap', () => {
   })
 
   test('is not blocked by a token holder that keeps becoming a candidate and refuses all others', async () => {
-    const liar = { everyMs: 2_000, startAt: 0, founds: false, replays: false, floods: false, stalls: true }
+    const byzantine = {
+      everyMs: 2_000,
+      startAt: 0,
+      bootstraps: false,
+      replays: false,
+      floods: false,
+      stalls: true,
+    }
     for (const seed of [1, 2, 3]) {
       const network = { delaysMs: [100] }
-      const scenario = { seed, expect: 3, machines: machines(3), liar, network, calmAt: 1_000 }
+      const scenario = { seed, expect: 3, machines: machines(3), byzantine, network, calmAt: 1_000 }
       const run = await simulate(scenario)
       ends(run)
       expect(run.count('bootstraps stalled')).toBeGreaterThan(0)
@@ -356,10 +370,10 @@ describe('attackers that have the token', () => {
   })
 
   test('cannot displace the only server by forging, replaying or flooding messages', async () => {
-    const liar = { everyMs: 20, startAt: 0, founds: false, replays: true, floods: true }
-    const run = await simulate({ ...scenario, liar, endAt: 400_000 })
+    const byzantine = { everyMs: 20, startAt: 0, bootstraps: false, replays: true, floods: true }
+    const run = await simulate({ ...scenario, byzantine, endAt: 400_000 })
     expect(planOf(run.machine(0)).voters).toEqual([run.machine(0).keys.id])
-    expect(run.count('lies')).toBeGreaterThan(1_000)
+    expect(run.count('forged messages')).toBeGreaterThan(1_000)
     expect(stageOf(run.machine(0))).toBe('ready')
   })
 })
@@ -379,11 +393,11 @@ describe('a simulated cluster', () => {
     const run = await simulate({
       expect: 3,
       machines: machines(4),
-      liar: { everyMs: 20, startAt: 0, founds: false, replays: true, floods },
+      byzantine: { everyMs: 20, startAt: 0, bootstraps: false, replays: true, floods },
       calmAt: 60_000,
     })
     ends(run)
-    expect(run.count('lies')).toBeGreaterThan(1_000)
+    expect(run.count('forged messages')).toBeGreaterThan(1_000)
     expect(run.count('replays')).toBeGreaterThan(500)
     expect(run.count('refusals')).toBeGreaterThan(100)
   })
@@ -433,7 +447,7 @@ describe('a simulated cluster', () => {
           {
             at: 5_000,
             machine: 0,
-            kind: 'hunt',
+            kind: 'targeted',
             ms: 60_000,
             everyMs: 1_500,
             how: 'crash',

@@ -120,7 +120,7 @@ test('a revoked k3s server is removed from the plan and the datastore, and its N
     voters.includes(keys.id) ? [index] : [],
   )
   if (taker === undefined || target === undefined) throw new Error('no servers')
-  const about = { at: 90_000, machine: taker, other: target, as: 'agent', lawful: true } as const
+  const about = { at: 90_000, machine: taker, other: target, as: 'agent', authorized: true } as const
   const run = await simulate({
     ...five,
     faults: [{ ...about, kind: 'command', verb: 'revoke' }],
@@ -150,8 +150,8 @@ describe('a simulated k3s rollout', () => {
   test.each([1_000, 4_000, 8_000, 14_000, 20_000])(
     'completes if the leader crashes %i ms after it starts',
     async (afterMs) => {
-      const hunt: Fault = {
-        kind: 'hunt',
+      const targeted: Fault = {
+        kind: 'targeted',
         at: 90_000 + afterMs,
         machine: 0,
         ms: 4_000,
@@ -160,7 +160,7 @@ describe('a simulated k3s rollout', () => {
         offMs: 6_000,
         perMille: 1_000,
       }
-      const run = await simulate({ ...five, faults: [upgrade, hunt], calmAt: 120_000 })
+      const run = await simulate({ ...five, faults: [upgrade, targeted], calmAt: 120_000 })
       ends(run)
       expect(run.count('leaders targeted')).toBeGreaterThan(0)
       expect(rolloutIn(run).state).toBe('done')

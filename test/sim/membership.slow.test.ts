@@ -9,7 +9,7 @@ const command = (
   machine: number,
   verb: Extract<Fault, { kind: 'command' }>['verb'],
   other: number,
-): Fault => ({ at, machine, other, kind: 'command', verb, as: 'server', lawful: true })
+): Fault => ({ at, machine, other, kind: 'command', verb, as: 'server', authorized: true })
 
 /** Three servers with a datastore, and two agents that can replace them. */
 const five: Scenario = {
@@ -115,7 +115,7 @@ describe('simulated server loss:', () => {
       {
         at: 79_000,
         machine: 0,
-        kind: 'hunt',
+        kind: 'targeted',
         ms: 20_000,
         everyMs: 700,
         how: 'crash',

@@ -12,6 +12,8 @@ import { type Actor, formed, planIn, type TestWorld } from '../core/harness.ts'
 
 export let found: { readonly rule: number; readonly message: string }[] = []
 export let oracles: Oracles
+/** The machines that the oracles see. They are all connected to each other. */
+export let machines: Machine[] = []
 let now = 0
 /** The last state that the oracles saw each machine write. */
 let disks = new Map<NodeId, Durable>()
@@ -21,6 +23,7 @@ export function begin(): void {
   disks = new Map()
   found = []
   now = 0
+  machines = []
   oracles = fresh()
 }
 
@@ -33,20 +36,20 @@ export const setTime = (at: number): void => {
   now = at
 }
 
-/** Creates oracles for a world that expects three machines and has no network. */
-function fresh(liars: ReadonlySet<NodeId> = new Set()): Oracles {
+/** Creates oracles for a world that expects three machines. */
+function fresh(): Oracles {
   const world = {
     get now() {
       return now
     },
-    machines: [],
-    machineOf: () => undefined,
-    network: { peersOf: () => [] },
+    machines,
+    machineOf: (id: string) => machines.find(({ keys }) => keys.id === id),
+    network: { peersOf: (index: number) => [...machines.keys()].filter((i) => i !== index) },
     counters: createCounters(),
   } as unknown as World
   return createOracles(
     (rule, message) => found.push({ rule, message }),
-    liars,
+    new Set(),
     3,
     () => world,
   )

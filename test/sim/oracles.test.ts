@@ -39,7 +39,7 @@ describe('the simulator’s check that only one cluster is bootstrapped (rule 1)
     for (const actor of world.actors) {
       written(actor, { founding: { term: term(1), candidate: world.actor(0).id, accepted: null } })
     }
-    expect(oracles.founding.excuse()).toBe('1 more machines promised than expect and slack allow')
+    expect(oracles.bootstrap.exemption()).toBe('1 more machines promised than expect and slack allow')
   })
 })
 
@@ -302,7 +302,7 @@ describe('the simulator’s datastore check (rules 4 and 9)', () => {
     expect(found.map(({ rule }) => rule)).not.toContain(4)
     order(actor, { action: 'run' })
     oracles.settled(machineOf(actor))
-    broken(4, 'no member of')
+    broken(4, 'not a member of')
   })
 
   test('detects a join to a datastore that no plan records', async () => {
@@ -376,7 +376,7 @@ describe('the simulator’s check for rule 6 (one server down at a time)', () =>
     oracles.rebooted(inStep(b, 'reboot', 2), 2)
     broken(6, `goes down while ${a.name} is not back`)
     written(a, { declined: { era, attempt: 1 } })
-    broken(6, 'releases lock 1, and went down for it')
+    broken(6, 'releases lock 1 as unused after going down')
     oracles.rebooted(inStep(a, 'reboot', 1), 1)
     broken(6, 'goes down for lock 1 after releasing it')
   })
@@ -386,6 +386,6 @@ describe('the simulator’s check for rule 11 (progress)', () => {
   test('detects a false report of a stale disk', async () => {
     const world = await history()
     oracles.logged(machineOf(world.actor(0)), 'state.restored', {})
-    broken(11, 'takes itself for a copy')
+    broken(11, 'wrongly reports a copied disk')
   })
 })

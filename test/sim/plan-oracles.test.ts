@@ -44,7 +44,7 @@ describe('the simulator’s check of the cluster plan detects', () => {
       ...plan,
       members: plan.members.map((member) => ({ ...member, role: 'agent' as const })),
     }))
-    broken(9, 'votes in plan 51, and is no server')
+    broken(9, 'votes in plan 51, but is not a server')
   })
 
   test('two voter changes in one entry', async () => {
@@ -81,7 +81,7 @@ describe('the simulator’s check of the cluster plan detects', () => {
       (plan) => rotated(plan, { agentGeneration: plan.agentGeneration + 1 }),
       (plan) => ({ ...plan, settings: { ...plan.settings, distribution: 'none' } }),
     )
-    broken(3, 'the servers’ secret of before')
+    broken(3, 'the previous server secret')
   })
 
   test('an agent secret generation that does not match the number of rotations', async () => {
@@ -107,13 +107,13 @@ describe('the simulator’s check of the cluster plan detects', () => {
     const without = plan.members.filter((member) => member.id !== id)
     const settings = { ...plan.settings, admission: 'approve' as const }
     const revoked: Plan = { ...plan, settings, members: without, departed: [left] }
-    const sneaked = { ...gone, id: nodeId('another'), name: 'another', address: '10.86.9.9' }
+    const unapproved = { ...gone, id: nodeId('another'), name: 'another', address: '10.86.9.9' }
     expect(other).toBeUndefined()
     written(a, { certified: certify(world, { term: term(9), index: 50, plan: revoked }) })
     expect(found).toEqual([])
-    const withNew = { ...revoked, members: [...without, sneaked] }
+    const withNew = { ...revoked, members: [...without, unapproved] }
     written(a, { certified: certify(world, { term: term(9), index: 51, plan: withNew }) })
-    broken(10, 'unapproved after somebody was revoked')
+    broken(10, 'unapproved after a revocation')
     forget()
     written(a, {
       certified: certify(world, { term: term(9), index: 52, plan: { ...revoked, members: plan.members } }),
@@ -132,7 +132,7 @@ describe('the simulator’s check of the cluster plan detects', () => {
         successor: null,
       },
     }))
-    broken(6, 'is taken out, while only 0 of the other')
+    broken(6, 'is removed while only 0 of the other')
   })
 
   test('a certified plan that too few voters persisted as signed', async () => {

@@ -18,11 +18,11 @@ export interface ScenarioResult extends FinalWorld {
 export async function simulate(scenario: Scenario): Promise<ScenarioResult> {
   let ending: FinalWorld | null = null
   const trace = TEST_TRACE ? createTrace(console.log, { everything: false, hears: true }) : null
-  const { violation, counts, readyAt, excuse } = await runSchedule(scheduleOf(scenario), trace, (end) => {
+  const { violation, counts, readyAt, exemption } = await runSchedule(scheduleOf(scenario), trace, (end) => {
     ending = end
   })
   expect(violation).toBeNull()
-  expect(excuse).toBeNull()
+  expect(exemption).toBeNull()
   if (ending === null) throw new Error('it did not end')
   const end: FinalWorld = ending
   return {

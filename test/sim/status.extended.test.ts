@@ -1,72 +1,46 @@
 import { expect, test } from 'vitest'
-import { createCounters } from '../../sim/engine/counters.ts'
-import type { World } from '../../sim/engine/world.ts'
 import type { Machine } from '../../sim/machine/machine.ts'
-import { createOracles } from '../../sim/oracles/all.ts'
 import { term } from '../../src/core/base/ids.ts'
 import type { HostProblem } from '../../src/core/base/problem.ts'
 import type { CertifiedPlan } from '../../src/core/plan/plan.ts'
-import type { Durable } from '../../src/core/state.ts'
 import { type Actor, followersOf, formed, leaderOf } from '../core/harness.ts'
+import { begin, diskOf, forget, found, machineOf, oracles } from './oracle-harness.ts'
 
 /** Forms a cluster under the status oracle. `read` returns the violations in the node's status. */
 async function scenario(
   reportedProblems: readonly HostProblem[] = [],
 ): Promise<{ readonly actor: Actor; readonly read: () => string[] }> {
   const cluster = await formed({ count: 3 })
-  const found: string[] = []
-  const world = {
-    now: 0,
-    machines: [],
-    machineOf: () => undefined,
-    network: { peersOf: () => [] },
-    counters: createCounters(),
-  } as unknown as World
-  const oracles = createOracles(
-    (rule, message) => found.push(`rule ${rule}: ${message}`),
-    new Set(),
-    3,
-    () => world,
-  )
+  begin()
   const leader = leaderOf(cluster).id
-  for (const { id, disk } of cluster.actors) {
-    const durable = diskOf(disk)
+  for (const actor of cluster.actors) {
+    const durable = diskOf(actor)
     const voted = { ...durable, voting: { ...durable.voting, vote: leader } }
     const before = { ...durable, voting: { ...durable.voting, vote: null } }
     for (const written of [{ ...before, genesis: null, certified: null }, before, voted]) {
-      oracles.persisted(id, written)
+      oracles.persisted(actor.id, written)
     }
   }
   const actor = followersOf(cluster)[0] ?? cluster.actor(0)
   const machine = {
-    keys: actor.keys,
-    name: actor.name,
-    index: 0,
-    paused: false,
+    ...machineOf(actor),
     awakeSince: -1,
-    disk: { durable: actor.disk },
-    state: actor.state,
-    core: actor.core,
     datastore: { muted: () => true, reportedProblems: [] },
     mesh: { muted: () => true, reportedProblems },
     clock: () => cluster.now,
   } as unknown as Machine
   const read = (): string[] => {
-    found.length = 0
+    forget()
     // The oracle samples the status only occasionally, so call it often enough.
     for (let i = 0; i < 200; i++) oracles.settled(machine)
-    return found
+    return found.map(({ rule, message }) => `rule ${rule}: ${message}`)
   }
   if (reportedProblems.length === 0) expect(read()).toEqual([])
   return { actor, read }
 }
 
-const diskOf = (disk: Durable | null): Durable => {
-  if (disk === null) throw new Error('nothing was written')
-  return disk
-}
 const certifiedOf = (actor: Actor): CertifiedPlan => {
-  const { certified } = diskOf(actor.disk)
+  const { certified } = diskOf(actor)
   if (certified === null) throw new Error('no plan')
   return certified
 }
