@@ -86,8 +86,7 @@ const symbolicHash = (said: Statement | Uint8Array): Digest =>
     ? sha256(bytesOf(said))
     : digest(hexOf(saidBy(said)).repeat(4))
 
-const contextTag = (context: string): Uint8Array =>
-  hash('sha256', context, 'buffer').subarray(0, 8)
+const contextTag = (context: string): Uint8Array => hash('sha256', context, 'buffer').subarray(0, 8)
 
 export const realKeymaker: Keymaker = async (_word, random) => {
   const key = await generateKeyPairFromSeed('Ed25519', randomBytes(random, 32))

@@ -3,6 +3,13 @@ import type { Mutant } from './mutant.ts'
 
 export const generationMutants: readonly Mutant[] = [
   {
+    seedKind: 'quorum-losses',
+    name: 'generations: a dropped server keeps joining etcd',
+    file: 'rollouts/held-lock.ts',
+    from: '  isDroppedByRecovery(state)\n',
+    to: '  false\n',
+  },
+  {
     name: 'generations: one survivor speaks for all',
     seedKind: 'quorum-losses',
     file: 'generations/generation.ts',

@@ -98,9 +98,12 @@ export function createDatastoreOracle(
       violate(4, `${id} is ordered to initialise despite the existing datastore ${plan.datastore.clusterId}`)
     }
     const inPlace = machine.datastore.data?.store?.id
-    // A server with an undetected stale disk continues from its old state, and its driver finds the existing data.
-    const goesOn = copies.has(id) && machine.datastore.data?.epoch === plan.datastore.epoch
-    if (action === 'initialise' && inPlace !== undefined && plans.done().has(inPlace) && !goesOn) {
+    // The driver keeps data of the same epoch. The initialiser repeats its order until it learns that its result was
+    // recorded, and so does a server with an undetected stale disk.
+    const { data } = machine.datastore
+    const isSameAttempt =
+      data?.epoch === plan.datastore.epoch && (data.store?.madeBy === id || copies.has(id))
+    if (action === 'initialise' && inPlace !== undefined && plans.done().has(inPlace) && !isSameAttempt) {
       violate(4, `${id} is ordered to initialise over its data of ${inPlace}`)
     }
     const key = `${id} ${machine.state?.session} ${act.attempt}`
