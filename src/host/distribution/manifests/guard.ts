@@ -2,7 +2,7 @@
  * Runs a watchdog that withdraws the app manifests if the daemon is killed or hangs. Otherwise, k3s and k0s would apply
  * possibly outdated manifests at their next start, retry or leader election.
  *
- * The watchdog is a shell script that reads one byte for each lease renewal. It fires on a timeout or a closed pipe.
+ * The watchdog is a shell script that reads one line for each lease renewal. It fires on a timeout or a closed pipe.
  */
 import { MANIFEST_LEASE_MS } from '../../../core/base/timing.ts'
 import { startProgram } from '../../base/start-program.ts'
@@ -18,11 +18,13 @@ export interface ManifestGuard {
   release(): void
 }
 
+const SECONDS = MANIFEST_LEASE_MS / 1_000
 /**
- * A shell loop that ends when the daemon stops writing heartbeat bytes to the shell's stdin. It uses `timeout` and
- * `dd`, because dash has no `read -t`.
+ * A shell loop that ends when the daemon stops writing heartbeat bytes to the shell's stdin. dash has no `read -t`, so
+ * without bash each heartbeat starts `timeout` and `dd`.
  */
-const WAIT = `while [ -n "$(timeout ${MANIFEST_LEASE_MS / 1_000} dd bs=64 count=1)" ]; do :; done`
+const WAIT = `if command -v bash; then bash --norc -c 'while read -t ${SECONDS}; do :; done'
+else while [ -n "$(timeout ${SECONDS} dd bs=64 count=1)" ]; do :; done; fi`
 
 export function startManifestGuard({ kind, path }: ManifestDirectory): ManifestGuard {
   // The watchdog runs in its own session, so that signals to the daemon's process group do not reach it.
@@ -37,7 +39,7 @@ export function startManifestGuard({ kind, path }: ManifestDirectory): ManifestG
     get isRunning() {
       return child.exit() === null && child.input?.writable === true
     },
-    renew: () => void child.input?.write('.'),
+    renew: () => void child.input?.write('.\n'),
     release: () => void child.input?.destroy(),
   }
 }

@@ -4,6 +4,7 @@
  * distribution's reconciler can take minutes.
  */
 
+import { isDeepStrictEqual } from 'node:util'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { type DistributionKind, isKubernetes, type KubernetesKind } from '../../../core/base/settings.ts'
 import type { Manifest } from '../../../core/kubernetes/settings.ts'
@@ -63,9 +64,13 @@ export class ManifestReconciler {
 
   apply(order: ManifestsOrder): void {
     if (this.#loop.stopped.aborted) return
+    const before = this.#order
+    const isGuarded = before !== null && this.#holds(before) && this.#guard?.isRunning === true
     this.#order = order
-    for (const { sha256 } of order.planned) this.#options.content.withhold(sha256)
     if (order.due.length > 0) this.#guard?.renew()
+    // A timely renewal of the lease changes no file.
+    if (isGuarded && this.#holds(order) && isDeepStrictEqual({ ...before, until: order.until }, order)) return
+    for (const { sha256 } of order.planned) this.#options.content.withhold(sha256)
     this.#loop.wake()
   }
 
