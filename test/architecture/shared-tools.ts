@@ -16,6 +16,7 @@ const RULES: readonly Rule[] = [
     pattern: /(?:from |import\()'(?:execa|node:child_process)'/g,
     message: 'run programs with runProgram',
     exceptions: {
+      'host/base/resident-shell.ts': 'implements ResidentShell',
       'host/base/run-program.ts': 'implements runProgram and streamProgram',
       'host/base/start-program.ts': 'implements startProgram',
     },

@@ -2,6 +2,7 @@
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { KubernetesKind } from '../../../core/base/settings.ts'
+import { ResidentShell } from '../../base/resident-shell.ts'
 import { runProgram } from '../../base/run-program.ts'
 import type { KubernetesPaths } from '../kubernetes/paths.ts'
 import { serviceFailed } from '../kubernetes/problems/kubernetes-problems.ts'
@@ -17,6 +18,8 @@ import { systemdCommand, systemdUnit, type UnitSettings, unitSettings } from './
  */
 const DROP_INS = 'run/systemd/system'
 const LAST_NAME = 'zz-muster.conf'
+
+const shell = new ResidentShell()
 
 export function systemd(paths: KubernetesPaths, root: string): InitSystem {
   const { program } = paths
@@ -46,13 +49,8 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
     dropIn: (launch) => ({ path: dropIn(launch.role), text: systemdCommand(placed(launch)) }),
     reload: () => systemctl(kind, 'daemon-reload'),
     async status(role) {
-      const { stdout } = await runProgram(
-        'systemctl',
-        ['show', unit(role), `--property=${PROPERTIES.join()}`],
-        {
-          timeoutMs: TOOL_MS,
-        },
-      )
+      const args = ['show', unit(role), `--property=${PROPERTIES.join()}`]
+      const { stdout } = await shell.run('systemctl', args, { ...process.env }, TOOL_MS)
       return parseShow(stdout)
     },
     // Use --no-block, because systemd would otherwise wait until the server is ready.

@@ -1,5 +1,6 @@
 /** Runs `ip` or `wg`. Keys are passed on standard input, so that no secret appears in a command line. */
 
+import { ResidentShell } from '../../base/resident-shell.ts'
 import { type ProgramOutcome, runProgram } from '../../base/run-program.ts'
 import { likelyDenial } from '../../base/security-policy.ts'
 import { deniedByPolicy, type MeshError, notPermitted, toolFailed, toolMissing } from './mesh-problems.ts'
@@ -12,6 +13,8 @@ export const toolEnvironment = (): Record<string, string> => ({
   PATH: process.env.PATH ?? '/usr/sbin:/usr/bin:/sbin:/bin',
   LC_ALL: 'C',
 })
+
+const shell = new ResidentShell()
 
 /**
  * Runs `ip` or `wg`. Never log the output, because `wg show … dump` prints the private key.
@@ -29,13 +32,15 @@ export async function runNetworkTool(
     killSignal: 'SIGKILL',
   } as const
   const result =
-    stdin !== undefined && 'secret' in stdin
-      ? await runProgram('/bin/sh', ['-c', PIPE_SECRET, tool, ...args], {
-          ...options,
-          input: stdin.secret,
-          killDescendants: true,
-        })
-      : await runProgram(tool, args, { ...options, input: stdin?.text })
+    stdin === undefined
+      ? await shell.run(tool, args, options.env, TOOL_TIMEOUT_MS)
+      : 'secret' in stdin
+        ? await runProgram('/bin/sh', ['-c', PIPE_SECRET, tool, ...args], {
+            ...options,
+            input: stdin.secret,
+            killDescendants: true,
+          })
+        : await runProgram(tool, args, { ...options, input: stdin.text })
   if (result.errno === 'ENOENT') throw toolMissing(tool)
   if (result.errno === 'EACCES') throw permissionError(tool, tool, result.errno)
   const what = `${tool} ${args.slice(0, 3).join(' ')}`.trim()

@@ -1,0 +1,111 @@
+/**
+ * Runs frequent, short programs from a long-running shell. Node starts a program with `fork`, which copies the daemon's
+ * page tables and then faults on every page that the daemon writes. That costs far more than `wg show` itself.
+ */
+import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
+import { existsSync } from 'node:fs'
+import { Socket } from 'node:net'
+import { delimiter, resolve } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
+import { signalIfThere } from './processes.ts'
+import { type ProgramOutcome, runProgram } from './run-program.ts'
+
+/**
+ * Reads one argument per line, without interpreting it, and runs the command at an empty line. A NUL byte ends each
+ * output stream. The shell exits with the daemon, because its standard input closes.
+ */
+const SCRIPT = `while IFS= read -r word; do
+  if [ -n "$word" ]; then set -- "$@" "$word"; continue; fi
+  "$@" </dev/null; printf '\\000%s\\n' $?; printf '\\000' >&2; set --
+done`
+/** The shell's exit codes for a program that it could not start. */
+const NOT_STARTED = [126, 127]
+
+type Environment = Readonly<Record<string, string | undefined>>
+
+export class ResidentShell {
+  #running: { readonly shell: ChildProcessWithoutNullStreams; readonly env: Environment } | null = null
+  #isBusy = false
+
+  /** Runs a program that prints text, with only the variables of `env`. No call waits for another one. */
+  async run(
+    program: string,
+    args: readonly string[],
+    env: Environment,
+    timeoutMs: number,
+  ): Promise<ProgramOutcome> {
+    // Search the PATH here, because BusyBox' shell prefers its own `ip`.
+    const path = env.PATH?.split(delimiter)
+      .map((directory) => resolve(directory, program))
+      .find(existsSync)
+    const isPossible =
+      !this.#isBusy && path !== undefined && [path, ...args].every((word) => /^[ -~]+$/.test(word))
+    const shell = isPossible ? this.#shellWith(env) : null
+    const outcome = shell && (await this.#send(shell, `${[path, ...args].join('\n')}\n\n`, timeoutMs))
+    if (outcome !== null && !NOT_STARTED.includes(outcome.exitCode ?? 0)) return outcome
+    return await runProgram(program, args, { env, isEnvWhole: true, timeoutMs, killSignal: 'SIGKILL' })
+  }
+
+  #shellWith(env: Environment): ChildProcessWithoutNullStreams | null {
+    if (this.#running !== null && isDeepStrictEqual(this.#running.env, env)) return this.#running.shell
+    this.#running?.shell.stdin.end()
+    this.#running = null
+    try {
+      // In its own process group, the shell can be killed together with a program that hangs.
+      const shell = spawn('/bin/sh', ['-c', SCRIPT], { env, cwd: '/', detached: true })
+      const forget = (): void => {
+        if (this.#running?.shell === shell) this.#running = null
+      }
+      shell.on('error', forget).on('exit', forget).unref()
+      if (shell.pid === undefined) return null
+      for (const pipe of shell.stdio)
+        if (pipe instanceof Socket) pipe.setEncoding('utf8').on('error', forget).unref()
+      this.#running = { shell, env }
+      return shell
+    } catch {
+      // `runProgram` reports why no process can be started.
+      return null
+    }
+  }
+
+  /** Returns null if the shell has died. */
+  async #send(
+    shell: ChildProcessWithoutNullStreams,
+    lines: string,
+    timeoutMs: number,
+  ): Promise<ProgramOutcome | null> {
+    const ended = Promise.withResolvers<ProgramOutcome | null>()
+    const output = { stdout: '', stderr: '' }
+    for (const name of ['stdout', 'stderr'] as const)
+      shell[name].on('data', (text: string) => {
+        output[name] += text
+        const [stdout = '', code] = output.stdout.split('\0')
+        if (code?.endsWith('\n') && output.stderr.endsWith('\0'))
+          ended.resolve(outcomeOf(Number(code), stdout, output.stderr.slice(0, -1)))
+      })
+    const onClose = (): void => ended.resolve(null)
+    const timer = setTimeout(() => {
+      this.#running = null
+      if (shell.pid !== undefined) signalIfThere(-shell.pid, 'SIGKILL')
+      ended.resolve(outcomeOf(null, '', 'no answer in time'))
+    }, timeoutMs)
+    this.#isBusy = true
+    shell.once('close', onClose).stdin.write(lines)
+    const outcome = await ended.promise
+    clearTimeout(timer)
+    shell.off('close', onClose)
+    for (const pipe of [shell.stdout, shell.stderr]) pipe.removeAllListeners('data')
+    this.#isBusy = false
+    return outcome
+  }
+}
+
+const outcomeOf = (exitCode: number | null, stdout: string, stderr: string): ProgramOutcome => ({
+  ok: exitCode === 0,
+  exitCode,
+  stdout: stdout.replace(/\n$/, ''),
+  stderr: stderr.replace(/\n$/, ''),
+  isTimedOut: exitCode === null,
+  errno: null,
+  why: exitCode === 0 ? '' : stderr.trim() || `exit code ${exitCode}`,
+})

@@ -1,0 +1,34 @@
+import { expect, it } from 'vitest'
+import { ResidentShell } from '../../../src/host/base/resident-shell.ts'
+
+const shell = new ResidentShell()
+const run = (program: string, args: string[], timeoutMs = 20_000) =>
+  shell.run(program, args, { PATH: process.env.PATH }, timeoutMs)
+const parent = async (): Promise<number> => Number((await run('sh', ['-c', 'echo $PPID'])).stdout)
+
+it('one resident shell starts successive programs, and returns their output and exit code', async () => {
+  const first = await parent()
+  const outcome = await run('sh', ['-c', 'cat; echo out; echo err >&2; exit 3'])
+  expect(outcome).toMatchObject({ ok: false, exitCode: 3, stdout: 'out', stderr: 'err' })
+  expect(await parent()).toBe(first)
+  expect(first).not.toBe(process.pid)
+})
+
+it.for([' $(id) `id` \\ "; *', '', 'two\n\nlines'])(
+  'the resident shell passes %j on unchanged',
+  async (word) => {
+    expect((await run('printf', ['<%s>', word, 'end'])).stdout).toBe(`<${word}><end>`)
+  },
+)
+
+it('the resident shell reports missing and forbidden programs as runProgram does', async () => {
+  expect((await run('muster-missing', [])).errno).toBe('ENOENT')
+  expect((await run(import.meta.filename, [])).errno).toBe('EACCES')
+})
+
+it('a hanging program or a killed resident shell does not fail other calls', async () => {
+  const [hung, other] = await Promise.all([run('sleep', ['60'], 100), run('true', [])])
+  expect([hung.isTimedOut, other.ok]).toEqual([true, true])
+  process.kill(await parent(), 'SIGKILL')
+  expect((await run('echo', ['again'])).stdout).toBe('again')
+})
