@@ -116,7 +116,7 @@ function sourceAddressTo(address: string): Promise<string | null> {
       resolve(source)
     }
     socket.once('error', () => end(null))
-    socket.connect(ANY_PORT, address, () => end(socket.address().address))
+    socket.connect(ANY_PORT, address, (error?: Error) => end(error ? null : socket.address().address))
   })
 }
 

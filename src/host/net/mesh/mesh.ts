@@ -33,10 +33,9 @@ import {
 import type { TunnelNetwork } from './nat-traversal/peer-tunnel.ts'
 import { type IpLink, linkCommands, linkNamed } from './network-survey.ts'
 import { type NetworkTool, runNetworkTool } from './network-tools.ts'
-import { uplinksIn } from './path-mtu.ts'
 import type { NatTypeOf, RouteChange } from './peer-path.ts'
 import { PeerPaths } from './peer-paths.ts'
-import { type PodRoutes, podRoutesIn, readKernelRoutes } from './pod-routes.ts'
+import { type PodRoutes, podRoutesIn, readKernelRoutes, uplinksIn } from './pod-routes.ts'
 import { freeMeshRange } from './range-conflict.ts'
 import { addressesOutsideMesh, Roaming } from './roaming.ts'
 import { interfaceOrderKey, trafficOf, usablePeers } from './usable-peers.ts'
@@ -299,7 +298,7 @@ class MeshReconciler implements Mesh {
     const routes = readKernelRoutes()
     if (routes === this.#routes) return false
     this.#routes = routes
-    this.#uplinks = uplinksIn(routes)
+    this.#uplinks = JSON.stringify(uplinksIn(routes))
     const before = JSON.stringify([...this.#podRoutes])
     this.#podRoutes = podRoutesIn(routes, this.#name, cidr)
     return JSON.stringify([...this.#podRoutes]) !== before

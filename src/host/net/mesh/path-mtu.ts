@@ -8,7 +8,7 @@ import type { WriteLog } from '../../base/log/log.ts'
 import { isUdpRefused } from '../reachability.ts'
 import { MTU_DEFAULT, MTU_MIN } from './mesh-timing.ts'
 import { runNetworkTool } from './network-tools.ts'
-import { parseKernelRoutes, podRoutesIn, readKernelRoutes } from './pod-routes.ts'
+import { podRoutesIn, readKernelRoutes } from './pod-routes.ts'
 import { hostOfEndpoint } from './usable-peers.ts'
 
 /** The UDP discard port. Normally nothing listens there, so the peer's kernel replies "port unreachable". */
@@ -148,13 +148,6 @@ export class PathMtu {
       await runNetworkTool('ip', ['route', 'change', range, 'via', address, 'dev', name, ...size])
   }
 }
-
-export const uplinksIn = (table: string): string =>
-  parseKernelRoutes(table)
-    .flatMap(({ device, destination, gateway }) =>
-      destination === '00000000' ? [`${device} ${gateway}`] : [],
-    )
-    .join()
 
 const hasRoute = (table: string, name: string, address: string): boolean => {
   const destination = Buffer.from(address.split('.').map(Number).reverse()).toString('hex').toUpperCase()

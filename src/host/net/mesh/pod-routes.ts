@@ -55,10 +55,26 @@ function addressIn(hex: string): ipaddr.IPv4 | null {
   return new ipaddr.IPv4([...Buffer.from(hex, 'hex')].reverse())
 }
 
-/** Returns the IPv4 address of the default route's gateway, or null if there is none. */
-export function defaultGateway(): string | null {
-  const route = parseKernelRoutes(readKernelRoutes()).find(
-    ({ gateway, mask }) => isZero(mask) && !isZero(gateway),
-  )
-  return addressIn(route?.gateway ?? '')?.toString() ?? null
+interface Uplink {
+  readonly device: string
+  readonly gateway: string | null
+  /** False for the route 0.0.0.0/1, with which a full-tunnel VPN overrides the default route. */
+  readonly isDefault: boolean
 }
+
+/** Lists the routes to the internet, in the kernel's order of preference. */
+export const uplinksIn = (table: string): Uplink[] =>
+  parseKernelRoutes(table)
+    .filter(({ destination }) => destination === '00000000')
+    .map(({ device, gateway, mask }) => ({
+      device,
+      gateway: isZero(gateway) ? null : (addressIn(gateway)?.toString() ?? null),
+      isDefault: isZero(mask),
+    }))
+
+export const defaultRoutes = (): Uplink[] =>
+  uplinksIn(readKernelRoutes()).filter(({ isDefault }) => isDefault)
+
+/** Returns the IPv4 address of the default route's gateway, or null if there is none. */
+export const defaultGateway = (): string | null =>
+  defaultRoutes().find(({ gateway }) => gateway !== null)?.gateway ?? null

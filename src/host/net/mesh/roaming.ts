@@ -3,7 +3,7 @@
  * only from the next packet, and a machine that only answers requests may send none for a long time.
  */
 import type { IsClusterInternal } from '../p2p/addresses/cluster-internal.ts'
-import type { Interfaces } from '../p2p/addresses/interfaces.ts'
+import { type Interfaces, isPodInterface } from '../p2p/addresses/interfaces.ts'
 import { ROAMING_INTERVAL_MS } from './mesh-timing.ts'
 
 export class Roaming {
@@ -43,7 +43,7 @@ export const addressesOutsideMesh = (
   isInside: IsClusterInternal,
 ): string =>
   Object.entries(interfaces)
-    .flatMap(([other, entries = []]) => (other === name ? [] : entries))
+    .flatMap(([other, entries = []]) => (other === name || isPodInterface(other) ? [] : entries))
     .filter(({ internal, address }) => !internal && !address.startsWith('fe80:') && !isInside(address))
     .map(({ address }) => address)
     .sort()

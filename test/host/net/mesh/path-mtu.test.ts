@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { uplinksIn } from '../../../../src/host/net/mesh/path-mtu.ts'
+import { uplinksIn } from '../../../../src/host/net/mesh/pod-routes.ts'
 
 const HEAD = 'Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT'
 const line = (device: string, destination: string, gateway: string): string =>
@@ -10,6 +10,6 @@ const table = (...lines: readonly string[]): string => [HEAD, ...lines, ''].join
 
 it('uplink detection for path MTU probing notices a new default route, and ignores pod routes', () => {
   const uplinks = uplinksIn(table(CABLE, LAN))
-  expect(uplinksIn(table(MOBILE, LAN))).not.toBe(uplinks)
-  expect(uplinksIn(table(CABLE, LAN, line('cni0', '00002A0A', '00000000')))).toBe(uplinks)
+  expect(uplinksIn(table(MOBILE, LAN))).not.toEqual(uplinks)
+  expect(uplinksIn(table(CABLE, LAN, line('cni0', '00002A0A', '00000000')))).toEqual(uplinks)
 })

@@ -1,7 +1,7 @@
 /** Reads this machine's addresses and network interfaces for the configuration of k3s and k0s. */
 import { isIPv4 } from 'node:net'
 import { type NetworkInterfaceInfo, networkInterfaces } from 'node:os'
-import { parseKernelRoutes, readKernelRoutes } from '../../../net/mesh/pod-routes.ts'
+import { defaultRoutes } from '../../../net/mesh/pod-routes.ts'
 import { isInCidr } from '../../../net/p2p/addresses/addresses.ts'
 import {
   GUEST_NAT_ADDRESS,
@@ -43,7 +43,7 @@ export function readMachineNetwork(
   const machine = machineNetworkOf(
     address,
     networkInterfaces(),
-    defaultRouteInterface(),
+    defaultRoutes()[0]?.device ?? null,
     isTunnelDevice,
     memberAddresses,
   )
@@ -117,16 +117,4 @@ const hasHostPrefix = ({ cidr }: NetworkInterfaceInfo): boolean => cidr?.endsWit
 function mtuOf(name: string): number | null {
   const text = interfaceAttribute(name, 'mtu')
   return text === null ? null : Number(text)
-}
-
-/** Returns the default route's interface. The mask is checked to skip a full-tunnel VPN's 0.0.0.0/1 route. */
-function defaultRouteInterface(): string | null {
-  try {
-    const found = parseKernelRoutes(readKernelRoutes()).find(
-      ({ destination, mask }) => destination === '00000000' && mask === '00000000',
-    )
-    return found?.device ?? null
-  } catch {
-    return null
-  }
 }
