@@ -5,7 +5,7 @@ import { fullName, type NotSpread, WorkloadIndex } from '../../core/status/apps/
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import type { WriteLog } from '../../host/base/log/log.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
-import { leadsControlPlane, withOwnApi } from '../../host/distribution/control-plane.ts'
+import { leadsControlPlane, type OwnClient, ownClient } from '../../host/distribution/control-plane.ts'
 import type { KubernetesApi } from '../../host/distribution/kubernetes/api.ts'
 import { podPath } from '../../host/distribution/kubernetes/pods.ts'
 import { readWorkloads } from '../../host/observe/health/read-workloads.ts'
@@ -25,8 +25,20 @@ export function startSpreadingApps(context: FeatureContext, isWanted: () => bool
   let isPulling = false
   const mayAct = (): boolean => isWanted() && leadsControlPlane(context) && isCalm(status())
 
-  const runPass = async (api: KubernetesApi): Promise<void> => {
-    const index = new WorkloadIndex(await readWorkloads(api, false), members(), clock.now())
+  /** Uses watched lists only to find that there is nothing to do. Every action follows from a fresh read. */
+  const readIndex = async ({ api, watchedList }: OwnClient): Promise<WorkloadIndex> => {
+    if (!isPulling && state.crowded.size === 0) {
+      const index = new WorkloadIndex(await readWorkloads(api, false, watchedList), members(), clock.now())
+      const now = clock.monotonic()
+      const hasPull = nextPull(tried, index, true, now).action.kind !== 'none'
+      if (!hasPull && spreadApps(state, index, now).actions.length === 0) return index
+    }
+    return new WorkloadIndex(await readWorkloads(api, false), members(), clock.now())
+  }
+
+  const runPass = async (client: OwnClient): Promise<void> => {
+    const { api } = client
+    const index = await readIndex(client)
     // Stop tracking an image pre-pull after losing leadership. The next leader finds the pre-pull pod and deletes it.
     isPulling &&= leadsControlPlane(context)
     if (!leadsControlPlane(context)) return
@@ -47,7 +59,7 @@ export function startSpreadingApps(context: FeatureContext, isWanted: () => bool
     isCoalesced: true,
     async reconcile() {
       const began = clock.monotonic()
-      if (mayAct() || isPulling) await withOwnApi(context, runPass)
+      if (mayAct() || isPulling) await runPass(await ownClient(context))
       else state = { ...state, crowded: new Map() }
       const now = clock.monotonic()
       return Math.max(

@@ -1,10 +1,11 @@
 /** Serves the daemon's built-in peer RPCs and those of all features. */
 
+import { isDeepStrictEqual } from 'node:util'
 import { machineOutline, settingsAsFiles } from '../../config.ts'
 import type { NodeId } from '../../core/base/ids.ts'
 import { isServer } from '../../core/plan/plan.ts'
 import { DATA_AT_RISK } from '../../core/status/cluster-events.ts'
-import { BACKUP_PROBLEMS_MAX } from '../../core/status/health.ts'
+import { type AppHealth, BACKUP_PROBLEMS_MAX } from '../../core/status/health.ts'
 import { FILE_CALL } from '../api/daemon-requests.ts'
 import { STORE_CALL } from '../api/spread-manifests.ts'
 import { stackOf } from '../base/as-error.ts'
@@ -101,6 +102,16 @@ function diagnosticCalls(base: DaemonContext, { driver, distribution, mesh }: Pa
     replicatedVolumes: replicatedVolumesOf(features),
     settings: () => core.planned()?.settings.k3s ?? null,
   })
+  /** The last brief and full answers. Redacting an answer reads every credential file of k3s or k0s. */
+  const answers = new Map<boolean, Record<'apps' | 'redacted', readonly AppHealth[]>>()
+  const redactedApps = async (isBrief: boolean): Promise<readonly AppHealth[]> => {
+    const apps = await health.apps(isBrief)
+    const last = answers.get(isBrief)
+    if (last !== undefined && isDeepStrictEqual(last.apps, apps)) return last.redacted
+    const redacted = new Redactor(await secrets()).redactAll(apps)
+    answers.set(isBrief, { apps, redacted })
+    return redacted
+  }
   const checks = async (): Promise<CheckResult[]> => {
     const { cluster } = config.settings
     const names = CHECKS_WHILE_RUNNING.map(async (name) => {
@@ -115,9 +126,7 @@ function diagnosticCalls(base: DaemonContext, { driver, distribution, mesh }: Pa
       const atRisk = driver.status().problems.filter(({ code }) => DATA_AT_RISK.test(code))
       return [{ ...(await health.machine()), backupProblems: atRisk.slice(0, BACKUP_PROBLEMS_MAX) }]
     }),
-    handleCall(APPS_CALL, async ({ brief }) =>
-      new Redactor(await secrets()).redactAll(await health.apps(brief)),
-    ),
+    handleCall(APPS_CALL, ({ brief }) => redactedApps(brief)),
     handleCall(APP_WARNINGS_CALL, async () => [await health.appWarnings()]),
     handleCall(VOLUMES_CALL, () => health.volumes()),
     handleCall(MACHINE_FILE_CALL, () => machineOutline('/')),

@@ -6,6 +6,7 @@ import { type DistributionKind, isKubernetes } from '../../core/base/settings.ts
 import { isSpaceAlarm } from '../../core/plan/datastore-alarms.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { type ClientCredentials, connectKubernetes, type KubernetesApi } from './kubernetes/api.ts'
+import { type ListCollection, watchedLists } from './kubernetes/watched-lists.ts'
 
 export interface LocalControlPlane {
   distribution(): { readonly kind: DistributionKind; readonly index: number } | null
@@ -35,19 +36,31 @@ function serving({ distribution: planned, status }: LocalControlPlane): StatusDo
   return self.role === 'server' && self.stage === 'ready' && isServing ? seen : null
 }
 
-/** Calls `use` with a new administrator connection to the local API server, and closes the connection afterwards. */
-export async function withOwnApi<T>(
-  { kubeconfig }: Pick<LocalControlPlane, 'kubeconfig'>,
-  use: (api: KubernetesApi) => Promise<T>,
-): Promise<T> {
-  const { server, credentials } = parseKubeconfig(await kubeconfig())
-  const api = connectKubernetes(server, credentials)
-  try {
-    return await use(api)
-  } finally {
-    api.close()
-  }
+export interface OwnClient {
+  readonly kubeconfig: string
+  readonly api: KubernetesApi
+  readonly watchedList: ListCollection
 }
+let client: OwnClient | null = null
+
+/**
+ * Returns the administrator's client for the local API server. All components share its connections, so none may close
+ * it. New credentials replace the client, and the old connections close once they are unused.
+ */
+export async function ownClient(own: Pick<LocalControlPlane, 'kubeconfig'>): Promise<OwnClient> {
+  const kubeconfig = await own.kubeconfig()
+  if (client?.kubeconfig === kubeconfig) return client
+  const { server, credentials } = parseKubeconfig(kubeconfig)
+  const api = connectKubernetes(server, credentials)
+  client = { kubeconfig, api, watchedList: watchedLists(api) }
+  return client
+}
+
+/** Calls `use` with the API of {@link ownClient}. Every read reaches the API server. */
+export const withOwnApi = async <T>(
+  own: Pick<LocalControlPlane, 'kubeconfig'>,
+  use: (api: KubernetesApi) => Promise<T>,
+): Promise<T> => await use((await ownClient(own)).api)
 
 const base64 = z.base64().transform((text) => Buffer.from(text, 'base64').toString('utf8'))
 const kubeconfigSchema = z.object({

@@ -1,6 +1,7 @@
 /** Tests the controller and its Kubernetes client over real TLS. */
 
 import { describe, expect, it, type TestContext } from 'vitest'
+import * as z from 'zod'
 import { until } from '../../../lab/machines/until.ts'
 import type { Command, CommandAnswer } from '../../../src/core/plan/commands.ts'
 import type { HistoryEntry, StatusDocument, StatusRollout } from '../../../src/core/status/status.ts'
@@ -12,7 +13,7 @@ import {
   ROLLOUTS_PATH,
 } from '../../../src/features/rollout-resource/resource-definition.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
-import { parseKubeconfig } from '../../../src/host/distribution/control-plane.ts'
+import { ownClient, parseKubeconfig } from '../../../src/host/distribution/control-plane.ts'
 import { connectKubernetes } from '../../../src/host/distribution/kubernetes/api.ts'
 import type { CommandIssuer } from '../../../src/host/state/core-driver.ts'
 import { eventually } from '../../eventually.ts'
@@ -182,6 +183,24 @@ describe('a Kubernetes watch', () => {
     leaving.abort()
     expect(await last).toMatchObject({ done: true })
     expect(await Array.fromAsync(watch())).toEqual([])
+  })
+
+  it('keeps a list until an object changes or the watch breaks', async (test) => {
+    await using server = await ApiServerFake.start()
+    await listed(server, test)
+    const item = z.unknown()
+    const list = async () =>
+      (await ownClient({ kubeconfig: async () => server.kubeconfig() })).watchedList(ROLLOUTS_PATH, item)
+    expect(await list()).toBe(await list())
+    await create(server, 'second')
+    await expect.poll(list).toHaveLength(2)
+    const kept = await list()
+    await expect
+      .poll(() => {
+        server.breakWatches()
+        return list()
+      })
+      .not.toBe(kept)
   })
 
   it('ends if the connection breaks, the server refuses, or the version is too old', async (test) => {

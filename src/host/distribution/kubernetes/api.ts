@@ -56,15 +56,24 @@ export interface KubernetesApi {
    * Watches the collection at `path`, starting after `resourceVersion`. It never throws: it ends on an error, an idle
    * timeout or a close by the server. The caller then lists the collection again, which reports any lasting error.
    */
-  watch(path: string, resourceVersion: string, signal: AbortSignal): AsyncGenerator<WatchEvent, void>
+  watch(
+    path: string,
+    resourceVersion: string,
+    signal?: AbortSignal,
+    idleMs?: number,
+  ): AsyncGenerator<WatchEvent, void>
   close(): void
 }
+
+/** An unused connection is closed after this time. At 90 s the API server would close it, and could hit a request. */
+const UNUSED_MS = 75_000
 
 /** Creates an API client. Without `credentials`, the server's certificate is not verified, so send no secrets. */
 export function connectKubernetes(url: string, credentials: ClientCredentials | null): KubernetesApi {
   const agent = new Agent({
     keepAlive: true,
-    maxFreeSockets: 2,
+    maxFreeSockets: 8,
+    timeout: UNUSED_MS,
     minVersion: 'TLSv1.2',
     ...(credentials ?? { rejectUnauthorized: false }),
   })
@@ -96,8 +105,13 @@ export function connectKubernetes(url: string, credentials: ClientCredentials | 
     evict: (pod) => evictPod({ request }, pod),
     deleteNode: (name) => remove(nodePath(name)),
     delete: remove,
-    watch: (path, resourceVersion, signal) =>
-      watch(agent, `${url}${path}?${new URLSearchParams({ watch: 'true', resourceVersion })}`, signal),
+    watch: (path, resourceVersion, signal, idleMs = WATCH_IDLE_MS) =>
+      watch(
+        agent,
+        `${url}${path}?${new URLSearchParams({ watch: 'true', resourceVersion })}`,
+        signal,
+        idleMs,
+      ),
     close: () => agent.destroy(),
   }
 }
@@ -148,17 +162,23 @@ const WATCH_IDLE_MS = 30_000
 const watchEventSchema = z.object({ type: z.enum(['ADDED', 'MODIFIED', 'DELETED']), object: z.unknown() })
 type WatchEvent = z.infer<typeof watchEventSchema>
 
-async function* watch(agent: Agent, url: string, signal: AbortSignal): AsyncGenerator<WatchEvent, void> {
+async function* watch(
+  agent: Agent,
+  url: string,
+  signal: AbortSignal | undefined,
+  idleMs: number,
+): AsyncGenerator<WatchEvent, void> {
   const outgoing = get(url, {
     agent,
     signal,
-    timeout: WATCH_IDLE_MS,
+    timeout: REQUEST_MS,
     headers: { accept: 'application/json' },
   })
   outgoing.on('timeout', () => outgoing.destroy()).on('error', () => undefined)
   try {
     const [incoming] = (await once(outgoing, 'response')) as [IncomingMessage]
     if (incoming.statusCode !== 200) return
+    outgoing.setTimeout(idleMs)
     for await (const line of pipe(incoming, bounded, textLines)) yield parseResponse(watchEventSchema, line)
   } catch {
     // Ignore a failed watch. The caller then lists the objects again, and that request reports any lasting error.

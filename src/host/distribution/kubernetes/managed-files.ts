@@ -1,6 +1,7 @@
 /** Reads and writes the files that muster manages for k3s and k0s. A header line marks the files as generated. */
 
-import { readFile, rename, rm } from 'node:fs/promises'
+import { readFileSync } from 'node:fs'
+import { rename, rm } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { errorCode } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
@@ -37,7 +38,8 @@ export async function removeManagedFile(path: string, isOurs: (text: string) => 
 
 export async function readIfExists(path: string): Promise<string | null> {
   try {
-    return await readFile(path, 'utf8')
+    // Each poll reads dozens of small, cached files. An asynchronous read would wake another thread four times.
+    return readFileSync(path, 'utf8')
   } catch (error) {
     if (['ENOENT', 'ENOTDIR'].includes(errorCode(error) ?? '')) return null
     throw error

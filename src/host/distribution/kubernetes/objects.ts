@@ -37,22 +37,40 @@ const PAGE_ITEMS = 250
 /** The maximum number of pages in a list. It allows for 150,000 pods, the most that Kubernetes supports. */
 const PAGES_MAX = 600
 
-/** Lists all objects of a collection, page by page. `path` must not have a query string. */
-export async function listObjects<T>(
-  api: Requests,
-  path: string,
-  item: z.ZodType<T>,
-  { isRequired = false, limit = PAGE_ITEMS, ...selectors }: ListOptions = {},
-): Promise<T[]> {
-  const schema = z
+/** The page schema for each item schema. zod compiles a schema on its first use, which costs more than a short list. */
+const pageSchemas = new WeakMap<z.ZodType, z.ZodType>()
+
+const pageSchemaOf = <T>(item: z.ZodType<T>) =>
+  z
     .object({
-      metadata: z.object({ continue: z.string().nullish() }).nullish(),
+      metadata: pageMetadataSchema,
       items: z.array(item).nullish(),
     })
     .refine(
       ({ metadata, items }) => metadata !== undefined || items !== undefined,
       'the API server’s response is not a list',
     )
+const pageMetadataSchema = z
+  .object({ continue: z.string().nullish(), resourceVersion: z.string().nullish() })
+  .nullish()
+
+/** Lists all objects of a collection, page by page. `path` must not have a query string. */
+export const listObjects = async <T>(
+  api: Requests,
+  path: string,
+  item: z.ZodType<T>,
+  options?: ListOptions,
+): Promise<T[]> => (await listWithVersion(api, path, item, options)).items
+
+/** Like `listObjects`, but also returns the resource version at which a watch can continue. */
+export async function listWithVersion<T>(
+  api: Requests,
+  path: string,
+  item: z.ZodType<T>,
+  { isRequired = false, limit = PAGE_ITEMS, ...selectors }: ListOptions = {},
+): Promise<{ readonly items: T[]; readonly version: string | null }> {
+  const schema = (pageSchemas.get(item) ?? pageSchemaOf(item)) as ReturnType<typeof pageSchemaOf<T>>
+  pageSchemas.set(item, schema)
   const items: T[] = []
   const query = new URLSearchParams({ ...selectors, limit: String(limit) })
   for (let pages = 0; pages < PAGES_MAX; pages++) {
@@ -61,7 +79,7 @@ export async function listObjects<T>(
       ? parseResponse(schema, await api.request('GET', url))
       : await readObject(api, url, schema)
     for (const each of page?.items ?? []) items.push(each)
-    if (!page?.metadata?.continue) return items
+    if (!page?.metadata?.continue) return { items, version: page?.metadata?.resourceVersion || null }
     query.set('continue', page.metadata.continue)
   }
   throw new Error(`${path} has more than ${PAGES_MAX * limit} objects`)

@@ -1,16 +1,16 @@
 /** Reads client certificates and polls the embedded etcd, for both k3s and k0s. */
-import { readFile } from 'node:fs/promises'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import { urlOf } from '../etcd/arguments.ts'
 import type { EtcdClient, EtcdMember } from '../etcd/client.ts'
 import { ETCD_UNOBSERVED, type EtcdObservation, nodeOfMember, observeMembers } from '../etcd/observe.ts'
 import { type ClientCredentials, KubernetesApiError } from './api.ts'
+import { readIfExists } from './managed-files.ts'
 import { ETCD_CLIENT_PORT } from './paths.ts'
 
 export async function readCredentials(
   ...paths: readonly [ca: string, cert: string, key: string]
 ): Promise<ClientCredentials | null> {
-  const texts = await Promise.all(paths.map((path) => readFile(path, 'utf8').catch(() => null)))
+  const texts = await Promise.all(paths.map((path) => readIfExists(path).catch(() => null)))
   const [ca, cert, key] = texts
   return ca && cert && key ? { ca, cert, key } : null
 }

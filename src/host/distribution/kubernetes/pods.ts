@@ -1,4 +1,5 @@
 /** Lists, evicts and deletes pods. All code that removes a pod goes through this module. */
+import type * as z from 'zod'
 import { hasStatus, KubernetesApiError, nullOnStatus } from './api-error.ts'
 import { type ListOptions, listObjects, type ObjectName, pathOf, type Requests } from './objects.ts'
 import { type Pod, podSchema } from './schemas.ts'
@@ -9,15 +10,21 @@ export const podPath = (pod: ObjectName): string => pathOf('/api/v1', 'pods', po
 
 type PodListOptions = ListOptions & { readonly namespace?: string }
 
-/** Lists pods and converts each page as it arrives, so that a large list keeps only the results in memory. */
-export function mapPods<T>(api: Requests, options: PodListOptions, convert: (pod: Pod) => T): Promise<T[]> {
-  const { namespace, ...rest } = options
+function listAs<T>(
+  api: Requests,
+  { namespace, ...options }: PodListOptions,
+  item: z.ZodType<T>,
+): Promise<T[]> {
   const scope = namespace === undefined ? '' : `/namespaces/${encodeURIComponent(namespace)}`
-  return listObjects(api, `/api/v1${scope}/pods`, podSchema.transform(convert), rest)
+  return listObjects(api, `/api/v1${scope}/pods`, item, options)
 }
 
+/** Lists pods and converts each page as it arrives, so that a large list keeps only the results in memory. */
+export const mapPods = <T>(api: Requests, options: PodListOptions, convert: (pod: Pod) => T): Promise<T[]> =>
+  listAs(api, options, podSchema.transform(convert))
+
 export const listPods = (api: Requests, options: PodListOptions): Promise<Pod[]> =>
-  mapPods(api, options, (pod) => pod)
+  listAs(api, options, podSchema)
 
 /** Returns the pod's PersistentVolumeClaims as `namespace/name`. */
 export const claimsOf = ({ metadata, spec }: Pod): string[] =>

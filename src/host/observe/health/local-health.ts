@@ -15,9 +15,13 @@ import {
   type Workloads,
 } from '../../../core/status/apps/workloads.ts'
 import type { AppHealth, AppWarnings } from '../../../core/status/health.ts'
-import { type LocalControlPlane, runsControlPlane, withOwnApi } from '../../distribution/control-plane.ts'
+import {
+  type LocalControlPlane,
+  type OwnClient,
+  ownClient,
+  runsControlPlane,
+} from '../../distribution/control-plane.ts'
 import { KubernetesApiError } from '../../distribution/kubernetes/api.ts'
-import type { Requests } from '../../distribution/kubernetes/objects.ts'
 import type { ReadReplicatedVolumes } from '../../distribution/kubernetes/replicated-volumes.ts'
 import { PeerCallError } from '../../net/rpc/protocol.ts'
 import { APPS_MAX, type MachineHealthReport } from './health-poller.ts'
@@ -59,11 +63,17 @@ export function localHealth({
 }: LocalHealthOptions): LocalHealth {
   let cache: { readonly read: Promise<Workloads>; until: number } | null = null
 
+  const areAllReachable = (): boolean => !own.status().nodes.some(isUnreachableMember)
+  const readNow = (isBrief: boolean): Promise<Workloads> =>
+    withApi(own, ({ api, watchedList }) =>
+      readWorkloads(api, isBrief, areAllReachable() ? watchedList : undefined),
+    )
+
   const readAll = (): Promise<Workloads> => {
     const began = performance.now()
     if (cache !== null && began < cache.until) return cache.read
     const reading = {
-      read: withApi(own, (api) => readWorkloads(api, false)),
+      read: readNow(false),
       until: Number.POSITIVE_INFINITY,
     }
     const ended = (): void => {
@@ -79,8 +89,7 @@ export function localHealth({
   return {
     machine: async () => ({ ...(await machineHealth(directory)), backup: newestBackup() }),
     async apps(isBrief) {
-      const isQuiet = isBrief && !own.status().nodes.some(isUnreachableMember)
-      const read = await (isQuiet ? withApi(own, (api) => readWorkloads(api, true)) : readAll())
+      const read = await (isBrief && areAllReachable() ? readNow(true) : readAll())
       const index = indexOf(read)
       const apps = judgeApps(index, Date.now()).slice(0, APPS_MAX)
       if (isBrief) return apps
@@ -99,7 +108,7 @@ export function localHealth({
       }
     },
     async volumes() {
-      const [volumes, replicated, ages] = await withApi(own, (api) =>
+      const [volumes, replicated, ages] = await withApi(own, ({ api }) =>
         Promise.all([readVolumes(api), replicatedVolumes(api), volumeAges?.()]),
       )
       const saved = new Map(ages?.map(({ claim, at }) => [claim, at]))
@@ -116,11 +125,13 @@ export function localHealth({
   }
 }
 
-async function withApi<T>(own: LocalControlPlane, read: (api: Requests) => Promise<T>): Promise<T> {
+async function withApi<T>(own: LocalControlPlane, read: (client: OwnClient) => Promise<T>): Promise<T> {
   if (!runsControlPlane(own)) throw noKubernetes('the machine does not run the Kubernetes API')
-  return await withOwnApi(own, read).catch((error: unknown) => {
-    throw error instanceof KubernetesApiError ? noKubernetes(errorText(error)) : error
-  })
+  return await ownClient(own)
+    .then(read)
+    .catch((error: unknown) => {
+      throw error instanceof KubernetesApiError ? noKubernetes(errorText(error)) : error
+    })
 }
 
 const noKubernetes = (message: string): PeerCallError =>

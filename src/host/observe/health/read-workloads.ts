@@ -3,8 +3,8 @@
 import type { Volume } from '../../../core/status/apps/volumes.ts'
 import type { Placement, Workloads } from '../../../core/status/apps/workloads.ts'
 import { listObjects, type Requests } from '../../distribution/kubernetes/objects.ts'
-import { mapPods } from '../../distribution/kubernetes/pods.ts'
-import { eventSchema, leaseSchema } from '../../distribution/kubernetes/schemas.ts'
+import { eventSchema, leaseSchema, podSchema } from '../../distribution/kubernetes/schemas.ts'
+import type { ListCollection } from '../../distribution/kubernetes/watched-lists.ts'
 import {
   appNodeSchema,
   ingressClassSchema,
@@ -15,15 +15,29 @@ import {
   workloadSchema,
 } from './workload-schemas.ts'
 
-/** @param isBrief skips listing pods and nodes, unless some workload has no ready replica */
-export async function readWorkloads(api: Requests, isBrief: boolean): Promise<Workloads> {
+const deploymentSchema = workloadSchema('Deployment')
+const statefulSetSchema = workloadSchema('StatefulSet')
+const daemonSetSchema = workloadSchema('DaemonSet')
+const appPodSchema = podSchema.transform(toAppPod)
+const VOLUMES = '/api/v1/persistentvolumes'
+
+/**
+ * @param isBrief skips listing pods and nodes, unless some workload has no ready replica
+ * @param list reads the large collections, by default from the API server
+ */
+export async function readWorkloads(
+  api: Requests,
+  isBrief: boolean,
+  list: ListCollection = (path, item) => listObjects(api, path, item),
+): Promise<Workloads> {
   const readAt = Date.now()
   const [deployments, statefulSets, daemonSets, services, ingresses, classes] = await Promise.all([
-    listObjects(api, '/apis/apps/v1/deployments', workloadSchema('Deployment')),
-    listObjects(api, '/apis/apps/v1/statefulsets', workloadSchema('StatefulSet')),
-    listObjects(api, '/apis/apps/v1/daemonsets', workloadSchema('DaemonSet')),
-    listObjects(api, '/api/v1/services', serviceSchema),
-    listObjects(api, '/apis/networking.k8s.io/v1/ingresses', ingressSchema),
+    list('/apis/apps/v1/deployments', deploymentSchema),
+    list('/apis/apps/v1/statefulsets', statefulSetSchema),
+    list('/apis/apps/v1/daemonsets', daemonSetSchema),
+    list('/api/v1/services', serviceSchema),
+    list('/apis/networking.k8s.io/v1/ingresses', ingressSchema),
+    // Always ask the API server for this short list, so that the read fails if the server hangs or has no quorum.
     listObjects(api, '/apis/networking.k8s.io/v1/ingressclasses', ingressClassSchema),
   ])
   const workloads = [...deployments, ...statefulSets, ...daemonSets]
@@ -34,19 +48,19 @@ export async function readWorkloads(api: Requests, isBrief: boolean): Promise<Wo
     services,
     ingresses,
     classes,
-    placement: isEnough ? null : await readPlacement(api),
+    placement: isEnough ? null : await readPlacement(api, list),
   }
 }
 
 export const readVolumes = (api: Requests): Promise<Volume[]> =>
-  listObjects(api, '/api/v1/persistentvolumes', persistentVolumeSchema)
+  listObjects(api, VOLUMES, persistentVolumeSchema)
 
-async function readPlacement(api: Requests): Promise<Placement> {
+async function readPlacement(api: Requests, list: ListCollection): Promise<Placement> {
   const [pods, nodes, leases, volumes] = await Promise.all([
-    mapPods(api, {}, toAppPod),
-    listObjects(api, '/api/v1/nodes', appNodeSchema),
+    list('/api/v1/pods', appPodSchema),
+    list('/api/v1/nodes', appNodeSchema),
     listObjects(api, '/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases', leaseSchema),
-    readVolumes(api),
+    list(VOLUMES, persistentVolumeSchema),
   ])
   const renewed = new Map(leases.map(({ metadata, spec }) => [metadata.name, spec.renewTime]))
   const isWaiting = pods.some(({ machine, isRunning }) => machine !== null && !isRunning)
