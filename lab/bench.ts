@@ -5,7 +5,10 @@
 
 import { cpus, release } from 'node:os'
 import { flagsOf, runCommand, UsageError, wholeNumber } from '../sim/campaign/flags.ts'
-import { apps, cuts, faults, longhorn, move } from './bench/apps.ts'
+import { cutsInARow } from './bench/apps/cuts-in-a-row.ts'
+import { saveAndMove } from './bench/apps/move.ts'
+import { type RealParts, realParts, type Shop, withShop } from './bench/apps/shop.ts'
+import { shortFaults } from './bench/apps/short-faults.ts'
 import { failover } from './bench/failover.ts'
 import { type Figure, formatFigure, isMet, ratio, spread } from './bench/figure.ts'
 import { fleet } from './bench/fleet.ts'
@@ -14,41 +17,54 @@ import { idle } from './bench/idle.ts'
 import { k3sFormation } from './bench/k3s.ts'
 import { ready } from './bench/ready.ts'
 import type { Bench } from './bench/setting.ts'
-import { throughput } from './bench/throughput.ts'
+import { soak } from './bench/soak.ts'
 import { updates } from './bench/updates.ts'
 import { installMissing } from './machines/packages.ts'
 import { findProgram } from './machines/program.ts'
 import { cleanStale } from './machines/registry.ts'
 
-const BENCHES: Readonly<Record<string, (bench: Bench) => Promise<Figure[]>>> = {
+type Measure = (bench: Bench) => Promise<Figure[]>
+
+const withRealK3s =
+  (measure: (bench: Bench, parts: RealParts) => Promise<Figure[]>): Measure =>
+  async (bench) => {
+    const parts = realParts(process.env)
+    if (parts === null) {
+      bench.say('skipped, because it needs K3S_BIN and K3S_IMAGES')
+      return []
+    }
+    await installMissing('pods', bench.say)
+    return await measure(bench, parts)
+  }
+
+const inShop = (measure: (shop: Shop, bench: Bench) => Promise<Figure[]>): Measure =>
+  withRealK3s((bench, parts) => withShop(bench, parts, (shop) => measure(shop, bench)))
+
+const BENCHES: Readonly<Record<string, Measure>> = {
   ready,
   formation,
   failover,
-  idle,
-  throughput,
-  fleet,
-  k3s: k3sFormation,
-  apps,
-  cuts,
-  faults,
-  move,
-  longhorn,
+  idle: withRealK3s(idle),
+  k3s: (bench) => k3sFormation({ ...bench, runs: Math.ceil(bench.runs / 3) }),
+  cuts: inShop((shop, { runs, say }) => shop.open().then(() => cutsInARow(shop, runs, say))),
+  faults: inShop((shop, { say }) => shop.open().then(() => shortFaults(shop, say))),
+  move: inShop((shop, { say }) => shop.open().then(() => saveAndMove(shop, say))),
   updates,
+  soak: inShop(soak),
 }
-/** These run only if named: `updates` builds Debian twice, and `cuts` is part of `apps`. */
-const BY_NAME: ReadonlySet<string> = new Set(['cuts', 'updates'])
 
 const NAMES = Object.keys(BENCHES).join(', ')
-const USAGE = `usage: npm run bench -- [--only NAME] [--runs R] [--json]
+const USAGE = `usage: npm run bench -- [--only NAME] [--runs R] [--idle-seconds S] [--soak-minutes M] [--json]
 
-  --only NAME   one of ${NAMES}; may be given more than once
-  --runs R      runs of each, 1 to 100 (default 3; some take at least 5)
-  --json        one JSON document on standard output
+  --only NAME        one of ${NAMES};
+                     may be repeated (default: all but soak)
+  --runs R           runs of each, 1 to 100 (default 3; ready takes at least 5, and k3s a third)
+  --idle-seconds S   the length of each idle measurement (default 90)
+  --soak-minutes M   the length of the soak (default 120)
+  --json             one JSON document on standard output
 
 K3S_BIN=/path/to/k3s, or K0S_BIN with K0S_IMAGES, puts the real program under \`k3s\`.
-\`apps\`, \`faults\` and \`move\` need K3S_BIN, and the release's archive of images in K3S_IMAGES. With
-CloudNativePG's images there, and its packed chart in CNPG_CHART, \`apps\` measures PostgreSQL too.
-\`longhorn\` needs its images there, and LONGHORN_CHART.`
+idle, cuts, faults, move and soak need K3S_BIN, and the release's archive of images in K3S_IMAGES.`
 
 interface Options extends Omit<Bench, 'program' | 'say'> {
   readonly only: readonly string[]
@@ -59,14 +75,18 @@ function parseOptions(args: readonly string[]): Options {
   const values = flagsOf(args, {
     only: { type: 'string', multiple: true },
     runs: { type: 'string', default: '3' },
+    'idle-seconds': { type: 'string', default: '90' },
+    'soak-minutes': { type: 'string', default: '120' },
     json: { type: 'boolean', default: false },
   })
-  const only = values.only ?? Object.keys(BENCHES).filter((name) => !BY_NAME.has(name))
+  const only = values.only ?? Object.keys(BENCHES).filter((name) => name !== 'soak')
   const unknown = only.find((name) => !Object.hasOwn(BENCHES, name))
   if (unknown !== undefined) throw new UsageError(`--only ${unknown}: known are ${NAMES}`)
   return {
     only,
     runs: wholeNumber('runs', values.runs, 1, 100),
+    idleSeconds: wholeNumber('idle-seconds', values['idle-seconds'], 1, 3_600),
+    soakMinutes: wholeNumber('soak-minutes', values['soak-minutes'], 1, 10_000),
     json: values.json,
   }
 }
@@ -92,6 +112,7 @@ async function main(args: readonly string[]): Promise<number> {
   const program = await findProgram()
   const figures: Figure[] = []
   for (const name of options.only) {
+    say(`${name}, after ${Math.round(performance.now() / 1_000)} s`)
     const measured = await BENCHES[name]?.({ ...options, program, say })
     for (const figure of measured ?? []) {
       figures.push(figure)

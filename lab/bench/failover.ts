@@ -1,57 +1,92 @@
-/** Time from kill -9 of the leader until all survivors follow another one. */
-import { commonLeader, isReady, type LabView, leaderHost } from '../machines/view.ts'
-import type { Figure } from './figure.ts'
-import { type Bench, startAll, untilReady, withLab } from './setting.ts'
+/** Measures how fast this release and the previous one elect a leader, move the shared address and repair the mesh. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { MESH_INTERFACE } from '../../src/core/base/mesh-defaults.ts'
+import type { LabHost } from '../machines/host.ts'
+import { until } from '../machines/until.ts'
+import { commonLeader, leaderHost } from '../machines/view.ts'
+import { type Figure, inSeconds } from './figure.ts'
+import { type Bench, type Setting, startAll, untilReady, withLab, withPreviousRelease } from './setting.ts'
 
-/** With fewer, one split vote distorts the median. */
-const RUNS_MIN = 5
+const ADDRESS = '10.77.0.100'
 
-export async function failover(bench: Bench): Promise<Figure[]> {
-  const killed: number[] = []
-  const afterPowerCut: number[] = []
-  const runs = Math.max(RUNS_MIN, bench.runs)
-  await withLab(bench, 3, 'none', async (setting) => {
-    const { lab, watch } = setting
-    await startAll(setting)
-    await untilReady(setting)
-    for (let run = 1; run <= 2 * runs; run++) {
-      const isPowerCut = run > runs
-      bench.say(`leader ${isPowerCut ? 'without power' : 'killed'}, run ${((run - 1) % runs) + 1} of ${runs}`)
-      const leader = lab.hosts.find((host) => host.index === leaderHost(watch.view))
-      const id = leader === undefined ? null : (watch.view.get(leader.index)?.self.id ?? null)
-      if (leader === undefined || id === null) throw new Error('there is no leader to kill')
-      const survivors = (view: LabView): LabView =>
-        new Map([...view].filter(([index]) => index !== leader.index))
-      const at = performance.now()
-      await (isPowerCut ? lab.powerOff(leader) : leader.kill9())
-      await watch.until(
-        'another leader',
-        (view) => {
-          const now = commonLeader(survivors(view))
-          return now !== null && now !== id
-        },
-        60_000,
-      )
-      const samples = isPowerCut ? afterPowerCut : killed
-      samples.push((performance.now() - at) / 1_000)
-      if (isPowerCut) await lab.powerOn(leader)
-      await leader.startDaemon()
-      await watch.until('everyone ready again', (view) => isReady(view, lab.hosts.length), 60_000)
-    }
+/** Each function causes a fault, and returns the seconds until muster has handled it. */
+const FAULTS: Readonly<Record<string, (setting: Setting, run: number) => Promise<number>>> = {
+  'new leader after a kill': (setting) => loseLeader(setting, false),
+  'new leader after a power cut': (setting) => loseLeader(setting, true),
+  'address move after a power cut': loseHolder,
+  'repair of the mesh route': (setting, run) => breakMesh(setting, run, 'route flush dev'),
+  'repair of the mesh address': (setting, run) => breakMesh(setting, run, 'address flush dev'),
+}
+
+/** Both clusters run at the same time, because they mostly wait. */
+export const failover = (bench: Bench): Promise<Figure[]> =>
+  withPreviousRelease(async (program) => {
+    const both = await Promise.all([measure(bench, ''), measure({ ...bench, program }, ', previous release')])
+    return both.flat().sort((a, b) => a.name.localeCompare(b.name))
   })
-  return [
-    {
-      name: 'leader killed to a new leader',
-      unit: 's',
-      samples: killed,
-      target: { bound: 'below', value: 3 },
-    },
-    {
-      name: 'leader without power to a new leader',
-      unit: 's',
-      samples: afterPowerCut,
-      // The others detect this only by missing heartbeats, after an election timeout of 2.5 to 4 s.
-      target: null,
-    },
-  ]
+
+function measure(bench: Bench, suffix: string): Promise<Figure[]> {
+  const runFaults = async (setting: Setting): Promise<Figure[]> => {
+    const figures: Figure[] = []
+    await startAll(setting)
+    for (const [name, fault] of Object.entries(FAULTS)) {
+      const samples: number[] = []
+      for (let run = 0; run < bench.runs; run++) {
+        await untilReady(setting)
+        samples.push(await fault(setting, run))
+      }
+      bench.say(`${name}${suffix}: measured`)
+      figures.push(inSeconds(name + suffix, samples))
+    }
+    return figures
+  }
+  return withLab(bench, 3, 'none', runFaults, { more: { address: ADDRESS } })
+}
+
+async function secondsUntil(isHandled: () => unknown, fault: () => Promise<unknown>): Promise<number> {
+  const from = performance.now()
+  await fault()
+  await until('the fault is handled', isHandled, { everyMs: 25 })
+  return (performance.now() - from) / 1_000
+}
+
+const answers = (from: LabHost, address: string) => async (): Promise<boolean> =>
+  (await from.exec(['ping', '-c', '1', '-W', '0.1', address])).exitCode === 0
+
+async function loseLeader({ lab, watch }: Setting, isPowerCut: boolean): Promise<number> {
+  const leader = await until('a leader', () =>
+    lab.hosts.find(({ index }) => index === leaderHost(watch.view)),
+  )
+  const current = () => commonLeader(new Map([...watch.view].filter(([index]) => index !== leader.index)))
+  const before = current()
+  const hasChanged = (): boolean => ![null, before].includes(current())
+  const seconds = await secondsUntil(hasChanged, () => (isPowerCut ? lab.powerOff(leader) : leader.kill9()))
+  if (isPowerCut) await lab.powerOn(leader)
+  await leader.startDaemon()
+  return seconds
+}
+
+async function loseHolder({ lab, watch }: Setting): Promise<number> {
+  const isHolder = ({ name }: LabHost): boolean =>
+    watch.view.values().every(({ cluster }) => cluster.address?.holder === name)
+  const holder = await until('a holder', () => lab.hosts.find(isHolder))
+  const isUp = answers(lab.hosts.find((host) => host !== holder) ?? holder, ADDRESS)
+  await until('the address answers', isUp)
+  const seconds = await secondsUntil(isUp, () => lab.powerOff(holder))
+  await lab.powerOn(holder)
+  await holder.startDaemon()
+  return seconds
+}
+
+async function breakMesh({ lab, watch }: Setting, run: number, command: string): Promise<number> {
+  const [host, peer] = [lab.hosts[run % 3], lab.hosts[(run + 1) % 3]]
+  const address = host && watch.view.get(host.index)?.self.address
+  if (!host || !peer || !address) throw new Error('a machine has no mesh address')
+  // The daemon checks a quiet mesh less often, but a cluster with Kubernetes always has traffic.
+  peer.spawn(['ping', '-i', '0.2', '-w', '8', address])
+  await until('the mesh works', answers(peer, address))
+  await sleep(3_000 + 1_000 * Math.random())
+  return await secondsUntil(answers(peer, address), () =>
+    host.exec(['ip', ...command.split(' '), MESH_INTERFACE]),
+  )
 }

@@ -8,12 +8,15 @@ export interface Figure {
   readonly target: { readonly bound: 'below' | 'at-least'; readonly value: number } | null
 }
 
-export const inSeconds = (name: string, samples: readonly number[], below?: number): Figure => ({
+export const figureOf = (name: string, unit: string, samples: readonly number[], below?: number): Figure => ({
   name,
-  unit: 's',
+  unit,
   samples,
   target: below === undefined ? null : { bound: 'below', value: below },
 })
+
+export const inSeconds = (name: string, samples: readonly number[], below?: number): Figure =>
+  figureOf(name, 's', samples, below)
 
 export interface Spread {
   readonly min: number

@@ -1,146 +1,103 @@
-/** Cost of an idle cluster of ten: network, CPU and memory. */
+/** Measures idle servers with the real k3s: first with the previous release, then with this one and more apps. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { InterfaceBytes, LabHost } from '../machines/host.ts'
-import { DISK_PATH } from '../machines/lab-machine.ts'
-import { leaderHost } from '../machines/view.ts'
-import type { Figure } from './figure.ts'
-import { cpuSeconds, type Memory, memory } from './process-cost.ts'
-import { type Bench, startAll, untilReady, withLab } from './setting.ts'
+import * as z from 'zod'
+import { EXAMPLE_APP } from '../k3s/with-add-ons.ts'
+import { ADMINS, callAs } from '../kubernetes/administrator.ts'
+import type { LabHost } from '../machines/host.ts'
+import { bringRelease } from '../machines/released.ts'
+import { eventually, onePod, type RealParts, type Shop, withShop } from './apps/shop.ts'
+import { type Figure, figureOf } from './figure.ts'
+import { cpuSeconds, daemonProcesses, k3sProcess, residentMiB } from './process-cost.ts'
+import { type Bench, withPreviousRelease } from './setting.ts'
 
-const HOSTS = 10
-/** Long enough for the initial discovery to end, and for V8 to shrink the heap of an idle process. */
-const SETTLE_MS = 180_000
-/** Over a single minute, the CPU use of identical daemons differs by a factor of two. */
-const MEASURE_MS = 600_000
-/** Like the packages' service in /var/cache; empty at first. */
-const COMPILED = `${DISK_PATH}/compiled`
+/** The CPU use in per cent of one core, and the daemon's resident memory in MiB. */
+type Cost = Readonly<Record<'muster' | 'k3s' | 'wireguard' | 'memory', number>>
 
-/** kB (1,000 bytes) per second, and per cent of one core. */
-interface Cost extends Memory {
-  readonly sent: number
-  readonly received: number
-  readonly cpu: number
-}
+export const idle = (bench: Bench, parts: RealParts): Promise<Figure[]> =>
+  withPreviousRelease((program) =>
+    withShop({ program }, parts, async (shop) => {
+      await shop.apply('shop', EXAMPLE_APP)
+      await shop.apply('single', onePod('single'))
+      await shop.untilWell()
+      const before = await measure(shop, bench, 'previous release')
+      await shop.restartDaemons(bringRelease(shop.lab, bench))
+      const now = await measure(shop, bench, 'this release')
+      await addApps(shop, 2, 10)
+      const ten = await measure(shop, bench, '10 apps')
+      await addApps(shop, 10, 100)
+      const hundred = await measure(shop, bench, '100 apps')
+      const growth = hundred.map(({ muster }, i) => muster / (ten[i]?.muster ?? Number.NaN))
+      return [
+        ...figuresOf('idle, previous release', before),
+        ...figuresOf('idle', now, { ratio: 0.1, memory: 120 }),
+        figureOf('idle: CPU with 100 apps over 10 apps', '×', growth, 2),
+      ]
+    }),
+  )
 
-interface OwnCost extends Cost {
-  readonly isLeader: boolean
-  /** User-space WireGuard, per cent of one core; null where there is none. */
-  readonly wireguardCpu: number | null
-}
-
-export function idle(bench: Bench): Promise<Figure[]> {
-  return withLab(bench, HOSTS, 'none', async (setting) => {
-    const { lab, watch } = setting
-    await startAll(setting, lab.hosts, { env: { NODE_COMPILE_CACHE: COMPILED } })
-    await untilReady(setting)
-    const leader = leaderHost(watch.view)
-    // Polling would dominate the result.
-    watch.stop()
-    bench.say(`10 idle hosts: settling ${SETTLE_MS / 1_000} s, measuring ${MEASURE_MS / 1_000} s`)
-    await sleep(SETTLE_MS)
-    const ends = await Promise.all(lab.hosts.map((host) => ownCost(host, leader)))
-    await sleep(MEASURE_MS)
-    return ownFigures(await Promise.all(ends.map((end) => end())))
-  })
-}
-
-/** @returns a function that ends the measurement */
-async function costOf(host: LabHost, pid: number): Promise<() => Promise<Cost>> {
-  const [from, bytes, cpu] = [performance.now(), bytesOf(host), cpuSeconds(pid)]
-  return async () => {
-    const seconds = (performance.now() - from) / 1_000
-    const after = bytesOf(host)
-    return {
-      sent: (after.sent - bytes.sent) / 1_000 / seconds,
-      received: (after.received - bytes.received) / 1_000 / seconds,
-      cpu: ((cpuSeconds(pid) - cpu) / seconds) * 100,
-      ...memory(pid),
-    }
-  }
-}
-
-async function ownCost(host: LabHost, leader: number | null): Promise<() => Promise<OwnCost>> {
-  if (host.daemonPid === null) throw new Error(`${host.name} has no daemon`)
-  const [wireguard] = await host.processes('wireguard-go')
-  const end = await costOf(host, host.daemonPid)
-  const endBeside = wireguard === undefined ? null : await costOf(host, wireguard)
-  return async () => ({
-    ...(await end()),
-    isLeader: host.index === leader,
-    wireguardCpu: endBeside && (await endBeside()).cpu,
-  })
-}
-
-function bytesOf(host: LabHost): InterfaceBytes {
-  const bytes = host.bytes()
-  if (bytes === null) throw new Error(`${host.name} has no interface`)
-  return bytes
-}
-
-function ownFigures(costs: readonly OwnCost[]): Figure[] {
-  const followers = costs.filter((cost) => !cost.isLeader)
-  const leaders = costs.filter((cost) => cost.isLeader)
-  const wire = (of: readonly OwnCost[]): number[] => of.map((cost) => cost.sent + cost.received)
-  const wireguard = costs.flatMap((cost) => cost.wireguardCpu ?? [])
-  const below = (value: number) => ({ bound: 'below', value }) as const
+function figuresOf(
+  name: string,
+  costs: readonly Cost[],
+  below?: Record<'ratio' | 'memory', number>,
+): Figure[] {
+  const all = (key: keyof Cost): number[] => costs.map((cost) => cost[key])
+  const ratios = costs.map(({ muster, k3s }) => muster / k3s)
   return [
-    {
-      name: 'idle, N=10: sent and received, not the leader',
-      unit: 'kB/s',
-      samples: wire(followers),
-      target: below(1),
-    },
-    {
-      name: 'idle, N=10: of that, sent',
-      unit: 'kB/s',
-      samples: followers.map((cost) => cost.sent),
-      target: null,
-    },
-    {
-      name: 'idle, N=10: sent and received, the leader',
-      unit: 'kB/s',
-      samples: wire(leaders),
-      target: below(1 + 0.2 * HOSTS),
-    },
-    {
-      name: 'idle, N=10: of that, sent',
-      unit: 'kB/s',
-      samples: leaders.map((cost) => cost.sent),
-      target: null,
-    },
-    {
-      name: 'idle, N=10: CPU of a daemon',
-      unit: '% of a core',
-      samples: costs.map((cost) => cost.cpu),
-      target: below(0.3),
-    },
-    ...(wireguard.length === 0
-      ? []
-      : [
-          {
-            name: 'idle, N=10: CPU of wireguard-go beside it',
-            unit: '% of a core',
-            samples: wireguard,
-            target: null,
-          },
-        ]),
-    {
-      name: 'idle, N=10: RSS of a daemon',
-      unit: 'MiB',
-      samples: costs.map((cost) => cost.rss),
-      target: null,
-    },
-    {
-      name: 'idle, N=10: of that, not pages of node itself',
-      unit: 'MiB',
-      samples: costs.map((cost) => cost.own),
-      target: null,
-    },
-    {
-      name: 'idle, N=10: PSS of a daemon',
-      unit: 'MiB',
-      samples: costs.map((cost) => cost.proportional),
-      target: null,
-    },
+    ...(['muster', 'k3s', 'wireguard'] as const).map((key) =>
+      figureOf(`${name}: CPU of ${key}`, '% of a core', all(key)),
+    ),
+    figureOf(`${name}: CPU over k3s`, '×', ratios, below?.ratio),
+    figureOf(`${name}: memory`, 'MiB', all('memory'), below?.memory),
   ]
+}
+
+const measure = (shop: Shop, { idleSeconds, say }: Bench, name: string): Promise<Cost[]> =>
+  shop.withoutPolling(async () => {
+    // Let the daemon and k3s finish the work that the last change has caused.
+    await sleep(idleSeconds * 500)
+    const costs = await Promise.all(shop.servers.map((host) => costOf(host, idleSeconds)))
+    say(`idle, ${name}: ${JSON.stringify(costs).replaceAll(/(\.\d\d)\d+/g, '$1')}`)
+    return costs
+  })
+
+async function costOf(host: LabHost, seconds: number): Promise<Cost> {
+  const [k3s, wireguard] = [await k3sProcess(host), await host.processes('wireguard-go')]
+  const read = (): number[] => [
+    cpuSeconds(daemonProcesses(host, [k3s, ...wireguard]), 'with children'),
+    cpuSeconds([k3s], 'alone'),
+    cpuSeconds(wireguard, 'alone'),
+  ]
+  const before = read()
+  await sleep(seconds * 1_000)
+  const after = read()
+  const percent = (i: number): number => (100 * ((after[i] ?? 0) - (before[i] ?? 0))) / seconds
+  return { muster: percent(0), k3s: percent(1), wireguard: percent(2), memory: residentMiB(host) }
+}
+
+const PODS = '/api/v1/namespaces/default/pods'
+const Pods = z.object({ items: z.array(z.object({ metadata: z.object({ name: z.string() }) })) })
+const READY = { status: { phase: 'Running', conditions: [{ type: 'Ready', status: 'True' }] } }
+
+/** Adds apps with three pods each. The pods are ready in the API but never run, because they would overload the lab. */
+async function addApps(shop: Shop, from: number, to: number): Promise<void> {
+  const apps = Array.from({ length: to - from }, (_, i) =>
+    onePod(`app${from + i}`)
+      .replace('replicas: 1', 'replicas: 3')
+      .replace(/( +)containers:/, '$1schedulerName: none\n$&'),
+  )
+  await shop.kubectl(['create', '--validate=false', '-f', '-'], apps.join('---\n'))
+  const host = shop.serverCalled(shop.status().self.name)
+  let left = 3 * apps.length
+  await eventually('the new pods are ready', async () => {
+    const { items } = await shop.read(
+      `${PODS}?fieldSelector=spec.schedulerName=none,status.phase=Pending`,
+      Pods,
+    )
+    // curl expands the braces into one request for each pod.
+    const names = items.map(({ metadata }) => metadata.name)
+    if (names.length > 0) await callAs(host, ADMINS.k3s, 'PATCH', `${PODS}/{${names.join()}}/status`, READY)
+    left -= names.length
+    return left <= 0 && names.length === 0
+  })
+  await shop.untilWell()
 }

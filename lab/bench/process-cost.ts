@@ -1,28 +1,31 @@
-/** CPU and memory of a process, from /proc. */
+/** Reads the CPU time and memory of processes from /proc. */
 import { readFileSync } from 'node:fs'
+import { processStat } from '../../src/host/base/processes.ts'
+import type { LabHost } from '../machines/host.ts'
+import { childrenOf } from '../machines/lab-machine.ts'
 
 /** USER_HZ, which is 100 on all usual architectures. */
 const TICKS_PER_SECOND = 100
 
-export interface Memory {
-  /** Resident set, MiB. */
-  readonly rss: number
-  /** Written by the process itself (heaps, stacks), MiB. The rest is the node executable. */
-  readonly own: number
-  /** PSS, MiB: with a share of the pages that others use, too. */
-  readonly proportional: number
+/** Sums utime and stime (proc(5)). `with children` adds the time of the children that have exited. */
+export const cpuSeconds = (pids: readonly number[], scope: 'alone' | 'with children'): number =>
+  pids
+    .flatMap((pid) => processStat(pid).slice(11, scope === 'alone' ? 13 : 15))
+    .reduce((sum, ticks) => sum + Number(ticks) / TICKS_PER_SECOND, 0)
+
+/** Lists the daemon and its descendants, without the services in `except` and their descendants. */
+export function daemonProcesses({ daemonPid, name }: LabHost, except: readonly number[]): number[] {
+  if (daemonPid === null) throw new Error(`${name} has no daemon`)
+  const treeOf = (pid: number): number[] =>
+    except.includes(pid) ? [] : [pid, ...childrenOf(pid).flatMap(treeOf)]
+  return treeOf(daemonPid)
 }
 
-export function cpuSeconds(pid: number): number {
-  const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
-  const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
-  // proc(5): utime and stime, fields 14 and 15. The first here is field 3.
-  return (Number(fields[11]) + Number(fields[12])) / TICKS_PER_SECOND
+export async function k3sProcess(host: LabHost): Promise<number> {
+  const [pid, ...more] = await host.processes('k3s(-server)?')
+  if (pid === undefined || more.length > 0) throw new Error(`${host.name} does not run exactly one k3s`)
+  return pid
 }
 
-export function memory(pid: number): Memory {
-  const text = readFileSync(`/proc/${pid}/smaps_rollup`, 'utf8')
-  const mebibytes = (key: string): number =>
-    Number(new RegExp(`^${key}:\\s+([0-9]+) kB$`, 'm').exec(text)?.[1] ?? Number.NaN) / 1024
-  return { rss: mebibytes('Rss'), own: mebibytes('Anonymous'), proportional: mebibytes('Pss') }
-}
+export const residentMiB = ({ daemonPid }: LabHost): number =>
+  Number(/^Rss:\s+(\d+)/m.exec(readFileSync(`/proc/${daemonPid}/smaps_rollup`, 'utf8'))?.[1]) / 1024

@@ -1,26 +1,27 @@
 /** Labs for benchmarks. */
 
-import { basename } from 'node:path'
+import { rm } from 'node:fs/promises'
 import { isKubernetes } from '../../src/core/base/settings.ts'
 import { type ConfigurationOptions, configuration, newToken } from '../machines/configuration.ts'
 import type { StartOptions } from '../machines/host.ts'
-import { CONFIG_PATH, createLab, type Lab } from '../machines/lab.ts'
+import { createLab, type Lab } from '../machines/lab.ts'
 import type { MusterProgram } from '../machines/program.ts'
+import { RELEASE_BEFORE, release } from '../machines/released.ts'
 import { isReady } from '../machines/view.ts'
 import { StatusWatch } from '../machines/watch.ts'
 
 export interface Bench {
   readonly program: MusterProgram
   readonly runs: number
-  /** Prints a line to stderr. */
+  readonly idleSeconds: number
+  readonly soakMinutes: number
+  /** On stderr. */
   say(line: string): void
 }
 
 export interface Setting {
   readonly lab: Lab
   readonly watch: StatusWatch
-  /** Call it only before the daemons start. */
-  configure(options: Partial<ConfigurationOptions>): void
 }
 
 /** Calls `use` before any daemon starts. */
@@ -44,11 +45,7 @@ export async function withLab<T>(
   // Each poll costs both sides some milliseconds.
   const watch = new StatusWatch(() => lab.hosts, hosts > 5 || isKubernetes(distribution) ? 400 : 100)
   try {
-    return await use({
-      lab,
-      watch,
-      configure: (other) => lab.share(basename(CONFIG_PATH), configuration({ ...common, ...other })),
-    })
+    return await use({ lab, watch })
   } finally {
     watch.stop()
     await lab.destroy()
@@ -63,6 +60,11 @@ export async function startAll(
 ): Promise<void> {
   watch.start()
   for (const host of hosts) await host.startDaemon(options)
+}
+
+export async function withPreviousRelease<T>(use: (program: MusterProgram) => Promise<T>): Promise<T> {
+  const { program, directory } = await release(RELEASE_BEFORE)
+  return await use(program).finally(() => rm(directory, { recursive: true }))
 }
 
 export async function untilReady({ lab, watch }: Setting, timeoutMs = 120_000): Promise<number> {

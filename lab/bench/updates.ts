@@ -11,11 +11,9 @@ import { fileIn } from '../machines/real-program.ts'
 import { until } from '../machines/until.ts'
 import { SLOTS_SETTINGS, slotMachines } from '../slots/slot-machines.ts'
 import { makeSystem } from '../slots/system-image.ts'
-import { type Figure, inSeconds } from './figure.ts'
-import { memory } from './process-cost.ts'
+import { type Figure, figureOf } from './figure.ts'
 import { type Bench, type Setting, withLab } from './setting.ts'
 
-const LAN_MEGABITS = 1_000
 const INTO_SLOT =
   'mkdir -p /run/initramfs/cos-state/cOS && ln -s "$0" /run/initramfs/cos-state/cOS/active.img'
 
@@ -37,21 +35,11 @@ export async function updates(bench: Bench): Promise<Figure[]> {
         more: { os: SLOTS_SETTINGS, remote: {} },
       })
     const whole = await sent(null)
-    const rows = [
-      ['the whole system', whole, null],
-      ['a rebuild of the same day', await sent(today), 5],
-      ['another kernel and ten packages', await sent(older), 35],
-    ] as const
-    return rows.flatMap(([name, { mebibytes, seconds, peak }, percent]): Figure[] => [
-      {
-        name: `${name}: sent`,
-        unit: 'MiB',
-        samples: [mebibytes],
-        target: percent && { bound: 'below', value: Math.floor((whole.mebibytes * percent) / 100) },
-      },
-      inSeconds(`${name}: on a LAN`, [seconds], percent === null ? undefined : Math.round(whole.seconds)),
-      { name: `${name}: the daemon’s peak`, unit: 'MiB', samples: [peak], target: null },
-    ])
+    return [
+      figureOf('upload of the whole system', 'MiB', [whole]),
+      figureOf('upload of a rebuild of the same day', 'MiB', [await sent(today)], 0.05 * whole),
+      figureOf('upload of another kernel and ten packages', 'MiB', [await sent(older)], 0.35 * whole),
+    ]
   } finally {
     await rm(directory, { recursive: true, force: true })
   }
@@ -67,7 +55,7 @@ async function type(host: LabHost, line: string): Promise<string> {
 }
 
 /** @param slot the system that the machine has. Without one it gets the whole file, as 0.2.0 does. */
-async function send({ lab }: Setting, disk: string, slot: string | null) {
+async function send({ lab }: Setting, disk: string, slot: string | null): Promise<number> {
   const [member] = lab.hosts
   if (member === undefined) throw new Error('the lab has no machine')
   const laptop = await lab.addHost()
@@ -84,15 +72,7 @@ async function send({ lab }: Setting, disk: string, slot: string | null) {
     everyMs: 1_000,
   })
   await type(laptop, `context add shop ${member.address} --key ${DISK_PATH}/key.pem --yes`)
-  await lab.slow(lab.hosts, LAN_MEGABITS)
-  const sizes: number[] = []
-  using _sampling = setInterval(() => sizes.push(memory(member.daemonPid ?? 0).rss), 500)
-  const from = performance.now()
   await type(laptop, `--cluster shop upgrade ${disk} --dry-run --accept-downtime`)
   const { sent = 0, received = 0 } = laptop.bytes() ?? {}
-  return {
-    mebibytes: (sent + received) / 2 ** 20,
-    seconds: (performance.now() - from) / 1_000,
-    peak: Math.max(...sizes),
-  }
+  return (sent + received) / 2 ** 20
 }

@@ -65,7 +65,7 @@ async function bringPackages(source: string): Promise<void> {
     })
 }
 
-export function bringRelease(lab: Lab, { program }: Released): MusterProgram {
+export function bringRelease(lab: Lab, { program }: Pick<Released, 'program'>): MusterProgram {
   const directory = join(lab.directory, 'shared/released')
   mkdirSync(directory)
   return installProgram(program, directory, `${SHARED_PATH}/released`)

@@ -29,6 +29,7 @@ export class StatusWatch {
   }
 
   start(): void {
+    this.#stopped = false
     this.#startedAt = performance.now()
     for (const host of this.#hosts()) void this.#follow(host)
   }

@@ -1,18 +1,15 @@
 /**
- * Requests each site five times a second, each time over a new connection, and waits two seconds. At the
- * site `books` it writes a row to PostgreSQL instead, twice a second. It prints a line for each request, and ends
- * with its input.
+ * Requests each site five times a second, over a new connection and with a timeout of two seconds. Prints a line for
+ * each request, and exits when its input closes.
  *
  *     node client.ts ADDRESS SITE…
  */
-import { execFile } from 'node:child_process'
 import { get, type IncomingMessage } from 'node:http'
 import { text } from 'node:stream/consumers'
-import { promisify } from 'node:util'
 
 export interface Request {
   readonly site: string
-  /** The start in Unix milliseconds, which is also the number of the written row. */
+  /** When it began; milliseconds since 1970. */
   readonly at: number
   readonly tookMs: number
   /** Null if it succeeded. */
@@ -20,8 +17,6 @@ export interface Request {
 }
 
 const TIMEOUT_MS = 2_000
-/** /usr/bin/psql is a script that takes longer than the request. */
-const PSQL = '/usr/lib/postgresql/15/bin/psql'
 
 const [address = '', ...sites] = process.argv.slice(2)
 
@@ -39,21 +34,14 @@ async function read(site: string, at: number): Promise<void> {
   if (!page.includes(`the ${site}.`)) throw new Error(`${response.statusCode} ${page.slice(0, 40)}`)
 }
 
-async function write(row: number): Promise<void> {
-  const args = [`host=${address} user=app sslmode=disable`, '-c', `insert into sales values (${row})`]
-  await promisify(execFile)(PSQL, args, { timeout: TIMEOUT_MS }).catch(({ stderr }) => {
-    throw new Error(String(stderr).split('\n')[0]?.split(': ').at(-1) || 'timeout')
-  })
-}
-
 async function ask(site: string): Promise<void> {
   const at = Date.now()
-  const failure = await (site === 'books' ? write(at) : read(site, at)).then(
+  const failure = await read(site, at).then(
     () => null,
     (error: Error) => error.message,
   )
   console.log(JSON.stringify({ site, at, tookMs: Date.now() - at, failure } satisfies Request))
 }
 
-for (const site of sites) setInterval(() => ask(site), site === 'books' ? 500 : 200)
+for (const site of sites) setInterval(() => ask(site), 200)
 process.stdin.on('end', () => process.exit(0)).resume()

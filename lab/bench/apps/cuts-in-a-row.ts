@@ -1,22 +1,19 @@
 /** Power cuts that last until the apps answer again. Only muster moves a pod in between. */
 import { type Figure, inSeconds } from '../figure.ts'
 import { outageOf, rolesOf, type Say } from './outage.ts'
-import { operatorsMachine, primaryOf } from './postgres.ts'
 import { eventually, type Shop, SITES, TRAEFIK } from './shop.ts'
 
-const TARGETS = { shop: 15, single: 20, books: 30 } as const
+const TARGETS = { shop: 15, single: 20 } as const
 const QUIET_MS = 12_000
 
-/** With PostgreSQL each cut hits its primary, and otherwise each machine in turn. */
+/** Cuts the power of each machine in turn. */
 export async function cutsInARow(shop: Shop, count: number, say: Say): Promise<Figure[]> {
-  const sites = shop.sites.filter((site) => site !== 'till' && site !== 'ledger')
+  const sites = shop.sites.filter((site) => site !== 'till')
   const outages = new Map(sites.map((site) => [site, [] as number[]]))
   const spread: number[] = []
   for (let run = 0; run < count; run++) {
-    const hasBooks = sites.includes('books')
-    const host = hasBooks ? await primaryOf(shop) : shop.serverCalled(shop.servers[run % 3]?.name)
-    const operator = hasBooks && (await operatorsMachine(shop)) === host.name ? ', the operator' : ''
-    say(`power cut of ${host.name}, which has ${await rolesOf(shop, host)}${operator}`)
+    const host = shop.serverCalled(shop.servers[run % 3]?.name)
+    say(`power cut of ${host.name}, which has ${await rolesOf(shop, host)}`)
     const hasSingle = (await shop.machinesOf('app=single')).includes(host.name)
     const from = Date.now()
     await shop.lab.powerOff(host)

@@ -1,9 +1,8 @@
 /** Measures a fault's outage from the client's side, and lists the roles of the affected machine. */
 import * as z from 'zod'
 import type { LabHost } from '../../machines/host.ts'
-import type { Figure } from '../figure.ts'
 import type { Bench } from '../setting.ts'
-import { eventually, type Shop, SITES, type Site, TRAEFIK } from './shop.ts'
+import { type Shop, type Site, TRAEFIK } from './shop.ts'
 
 export type Say = Bench['say']
 
@@ -39,31 +38,12 @@ function reportOutages(shop: Shop, site: Site, from: number, say: Say): { first:
   return outages.map(({ first, last }) => ({ first: second(first), last: second(last) }))
 }
 
-/** @param read gives a line for each row */
-export async function rowsLost(shop: Shop, site: Site, read: () => Promise<string>): Promise<Figure[]> {
-  const confirmed = shop.requests.filter((one) => one.site === site && one.failure === null)
-  const stored = new Set((await eventually('the rows are read', read)).match(/\d+/g)?.map(Number))
-  const samples = [confirmed.filter(({ at }) => !stored.has(at)).length]
-  return [
-    {
-      name: `${SITES[site]}, confirmed rows lost`,
-      unit: `of ${confirmed.length}`,
-      samples,
-      target: { bound: 'below', value: 1 },
-    },
-  ]
-}
-
 const Lease = z.object({ spec: z.object({ holderIdentity: z.string() }) })
 
-/** The name of a machine, or of a pod. */
-export async function holderOf(
-  shop: Shop,
-  lease: string,
-  namespace = 'kube-system',
-): Promise<string | undefined> {
+/** Returns the name of the machine that holds a lease. */
+export async function holderOf(shop: Shop, lease: string): Promise<string | undefined> {
   const { spec } = await shop.read(
-    `/apis/coordination.k8s.io/v1/namespaces/${namespace}/leases/${lease}`,
+    `/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/${lease}`,
     Lease,
   )
   return spec.holderIdentity.split('_')[0]

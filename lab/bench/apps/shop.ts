@@ -1,6 +1,6 @@
 /** Three servers with the real k3s, the example app, one with a single replica, one with a volume, and a client at the shared address. */
 import { spawn } from 'node:child_process'
-import { chmodSync, constants } from 'node:fs'
+import { constants } from 'node:fs'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import * as z from 'zod'
@@ -8,6 +8,7 @@ import { EXAMPLE_APP, supplyAddOns, WITH_ADD_ONS } from '../../k3s/with-add-ons.
 import { ADMINS, callAs } from '../../kubernetes/administrator.ts'
 import type { LabHost } from '../../machines/host.ts'
 import type { Lab } from '../../machines/lab.ts'
+import type { MusterProgram } from '../../machines/program.ts'
 import { fileIn } from '../../machines/real-program.ts'
 import { until } from '../../machines/until.ts'
 import { isReady } from '../../machines/view.ts'
@@ -24,13 +25,11 @@ export const SITES = {
   shop: 'replicas',
   single: 'one pod',
   till: 'a volume',
-  books: 'PostgreSQL',
-  ledger: 'Longhorn',
 } as const
 export type Site = keyof typeof SITES
 
-/** The example's Ingress matches every host name that no other Ingress claims. */
-const onePod = (site: Site): string =>
+/** The example's Ingress takes every name that no other has. */
+export const onePod = (site: string): string =>
   EXAMPLE_APP.replaceAll(/(name|app): shop/g, `$1: ${site}`)
     .replace('the shop.', `the ${site}.`)
     .replace('replicas: 3', 'replicas: 1')
@@ -44,9 +43,6 @@ kind: PersistentVolumeClaim
 metadata: {name: till, namespace: default}
 spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 2Gi}}}
 `
-
-/** A machine that muster would power off or reboot makes this file instead. */
-export const POWER_OFF_FILE = '/run/off'
 
 export interface RealParts {
   readonly k3s: string
@@ -83,38 +79,32 @@ export class Shop {
   readonly requests: Request[] = []
   readonly sites: Site[] = []
   readonly lab: Lab
-  readonly #env: Readonly<Record<string, string>>
   readonly #setting: Setting
   readonly #parts: RealParts
-  #atBoot: ((host: LabHost) => Promise<void>) | null = null
 
   constructor(setting: Setting, parts: RealParts) {
     this.servers = [...setting.lab.hosts]
     this.lab = setting.lab
-    this.#env = { MUSTER_POWEROFF: this.lab.share('poweroff', `#!/bin/sh\n: >${POWER_OFF_FILE}\n`) }
-    chmodSync(join(this.lab.directory, 'shared/poweroff'), 0o755)
     this.#setting = setting
     this.#parts = parts
   }
 
   async start(): Promise<void> {
     await supplyAddOns(this.lab, this.#parts.images)
-    await startAll(this.#setting, this.servers, { env: this.#env })
+    await startAll(this.#setting)
     await this.#untilReady()
-  }
-
-  async open(): Promise<void> {
     await eventually('there are two Traefiks', async () => (await this.machinesOf(TRAEFIK)).length === 2)
-    await this.apply('shop', [EXAMPLE_APP, onePod('single'), TILL].join('---\n'))
-    await this.addCustomer(['shop', 'single', 'till'])
   }
 
-  async addCustomer(sites: readonly Site[], env: NodeJS.ProcessEnv = {}): Promise<void> {
+  /** Applies the apps and starts the client. */
+  async open(): Promise<void> {
+    await this.apply('shop', [EXAMPLE_APP, onePod('single'), TILL].join('---\n'))
+    const sites = ['shop', 'single', 'till'] as const
     const customer = await this.lab.addHost()
     this.lab.boostCpu(customer)
     const script = [process.execPath, join(import.meta.dirname, 'client.ts')]
     const [file, ...args] = customer.place.inside([...script, ADDRESS, ...sites])
-    const client = spawn(file, args, { stdio: ['pipe', 'pipe', 'inherit'], env: { ...process.env, ...env } })
+    const client = spawn(file, args, { stdio: ['pipe', 'pipe', 'inherit'] })
     createInterface(client.stdout).on('line', (line) => this.requests.push(JSON.parse(line)))
     this.sites.push(...sites)
     await this.untilWell()
@@ -159,16 +149,29 @@ export class Shop {
     )
   }
 
-  /** Also in the present one. */
-  async atEachBoot(prepare: (host: LabHost) => Promise<void>): Promise<void> {
-    this.#atBoot = prepare
-    for (const host of this.servers) await prepare(host)
+  /** Restarts all daemons, with `program` if it is given. k3s keeps running. */
+  async restartDaemons(
+    program: MusterProgram | null,
+    env: Readonly<Record<string, string>> = {},
+  ): Promise<void> {
+    for (const host of this.servers) {
+      await host.stop()
+      if (program !== null) host.install(program)
+      await host.startDaemon({ env })
+      await host.untilStatus('it is ready', ({ self }) => self.stage === 'ready')
+    }
+    await this.#untilReady()
+  }
+
+  /** Stops asking the daemons for their status, which costs more than all their idle work. */
+  withoutPolling<T>(measure: () => Promise<T>): Promise<T> {
+    this.#setting.watch.stop()
+    return measure().finally(() => this.#setting.watch.start())
   }
 
   async powerOn(host: LabHost): Promise<void> {
     await this.lab.powerOn(host)
-    await this.#atBoot?.(host)
-    await host.startDaemon({ env: this.#env })
+    await host.startDaemon()
   }
 
   /** Waits until all machines are ready and schedulable, all apps are healthy, and requests succeed. */
@@ -186,7 +189,7 @@ export class Shop {
       const nodes = JSON.stringify(await this.read('/api/v1/nodes', z.unknown()))
       return isHealthy && !nodes.includes('"taints"')
     })
-    await this.untilQuiet(Date.now(), 3_000)
+    if (this.sites.length > 0) await this.untilQuiet(Date.now(), 3_000)
   }
 
   failuresSince(site: Site, from: number): Request[] {

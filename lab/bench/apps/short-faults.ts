@@ -1,4 +1,4 @@
-/** Runs each temporary fault with and without failover, to show whether failover makes it worse. */
+/** Measures the downtime after a temporary fault of the machine that runs the apps, Traefik and the controllers. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { LabHost } from '../../machines/host.ts'
 import { type Figure, inSeconds } from '../figure.ts'
@@ -12,45 +12,36 @@ const WEB = ['shop', 'single', 'till'] as const
 export async function shortFaults(shop: Shop, say: Say): Promise<Figure[]> {
   const figures: Figure[] = []
   for (const kind of KINDS)
-    for (const seconds of SECONDS) figures.push(...(await bothWays(shop, kind, seconds, say)))
+    for (const seconds of SECONDS) figures.push(...(await measure(shop, kind, seconds, say)))
   return figures
 }
 
-async function bothWays(
+async function measure(
   shop: Shop,
   kind: (typeof KINDS)[number],
   seconds: number,
   say: Say,
 ): Promise<Figure[]> {
-  const figures: Figure[] = []
-  for (const after of ['never', '6s']) {
-    await eventually('the setting is applied', () =>
-      shop.muster('config', 'set', 'failover_after', after, '--yes'),
-    )
-    // That is the worst case: its k3s ends when it cannot renew their lease.
-    const host = await eventually('the controllers run', async () =>
-      shop.serverCalled(await holderOf(shop, 'kube-controller-manager')),
-    )
-    await placeAppsOn(shop, host)
-    const name = `${kind} of ${seconds} s, failover_after ${after}`
-    say(`${name}: ${host.name}, which has ${await rolesOf(shop, host)}`)
-    const { lab } = shop
-    const from = Date.now()
-    await (kind === 'power cut'
-      ? lab.powerOff(host)
-      : lab.cut(
-          [host],
-          lab.hosts.filter((other) => other !== host),
-        ))
-    await sleep(Math.max(0, from + 1_000 * seconds - Date.now()))
-    await (kind === 'power cut' ? shop.powerOn(host) : lab.heal())
-    await shop.untilQuiet(Date.now(), 10_000)
-    await shop.untilWell()
-    figures.push(
-      ...WEB.map((site) => inSeconds(`${SITES[site]}, ${name}`, [outageOf(shop, site, from, say)])),
-    )
-  }
-  return figures.sort((a, b) => a.name.localeCompare(b.name))
+  // That is the worst case: its k3s ends when it cannot renew their lease.
+  const host = await eventually('the controllers run', async () =>
+    shop.serverCalled(await holderOf(shop, 'kube-controller-manager')),
+  )
+  await placeAppsOn(shop, host)
+  const name = `${kind} of ${seconds} s`
+  say(`${name}: ${host.name}, which has ${await rolesOf(shop, host)}`)
+  const { lab } = shop
+  const from = Date.now()
+  await (kind === 'power cut'
+    ? lab.powerOff(host)
+    : lab.cut(
+        [host],
+        lab.hosts.filter((other) => other !== host),
+      ))
+  await sleep(Math.max(0, from + 1_000 * seconds - Date.now()))
+  await (kind === 'power cut' ? shop.powerOn(host) : lab.heal())
+  await shop.untilQuiet(Date.now(), 10_000)
+  await shop.untilWell()
+  return WEB.map((site) => inSeconds(`${SITES[site]}, ${name}`, [outageOf(shop, site, from, say)]))
 }
 
 async function placeAppsOn(shop: Shop, { name }: LabHost): Promise<void> {

@@ -1,41 +1,19 @@
-/** Measures the backup, restore and move of a volume with incompressible data. */
+/** Measures the backup and move of a volume with incompressible data. */
 import { callsDuring } from '../../volumes/calls-by-name.ts'
 import { type Figure, inSeconds } from '../figure.ts'
-import { outageOf, type Say, totalOutageOf } from './outage.ts'
+import { type Say, totalOutageOf } from './outage.ts'
 import type { Shop } from './shop.ts'
 
 const FILL =
-  'for n in $(busybox seq 500); do busybox dd if=/dev/urandom of=photo-$n bs=2000000 count=1 status=none; done'
+  'for n in $(busybox seq 1000); do busybox dd if=/dev/urandom of=photo-$n bs=2000000 count=1 status=none; done'
 const FILL_MS = 600_000
 const CHECKSUM = 'busybox cat photo-* | busybox md5sum'
 
 const inTill = (shop: Shop, script: string) =>
   shop.kubectl(['exec', 'deploy/till', '--', 'busybox', 'sh', '-ec', `cd /data; ${script}`], '', FILL_MS)
 
-export async function saveAndRestore(shop: Shop, runs: number, say: Say): Promise<Figure[]> {
-  const checksum = await inTill(shop, `${FILL}; ${CHECKSUM}`)
-  const slowest: number[] = []
-  for (let run = 0; run <= runs; run++) {
-    const from = Date.now()
-    say(await shop.muster('volume', 'save', 'till'))
-    const during = shop.requests.filter(({ site, at }) => site === 'till' && at >= from)
-    slowest.push(Math.max(...during.map(({ tookMs }) => tookMs)) / 1_000)
-  }
-  await inTill(shop, 'busybox rm photo-*')
-  const from = Date.now()
-  say(await shop.muster('volume', 'restore', 'till', '--yes'))
-  await shop.untilWell()
-  const seconds = outageOf(shop, 'till', from, say)
-  if ((await inTill(shop, `${CHECKSUM}; busybox rm photo-*`)) !== checksum)
-    throw new Error('the restored files differ')
-  return [
-    inSeconds('slowest request during a backup of 1 GB', slowest, 2),
-    inSeconds('restore of 1 GB, from the command to an answer', [seconds], 60),
-  ]
-}
-
 export async function saveAndMove(shop: Shop, say: Say): Promise<Figure[]> {
-  const checksum = await inTill(shop, `${FILL.replace('500', '1000')}; ${CHECKSUM}`)
+  const checksum = await inTill(shop, `${FILL}; ${CHECKSUM}`)
   const savedFrom = Date.now()
   const calls = await callsDuring(
     (...words) => shop.kubectl(words),
