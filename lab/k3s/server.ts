@@ -295,7 +295,7 @@ async function listen(state: K3sServerState): Promise<void> {
     requestCert: true,
     rejectUnauthorized: false,
   }
-  const server = createServer(options, (request, response) => {
+  const server = createServer({ ...options, keepAliveTimeout: 90_000 }, (request, response) => {
     const chunks: Buffer[] = []
     request.on('data', (chunk: Buffer) => chunks.push(chunk))
     request.on('end', async () => {
