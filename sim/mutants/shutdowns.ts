@@ -55,8 +55,8 @@ export const shutdownMutants: readonly Mutant[] = [
     seedKind: 'shutdowns',
     name: 'shutdown: the apps may take any time',
     file: '../features/shutdown/core/stages.ts',
-    from: "return leftMs <= 0 ? 'not all apps",
-    to: "return false ? 'not all apps",
+    from: 'if (leftMs > 0) return null',
+    to: 'return null',
   },
   {
     seedKind: 'shutdowns',
