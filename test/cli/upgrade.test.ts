@@ -152,23 +152,23 @@ nothing stands in the way of the upgrade
   })
 
   it.for<readonly [string, string[], string]>([
-    ['no digest', [ADDRESS], 'is not an image'],
+    ['a URL without a digest', [ADDRESS], 'is not an image'],
     ['a version of k3s', ['v1.34.1+k3s1'], '`muster k3s upgrade VERSION`'],
-    ['a digest that is none', [`${ADDRESS}@sha256:abc`], 'is not an image'],
+    ['a malformed digest', [`${ADDRESS}@sha256:abc`], 'is not an image'],
     [
-      'a container image beside another',
+      'a container image plus a second image',
       [IMAGE, 'docker://registry.example.org/os:v2'],
       'must be the only image',
     ],
-    ['words of a system’s own without saying so', ['dup'], 'ref:WORDS'],
-    ['kinds of machines for what is made already', [IMAGE, '--arch', 'arm64'], '--arch'],
-    ['a version without an end', [IMAGE, '--named', 'v'.repeat(257)], '--named'],
-    ['a deadline that is none', [IMAGE, '--health-deadline', 'soon'], 'not a duration'],
+    ['an OS-specific reference without `ref:`', ['dup'], 'ref:WORDS'],
+    ['--arch with a prebuilt image', [IMAGE, '--arch', 'arm64'], '--arch'],
+    ['an overlong version name', [IMAGE, '--named', 'v'.repeat(257)], '--named'],
+    ['a malformed deadline', [IMAGE, '--health-deadline', 'soon'], 'not a duration'],
     ['a deadline that is too short', [IMAGE, '--health-deadline', '1s'], '--health-deadline: '],
     ['too many canaries', [IMAGE, '--canary', '65'], '--canary: '],
-    ['a window that is none', [IMAGE, '--window', 'nights'], '--window: must be hours such as'],
+    ['a malformed window', [IMAGE, '--window', 'nights'], '--window: must be hours such as'],
     ['a window that never opens', [IMAGE, '--window', '02:00-02:00'], '--window: must not begin and end'],
-    ['a signature that is not there', [IMAGE, '--signature', '/nowhere'], 'cannot be read'],
+    ['a missing signature file', [IMAGE, '--signature', '/nowhere'], 'cannot be read'],
     [
       'fewer signatures than images',
       [IMAGE, `arm64=${IMAGE}`, '--signature', '/dev/null'],

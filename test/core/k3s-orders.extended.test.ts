@@ -250,7 +250,7 @@ describe('k3s agents', () => {
     expect(logged(agent, 'message.refused')).toHaveLength(before + 2)
   })
 
-  test('that inherit a name wait until the old Node is gone, and have their temporary Node deleted', async () => {
+  test('that take over a removed machine’s name wait until its Node is gone, and have their temporary Node deleted', async () => {
     const world = await running({ count: 5 })
     const [old, heir] = agentsOf(world)
     const leader = leaderOf(world)

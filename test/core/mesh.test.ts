@@ -9,7 +9,7 @@ async function order(): Promise<MeshOrder> {
   return defined(meshOrder(world.actor(0).state))
 }
 
-test('a member’s restart updates its session in the other members’ mesh configuration', async () => {
+test('a member’s restart updates its session ID in the other members’ mesh configuration', async () => {
   const world = await formed({ count: 3 })
   const [a, b] = [world.actor(0), world.actor(1)]
   const sessionOfB = () => meshOrder(a.state)?.peers.find(({ id }) => id === b.id)?.session

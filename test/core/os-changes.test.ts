@@ -38,7 +38,7 @@ const must = (plan: Plan | null): Plan => {
 }
 
 describe('in an OS rollout,', () => {
-  test('restarting a half-finished upgrade keeps the original previous Kubernetes version', async () => {
+  test('restarting a half-finished upgrade still remembers the Kubernetes version from before the first attempt', async () => {
     const { plan } = await setUp()
     const begin = (on: Plan, digest: string, before: string): Plan => ({
       ...on,
@@ -52,7 +52,7 @@ describe('in an OS rollout,', () => {
     expect(begin({ ...half, os: back }, 'good-1', 'v1.29').os?.before).toBe('v1.29')
   })
 
-  test('a rollback succeeds with any image except the rejected one, including an unknown image', async () => {
+  test('a machine counts as rolled back if it runs any image except the rejected one, even an unknown image', async () => {
     const { begun, apply, first } = await setUp()
     const back = steered(begun, 'rollback', {})
     if (typeof back === 'string') throw new Error(back)
@@ -77,7 +77,7 @@ describe('in an OS rollout,', () => {
     expect(apply(begun, { kind: 'reboot', node: leader.id }, first.id)).not.toBeNull()
   })
 
-  test('a successful reboot needs the target digest, the lock holder’s signature and the current lock number', async () => {
+  test('a reboot counts as successful only with the target digest, the lock holder’s signature and the current lock number', async () => {
     const { begun, apply, first, second, world } = await setUp()
     const held = must(apply(begun, { kind: 'reboot', node: first.id }))
     const fields = { node: first.id, attempt: held.acts, number: 1, digest: 'good-1', fault: null }

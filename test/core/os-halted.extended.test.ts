@@ -268,7 +268,7 @@ describe('in an OS rollout, a server without A/B slots', () => {
     ])
   })
 
-  test('is not shown as blocking an agent’s upgrade', async () => {
+  test('is not shown as delaying an agent’s upgrade', async () => {
     const world = await slotted({ count: 5 })
     const without = defined(followersOf(world)[0])
     world.tell(without, { kind: 'os', facts: null })

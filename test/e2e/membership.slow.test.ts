@@ -64,7 +64,7 @@ describe('in a cluster of three servers and an agent,', () => {
     const rest = hosts.filter((host) => host !== dead)
     const view = await untilView(
       rest,
-      'the agent serves in its place',
+      'the agent replaces the server',
       (seen) =>
         seen.size === 3 &&
         [...seen.values()].every(
@@ -92,7 +92,7 @@ describe('in a cluster of three servers and an agent,', () => {
     const by = others[0]
     const ordered = await by?.muster(['node', 'revoke', out.name, '--yes', '--why', 'stolen'])
     expect(ordered?.exitCode, ordered?.stderr).toBe(0)
-    await untilView(others, 'nobody knows it any more', (seen) =>
+    await untilView(others, 'no member lists the revoked node', (seen) =>
       [...seen.values()].every(({ nodes }) =>
         nodes.every(({ name, role }) => name !== out.name || role === 'pending'),
       ),
@@ -111,7 +111,7 @@ describe('in a cluster of three servers and an agent,', () => {
     await out.startDaemon()
     await untilView(
       hosts.filter((host) => host !== server(0)),
-      'it waits to be let in',
+      'it awaits admission',
       (seen) => {
         const id = seen.get(out.index)?.self.id
         return (

@@ -126,7 +126,7 @@ it('an interrupted layer download from a real registry resumes at its last byte'
   mkdirSync(place('broken'))
   writeFileSync(place(`broken/${layer.digest.slice(7)}.part`), bytes.subarray(0, 100))
   expect(readFileSync(await blobsIn('broken').file(layer))).toEqual(bytes)
-  await until('the registry says what it gave', () => / 206 /.test(readFileSync(place('log'), 'utf8')))
+  await until('the registry logs the download', () => / 206 /.test(readFileSync(place('log'), 'utf8')))
 })
 
 it('skopeo reads muster’s image archives, and muster reads skopeo’s', async () => {

@@ -121,7 +121,7 @@ describe('three machines with an external datastore', () => {
   itNeeds([], 'stay ready while one server is off, and let it rejoin', async () => {
     const [gone, ...rest] = atLeast(1, hosts)
     await cluster.lab.powerOff(gone)
-    await untilView(rest, 'it is seen to be gone', (view) =>
+    await untilView(rest, 'it is unreachable', (view) =>
       [...view.values()].every(({ nodes }) => nodes.some(({ alive }) => !alive)),
     )
     for (const host of rest) await machineOf(cluster, host).untilReady()

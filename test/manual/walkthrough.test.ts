@@ -241,7 +241,7 @@ it('a user who follows the manual applies an app, which answers at the shared ad
   await expectHealthy()
 })
 
-it('a user who follows the manual lists the deleted objects when an app is updated, and does not restart k3s', async () => {
+it('a user who follows the manual sees the deleted objects when an app is updated, and does not restart k3s', async () => {
   const starts = await k3sStarts()
   expect(await updateApp(rack2, 'new-prices')).toMatch(/offer[\s\S]*\[y\/N\]/)
   await expectHealthy()
@@ -249,7 +249,7 @@ it('a user who follows the manual lists the deleted objects when an app is updat
   expect(await k3sStarts()).toEqual(starts)
 })
 
-it('a user who follows the manual shows an app’s history and manifest, and rolls back its last update', async () => {
+it('a user who follows the manual views an app’s history and manifest, and rolls back its last update', async () => {
   await updateApp(rack2, 'typo')
   await soonShown(rack2, COMMANDS.appHistory, (output) => expect(output).toMatch(/^3 /m))
   expect(await shop.typeAsRoot(rack2, COMMANDS.showApp)).toContain('greeting: typo')

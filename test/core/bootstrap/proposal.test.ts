@@ -210,7 +210,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     expect(proposalError(stepOf(world, acceptor), { genesis, layers: [alone] })).toContain('proposes another')
   })
 
-  test('must follow from its promises, and have its secrets encrypted for exactly its servers', async () => {
+  test('is rejected unless it is consistent with its promises, and has secrets encrypted for exactly its servers', async () => {
     const { world, candidate, acceptor, message } = await caught()
     const first = defined(message.proposal.layers[0])
     const { layer } = signedAnew({ world, candidate })

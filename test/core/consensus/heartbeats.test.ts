@@ -61,7 +61,7 @@ test('leader heartbeats include only the nodes whose state changed', async () =>
   for (const nodes of views) expect(nodes.map(({ id }) => id)).toEqual([gone.id])
 })
 
-test('the last reported state of a node is neither used nor shown once the node is blocked', async () => {
+test('the last reported state of a node is neither used nor shown once a fatal problem blocks the node', async () => {
   const world = await formed({ count: 3 })
   world.pass(30_000)
   const [leader, [blocked, other]] = [leaderOf(world), followersOf(world)]

@@ -77,7 +77,7 @@ describe('a server whose disk was restored from an old copy', () => {
     expect(other.state.recall.entries.has(other.id)).toBe(false)
   })
 
-  test('still tells peers what they signed, because their disks may be stale too', async () => {
+  test('still reports to its peers what they last signed, so that they can detect their own stale disks', async () => {
     const { world, voter, copy } = await backup()
     const newest = planIn(voter)
     const other = defined(newest.signatures.find(({ node }) => node !== voter.id)?.node)

@@ -134,7 +134,7 @@ describe('the server that initialises the datastore', () => {
     expect(holderOf(world)).not.toBe(first)
   })
 
-  test('gets no deadline extension if it is blocked, even though it sends messages', async () => {
+  test('gets no deadline extension if a fatal problem blocks it, even though it sends messages', async () => {
     const { world, first } = await begun()
     // Simulate a stale disk: the node stops voting, but still requests plans.
     first.state.blocked = { code: 'state.restored', message: 'an old copy', hint: 'reset it' }
@@ -206,7 +206,7 @@ describe('a server with existing datastore data', () => {
     expect(planIn(world.actor(0)).plan.datastore.epoch).toBe(1)
   })
 
-  test('starts its datastore without a leader or quorum once the stale-disk check times out', async () => {
+  test('starts its datastore without a leader or quorum once the check for an outdated disk copy times out', async () => {
     const { world } = await begun()
     completeAll(world)
     for (const actor of world.actors) world.switchOff(actor)
@@ -235,7 +235,7 @@ describe('a server that joins the datastore', () => {
     expect(joiner.order?.kind === 'etcd' ? joiner.order.members.map(({ id }) => id) : []).toEqual([first.id])
   })
 
-  test('reports success only for the expected cluster ID, and reports again after a settings change', async () => {
+  test('reports its join as done only for the expected cluster ID, and reports again after a settings change', async () => {
     const { world, joiner } = await joining()
     world.drop = () => true
     const doneCount = (): number => logged(joiner, 'act.done').length

@@ -248,7 +248,7 @@ describe('an agent', () => {
     return { world, agent, leader, isServed }
   }
 
-  test('neither requests nor receives manifests until it is promoted to server', async () => {
+  test('neither requests nor receives Kubernetes manifests until it is promoted to server', async () => {
     const { world, agent, leader, isServed } = await withAgent()
     expect(ordersOf(agent).filter(({ isWanted }) => isWanted)).toEqual([])
     expect(orderOf(agent).settings.manifests).toBeUndefined()

@@ -113,7 +113,7 @@ describe('the first plan after a quorum recovery', () => {
     expect(goesOnWith({ act })).toBe(false)
   })
 
-  test('keeps the agents, and keeps a datastore initialisation only if its server survived', async () => {
+  test('keeps the agents, and keeps an unfinished datastore initialisation only if its server survived', async () => {
     const { left, gone } = await lostQuorum()
     const [agent, lost] = gone
     const base = planIn(left)

@@ -389,7 +389,7 @@ describe('a lost holder of the disruption lock', () => {
 })
 
 describe('an unannounced reboot', () => {
-  test('is detected unless the server itself held a disruption lock that allows downtime', async () => {
+  test('of a server is flagged, unless the server held a disruption lock that allows downtime', async () => {
     const { world, a, b } = await three()
     const isTold = (kind: 'join' | 'reset' | 'reboot' | 'upgrade', { id: node }: Actor): boolean => {
       world.drop = () => true

@@ -125,7 +125,7 @@ test('an agent’s overdue reboot is timed from its own rollout step, and report
   expect(told(world, leader, { history, os })).toEqual(['act.ghost'])
 })
 
-test('the start time of a disruption lock comes from its holder’s history entry', async () => {
+test('the status takes the start time of the disruption lock from its holder’s entry in the plan history', async () => {
   const world = await formed({ count: 3 })
   const { plan } = planIn(world.actor(0))
   const [node = world.actor(0).id, other = node] = plan.voters

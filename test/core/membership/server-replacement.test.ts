@@ -327,7 +327,7 @@ describe('the set of voting servers', () => {
     expect(answer.message).toContain('only 1 of 2 servers answer')
   })
 
-  test('cannot cancel the removal of a revoked server, or a removal under another lock number', async () => {
+  test('keeps a server’s removal going if the server is revoked, or if the cancellation names another disruption lock', async () => {
     const world = await formed({ count: 3, cluster: { servers: 3 } })
     const { plan } = planIn(leaderOf(world))
     const node = defined(plan.voters[0])

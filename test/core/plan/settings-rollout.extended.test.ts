@@ -375,7 +375,7 @@ describe('a k3s settings rollout', () => {
     for (const actor of world.actors) expect(orderOf(actor)).toMatchObject({ revision: 1, version: NEW })
   })
 
-  test('halts before changing any machine if a server cannot prepare, and a resume clears the reason', async () => {
+  test('halts before changing any machine if a server cannot prepare the change, and a resume clears the reason', async () => {
     const world = await running({ count: 5 })
     const [failed] = serversOf(world).filter((server) => server !== leaderOf(world))
     const problem = {

@@ -27,7 +27,7 @@ describe('removing a machine from the plan', () => {
     freed: null,
   })
 
-  test('evicts the oldest entry of a full list of departed members, but never a revoked member', () => {
+  test('drops the oldest entry if the list of former members is full, but never a revoked member', () => {
     const { datastore, leader, server, other: node } = here
     const leftAfter = (reasons: (i: number) => DepartedMember['why']): readonly NodeId[] | null => {
       const departed = Array.from({ length: DEPARTED_MAX }, (_, i) => gone(i, reasons(i)))
@@ -84,7 +84,7 @@ describe('a rollout step', () => {
   })
 })
 
-test('a rollout command must change the rollout’s state, and a rollback can restore only a snapshot that a current server holds', () => {
+test('a rollout command is rejected if it changes nothing, or if no current server has the snapshot that it would restore', () => {
   const { image, server: node, agent } = here
   const after = (changes: Parameters<PlanFixture['image']>[0], to: Parameters<typeof steered>[1]) =>
     steered(image(changes), to)

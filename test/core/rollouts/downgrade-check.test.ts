@@ -79,7 +79,7 @@ test.each([
   expect(downgradeIn({ ...UNNAMED, version: before }, { ...UNNAMED, version }, [before]) !== null).toBe(isOne)
 })
 
-test('omitting only the k3s version or only its download from the settings does not count as a downgrade', () => {
+test('omitting only the k3s version or only its download URL from the settings does not count as a downgrade', () => {
   for (const half of [{ version: null }, { artefacts: [] }])
     expect(downgradeIn(UPGRADED, { ...UPGRADED, ...half }, [NEW])).toBeNull()
 })

@@ -106,7 +106,7 @@ describe('the shared address', () => {
     expect(holders(world)).toEqual([holder])
   })
 
-  it('returns to a holder that recovers during the handover only after the others had time to take it', async () => {
+  it('is retaken by a server that released it and recovered only after the other servers had time to take it', async () => {
     const { world, holder } = await held()
     world.pass(3_000)
     const isDropped = () => orderOf(holder)?.hold === 'no'
