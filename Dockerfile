@@ -24,7 +24,7 @@ RUN apt-get update \
  && ln -s ../lib/muster.mjs /usr/local/bin/muster
 # The Node that package-lock.json pins.
 COPY --from=build /muster/dist/node /usr/local/bin/
-COPY --from=build /muster/dist/*.mjs /usr/local/lib/
+COPY --from=build /muster/dist/*.mjs /muster/dist/*.cjs /muster/dist/*.cache /usr/local/lib/
 
 FROM base AS compose
 RUN apt-get update \

@@ -1,73 +1,121 @@
 /**
- * `npm run bundle`: src/main.ts and all that it needs as a few files. Packages ship these, because Node strips no types below
- * node_modules. They also start faster than a thousand.
+ * `npm run bundle` packs src/main.ts and its imports into a few files. The packages ship these files, because Node strips
+ * no types below node_modules, and because they load much faster.
  *
- *     dist/muster.mjs            what is started; loads one of the next two
- *     dist/muster-daemon.mjs     `muster up`, and what else speaks with machines as they do
- *     dist/muster-command.mjs    all other verbs, which start faster without the daemon's code
- *     dist/muster-s3.mjs         AWS' official client, which only servers with a bucket for backups load
+ *     dist/muster.mjs            the entry point, which loads one of the next three
+ *     dist/muster-quick.cjs      `muster status`, `version` and `help`
+ *     dist/muster-daemon.cjs     `muster up`, and other code that uses the peer network
+ *     dist/muster-command.cjs    all other commands
+ *     dist/muster-*.cache        the compiled code of those three (load-bundle.ts)
+ *     dist/muster-s3.mjs         the AWS client, which only servers with a backup bucket load
  *
- * Each is whole. A daemon may run on for days after its files were replaced, and must find nothing missing then.
+ * The bundles share no chunks, because a daemon may run for days after its files were replaced. It then loads the S3
+ * bundle of another release, so the name and the exports of that bundle must not change.
  */
-import { mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
+import { execFileSync } from 'node:child_process'
+import { globSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { type BuildOptions, build, type Metafile, type Plugin } from 'esbuild'
+import type * as Cli from '../src/cli/command.ts'
 import { NODE_OPTIONS } from '../src/tools/system/node-options.ts'
 import { commitOf } from './commit.ts'
 import { licencesOf } from './licences.ts'
+import { cacheOf, loadBundle, WRAPPER } from './load-bundle.ts'
 
 export const ROOT = join(import.meta.dirname, '..')
 const inDist = (name: string): string => join(ROOT, 'dist', name)
 export const BUNDLE = inDist('muster.mjs')
-const DAEMON_BUNDLE = inDist('muster-daemon.mjs')
-const COMMAND_BUNDLE = inDist('muster-command.mjs')
+const DAEMON_BUNDLE = inDist('muster-daemon.cjs')
+const COMMAND_BUNDLE = inDist('muster-command.cjs')
+const QUICK_BUNDLE = inDist('muster-quick.cjs')
 const S3_BUNDLE = inDist('muster-s3.mjs')
-const BUNDLES: readonly string[] = [BUNDLE, DAEMON_BUNDLE, COMMAND_BUNDLE, S3_BUNDLE]
+/** In build order: the quick bundle gets its list of commands from the command bundle. */
+const BUNDLES: readonly string[] = [DAEMON_BUNDLE, COMMAND_BUNDLE, QUICK_BUNDLE, S3_BUNDLE, BUNDLE]
+const isCached = (file: string): boolean => file.endsWith('.cjs')
 /** Licences of all packages in the bundles. */
 const LICENCES = inDist('THIRD-PARTY-LICENCES.txt')
 
 /** Which bundle has these files of src. The others load it from beside themselves. */
 const PLACES: Readonly<Record<string, string>> = {
   'src/cli/daemon.ts': DAEMON_BUNDLE,
-  'src/host/daemon.ts': DAEMON_BUNDLE,
+  'src/cli/run-daemon.ts': DAEMON_BUNDLE,
   'src/tools/pxe/members.ts': DAEMON_BUNDLE,
   'src/cli/command.ts': COMMAND_BUNDLE,
+  'src/cli/quick.ts': QUICK_BUNDLE,
   'src/features/backups/s3-client.ts': S3_BUNDLE,
 }
 
 const apart = (own: string): Plugin => ({
   name: 'apart',
-  setup: ({ onResolve }) =>
-    onResolve({ filter: /^\..*\.ts$/ }, ({ path, resolveDir }) => {
+  setup: ({ onResolve, onLoad }) => {
+    const names = Object.keys(PLACES).map((source) => basename(source))
+    onResolve({ filter: new RegExp(`/(${names.join('|')})$`) }, ({ path, resolveDir }) => {
       const place = PLACES[join(resolveDir, path).slice(ROOT.length + 1)]
-      return place === undefined || place === own ? null : { path: `./${basename(place)}`, external: true }
-    }),
+      if (place === undefined || place === own) return null
+      return isCached(place)
+        ? { path: basename(place), namespace: 'bundle' }
+        : { path: `./${basename(place)}`, external: true }
+    })
+    onLoad({ filter: /./, namespace: 'bundle' }, ({ path }) => ({
+      contents: `module.exports = require('./load-bundle.ts').loadBundle('${path}')`,
+      resolveDir: import.meta.dirname,
+    }))
+  },
 })
 
-/** Files of config that the command needs: beside the sources, and texts in the bundle. */
-const TEXTS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
-  'src/tools/disk-images/grub-config.ts': { GRUB_CONFIG: 'config/grub.cfg' },
-  'src/tools/pxe/texts.ts': {
-    INSTALLER: 'config/installer/init.sh',
-    INSTALLER_GRUB: 'config/installer/grub.cfg',
-  },
+const textOf = (file: string): string => readFileSync(join(ROOT, file), 'utf8')
+
+/** The modules whose exports are computed at build time. */
+const CONSTANTS: Readonly<Record<string, () => object | Promise<object>>> = {
+  'src/tools/disk-images/grub-config.ts': () => ({ GRUB_CONFIG: textOf('config/grub.cfg') }),
+  'src/tools/pxe/texts.ts': () => ({
+    INSTALLER: textOf('config/installer/init.sh'),
+    INSTALLER_GRUB: textOf('config/installer/grub.cfg'),
+  }),
+  'src/cli/overview.ts': async () => ({
+    OVERVIEW: await (loadBundle(COMMAND_BUNDLE) as typeof Cli).listCommands(),
+  }),
 }
 const inlined: Plugin = {
   name: 'inlined',
-  setup: ({ onLoad }) =>
-    onLoad({ filter: /\/(disk-images\/grub-config|pxe\/texts)\.ts$/ }, ({ path }) => ({
-      contents: Object.entries(TEXTS[path.slice(ROOT.length + 1)] ?? {})
-        .map(
-          ([name, file]) =>
-            `export const ${name} = ${JSON.stringify(readFileSync(join(ROOT, file), 'utf8'))}`,
-        )
-        .join('\n'),
-    })),
+  setup: ({ onLoad }) => {
+    for (const [source, compute] of Object.entries(CONSTANTS))
+      onLoad({ filter: new RegExp(`/${source}$`) }, async () => ({
+        contents: Object.entries(await compute())
+          .map(([name, value]) => `export const ${name} = ${JSON.stringify(value)}`)
+          .join('\n'),
+      }))
+  },
 }
+
+const AS_MODULE: BuildOptions = {
+  format: 'esm',
+  // CommonJS packages in the bundle call require() for Node's own modules.
+  banner: {
+    js: `#!/usr/bin/env -S node ${NODE_OPTIONS}
+const require = process.getBuiltinModule('node:module').createRequire(import.meta.url);`,
+  },
+}
+const AS_SCRIPT: BuildOptions = {
+  format: 'cjs',
+  supported: { 'dynamic-import': false },
+  banner: { js: WRAPPER.start },
+  footer: { js: WRAPPER.end },
+}
+
+/**
+ * Escapes the characters that esbuild leaves in regular expressions and tagged templates. V8 keeps the source in memory,
+ * and a single such character would double its size.
+ */
+const inAscii = (code: string): string =>
+  code.replace(/[\u0080-\uffff]/g, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`)
 
 export async function bundle(): Promise<void> {
   const inputs: Metafile['inputs'] = {}
   for (const file of BUNDLES) Object.assign(inputs, await makeBundle(file))
+  // Bundles of earlier builds must not get into a package.
+  for (const name of globSync('muster-*.{mjs,cjs}', { cwd: dirname(BUNDLE) }))
+    if (!BUNDLES.includes(inDist(name))) rmSync(inDist(name), { force: true })
   const licences = licencesOf(ROOT, Object.keys(inputs))
   replaceFile(LICENCES, (next) => writeFileSync(next, licences))
 }
@@ -91,23 +139,15 @@ async function makeBundle(file: string): Promise<Metafile['inputs']> {
     absWorkingDir: ROOT,
     bundle: true,
     platform: 'node',
-    format: 'esm',
+    ...(isCached(file) ? AS_SCRIPT : AS_MODULE),
     target: 'node24',
     metafile: true,
     legalComments: 'none',
-    // Node keeps the text in memory, with two bytes for each character where a comment has one such as “≤”.
     minifyWhitespace: true,
     // So that a stack trace still says where.
     lineLimit: 200,
-    // CommonJS packages in the bundle call require() for Node's own modules.
-    banner: {
-      js: [
-        `#!/usr/bin/env -S node ${NODE_OPTIONS}`,
-        "import { createRequire as musterCreateRequire } from 'node:module'",
-        'const require = musterCreateRequire(import.meta.url)',
-      ].join('\n'),
-    },
     define: {
+      ...(isCached(file) && { 'import.meta.dirname': '__dirname' }),
       'process.env.NODE_ENV': '"production"',
       'process.env.MUSTER_COMMIT': JSON.stringify(file === BUNDLE ? (commitOf(ROOT)?.name ?? '') : ''),
     },
@@ -115,7 +155,11 @@ async function makeBundle(file: string): Promise<Metafile['inputs']> {
   })
   const output = outputFiles?.[0]
   if (metafile === undefined || output === undefined) throw new Error('esbuild made no file')
-  replaceFile(file, (next) => writeFileSync(next, output.contents, { mode: 0o755 }))
+  replaceFile(file, (next) => writeFileSync(next, inAscii(output.text), { mode: 0o755 }))
+  const makeCache = [...NODE_OPTIONS.split(' '), join(ROOT, 'scripts/make-cache.ts'), file]
+  // The empty environment keeps the builder's own NODE_OPTIONS out of the cache.
+  if (isCached(file))
+    replaceFile(cacheOf(file), (next) => execFileSync(process.execPath, [...makeCache, next], { env: {} }))
   return metafile.inputs
 }
 

@@ -1,10 +1,10 @@
 /**
- * The entry point. `muster up` loads the daemon (host/daemon.ts), and all other commands load the CLI. The two are
- * bundled separately (scripts/bundle.ts).
+ * The entry point. It loads only the part of muster that the command line needs. The parts are bundled separately
+ * (scripts/bundle.ts).
  */
 import { setDefaultAutoSelectFamilyAttemptTimeout } from 'node:net'
 import manifest from '../package.json' with { type: 'json' }
-import { fromSubcommandOn } from './cli/framework/argv.ts'
+import { fromSubcommandOn, isOverview } from './cli/framework/argv.ts'
 
 // For dual-stack hosts, Node abandons each connection attempt after 250 ms by default. That is too short for satellite
 // and intercontinental links.
@@ -15,7 +15,10 @@ const commit = process.env.MUSTER_COMMIT
 const build = commit ? `${manifest.version}+${commit}` : manifest.version
 
 const argv = process.argv.slice(2)
-const { runCommand } = await (fromSubcommandOn(argv)[0] === 'up'
+const [command = ''] = fromSubcommandOn(argv)
+const { runCommand } = await (command === 'up'
   ? import('./cli/daemon.ts')
-  : import('./cli/command.ts'))
+  : isOverview(argv) || ['status', 'version', '--version', '-V'].includes(command)
+    ? import('./cli/quick.ts')
+    : import('./cli/command.ts'))
 process.exitCode = await runCommand(argv, build)

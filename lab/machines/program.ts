@@ -29,7 +29,7 @@ export async function findProgram(): Promise<MusterProgram> {
 }
 
 /** Returns the command line that the packages use. */
-const argvOf = (bundle: string): string[] => [process.execPath, NODE_OPTIONS, bundle]
+const argvOf = (bundle: string): string[] => [process.execPath, ...NODE_OPTIONS.split(' '), bundle]
 
 /** Built once for all child processes, so that none finds it incomplete. */
 export async function findProgramForAll(): Promise<void> {
@@ -46,7 +46,7 @@ export function installProgram(program: MusterProgram, directory: string, seenAs
   if (program.bundle !== null) {
     copyFileSync(program.bundle, join(directory, 'muster.mjs'))
     // The files beside the main one differ between releases.
-    const beside = globSync('muster-*.mjs', { cwd: dirname(program.bundle) })
+    const beside = globSync('muster-*.{mjs,cjs,cache}', { cwd: dirname(program.bundle) })
     for (const file of beside) copyFileSync(join(dirname(program.bundle), file), join(directory, file))
     installed = { argv: argvOf(`${seenAs}/muster.mjs`), bundle: `${seenAs}/muster.mjs` }
   }

@@ -37,7 +37,7 @@ const TIMEOUT_MS = 600_000
 const LOCAL = `--socket=${DEFAULTS.socket}`
 
 /** Matches signs of a bug, including a daemon's internal error response and a line of a stack trace. */
-const BUG = /bug in muster|the daemon failed to answer|^\s+at .*muster[\w-]*\.mjs:\d+/m
+const BUG = /bug in muster|the daemon failed to answer|^\s+at .*muster[\w-]*\.[cm]js:\d+/m
 const FAILED = /bug in muster|"event":"(core\.failed|daemon\.rejection)"|"how":"failed"/
 
 export class RandomOperator {

@@ -5,6 +5,7 @@ import { CLI_FEATURES } from '../features/cli.ts'
 import { connectTo } from '../host/api/client.ts'
 import { type CommandLoaders, contextOf } from './framework/context.ts'
 import { programOf, runCli } from './framework/program.ts'
+import { readOperatorKey } from './operator/operator-key.ts'
 import { type Io, processIo } from './terminal/io.ts'
 
 /** Within a help group, the commands appear in this order. */
@@ -43,12 +44,28 @@ const COMMANDS: CommandLoaders = {
   completion: async () => (await import('./completion/completion.ts')).addCompletion,
 }
 
+const ACCESS = { connectTo, readOperatorKey }
+
 export const runCommand = (argv: readonly string[], version: string, io: Io = processIo()): Promise<number> =>
-  runCli(COMMANDS, argv, version, io, connectTo, CLI_FEATURES)
+  runCli(COMMANDS, argv, version, io, ACCESS, CLI_FEATURES)
 
 /** Builds the full command tree, from which completion scripts and man pages are generated. */
 export const wholeCommand = (version: string, io: Io): Promise<Command> =>
   programOf(
-    contextOf(io, version, connectTo, () => undefined, CLI_FEATURES),
+    contextOf(io, version, ACCESS, () => undefined, CLI_FEATURES),
     COMMANDS,
   )
+
+/** Returns the rows of `muster help`, except for `help` itself. */
+export async function listCommands(): Promise<{ term: string; summary: string; group: string }[]> {
+  const program = await wholeCommand('', processIo())
+  const help = program.createHelp()
+  return help
+    .visibleCommands(program)
+    .filter((command) => command.name() !== 'help')
+    .map((command) => ({
+      term: help.subcommandTerm(command),
+      summary: help.subcommandDescription(command),
+      group: command.helpGroup(),
+    }))
+}

@@ -7,13 +7,9 @@ const EXIT_MS = 200
 
 export async function runCommand(argv: readonly string[], version: string): Promise<number> {
   const loaders = { up: async () => (await import('./up.ts')).addUp }
-  const code = await runCli(loaders, argv, version, processIo(), noClient, [])
+  const code = await runCli(loaders, argv, version, processIo(), {}, [])
   // Force the exit, because a leftover child process or socket would keep the stopped daemon's process alive. Processes
   // that must outlive the daemon, such as k3s, are detached and keep running.
   setTimeout(() => process.exit(code), EXIT_MS).unref()
   return code
-}
-
-function noClient(): never {
-  throw new Error('`muster up` has no daemon client')
 }

@@ -1,6 +1,7 @@
 /** Implements the hidden `muster kairos-provider`, the plugin entry point for kairos-agent. */
 
 import type { Command } from 'commander'
+import { answerKairos } from '../tools/kairos-provider/process.ts'
 import type { Context } from './framework/context.ts'
 import { readAll } from './terminal/stdin.ts'
 
@@ -19,6 +20,6 @@ export function addKairosProvider(program: Command, context: Context): void {
     .addHelpText('after', HELP)
     .action(async (event: string) => {
       const { io, version } = context
-      context.print(await io.answerKairos(event, await readAll(io.stdin), version))
+      context.print(await answerKairos(event, await readAll(io.stdin), version))
     })
 }

@@ -76,7 +76,6 @@ export async function run(argv: readonly string[], runOptions: CliRunOptions = {
       if (openFullScreen === undefined) throw new Error('this terminal is no whole one')
       return openFullScreen(listener)
     },
-    answerKairos: () => Promise.reject(new Error('nobody asked as Kairos does')),
     runDaemon: runDaemon ?? (() => Promise.reject(new Error('no daemon was to be run'))),
   }
   const code = await runCommand(argv, VERSION, io)

@@ -93,7 +93,12 @@ const listed = (archive: string): string[] =>
 describe('packaging:', () => {
   it('the npm package contains the program, docs and licences, but no sources or tests', () => {
     const files = listed(made.npm).map((path) => path.replace('package/', ''))
-    for (const part of ['', '-daemon', '-command', '-s3']) expect(files).toContain(`dist/muster${part}.mjs`)
+    for (const part of [
+      '.mjs',
+      '-s3.mjs',
+      ...['-daemon', '-command', '-quick'].flatMap((name) => [`${name}.cjs`, `${name}.cache`]),
+    ])
+      expect(files).toContain(`dist/muster${part}`)
     for (const wanted of ['dist/THIRD-PARTY-LICENCES.txt', 'README.md', 'scripts/muster'])
       expect(files).toContain(wanted)
     expect(files.filter((path) => /^(src|test|lab|sim)\//.test(path))).toEqual([])

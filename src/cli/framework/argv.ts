@@ -39,3 +39,7 @@ function protectKubectlArguments(argv: readonly string[]): readonly string[] {
   if (command !== 'kubectl' || ['--', '--help', '-h', undefined].includes(rest[0])) return argv
   return argv.toSpliced(argv.length - rest.length, 0, '--')
 }
+
+/** Whether the command line asks only for the list of commands. */
+export const isOverview = (argv: readonly string[]): boolean =>
+  argv.length <= 1 && [undefined, 'help', '--help', '-h'].includes(argv[0])

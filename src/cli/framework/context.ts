@@ -4,7 +4,7 @@ import type { Command } from 'commander'
 import type { LocalManifest } from '../../config/cluster/manifests.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
-import { type OperatorKey, readOperatorKey } from '../operator/operator-key.ts'
+import type { OperatorKey } from '../operator/operator-key.ts'
 import type { RemoteCluster } from '../sites/remote-cluster.ts'
 import type { Io } from '../terminal/io.ts'
 import { jsonText, plain } from '../terminal/plain.ts'
@@ -53,12 +53,20 @@ export interface JsonOption {
 
 const DEFAULT_SOCKET = '/run/muster.sock'
 
-export type Connect = (socket: string) => DaemonClient
+/** Functions that are slow to load. An entry point omits those that its commands do not use. */
+export interface ClusterAccess {
+  readonly connectTo?: (socket: string) => DaemonClient
+  readonly readOperatorKey?: (file: string) => OperatorKey
+}
+
+function notLoaded(): never {
+  throw new Error('the entry point did not load a function that this command needs')
+}
 
 export function contextOf(
   io: Io,
   build: string,
-  connectTo: Connect,
+  { connectTo = notLoaded, readOperatorKey = notLoaded }: ClusterAccess,
   end: Context['end'],
   features: readonly CliFeature[],
 ): Context {

@@ -6,7 +6,13 @@ import type { Io, Output } from '../terminal/io.ts'
 import { reflowed } from '../terminal/terminal.ts'
 import { versionText } from '../version.ts'
 import { fromSubcommandOn, resolveAlias } from './argv.ts'
-import { type CliFeature, type CommandLoaders, type Connect, type Context, contextOf } from './context.ts'
+import {
+  type CliFeature,
+  type ClusterAccess,
+  type CommandLoaders,
+  type Context,
+  contextOf,
+} from './context.ts'
 import { EXIT } from './errors.ts'
 import { groupItems } from './help-groups.ts'
 import { addHelp, misplacedOption, refuseUnknownSubcommands } from './unknown-commands.ts'
@@ -52,9 +58,9 @@ function loadersNeededFor(
   argv: readonly string[],
   lists: readonly CommandLoaders[],
 ): [string, CommandLoaders[string]][] {
-  const [first = ''] = fromSubcommandOn(argv)
+  const [first = '', topic] = fromSubcommandOn(argv)
   const all = lists.flatMap((list) => Object.entries(list))
-  const named = all.filter(([name]) => name === first)
+  const named = all.filter(([name]) => name === (first === 'help' ? topic : first))
   if (first !== 'completion' && named.length > 0) return named
   return ['--version', '-V'].includes(first) ? [] : all
 }
@@ -64,7 +70,7 @@ export async function runCli(
   given: readonly string[],
   version: string,
   io: Io,
-  connectTo: Connect,
+  access: ClusterAccess,
   features: readonly CliFeature[],
 ): Promise<number> {
   const argv = resolveAlias(given)
@@ -72,7 +78,7 @@ export async function runCli(
   const context = contextOf(
     io,
     version,
-    connectTo,
+    access,
     (code) => {
       exitCode = code
     },

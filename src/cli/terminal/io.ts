@@ -32,8 +32,6 @@ export interface Io {
   readonly onSignal: (listener: (name: NodeJS.Signals) => void) => () => void
   readonly openFullScreen: (listener: KeyListener, isDumb: boolean) => Promise<FullScreen>
   readonly runDaemon: (inputs: ConfigInputs, version: string) => Promise<number>
-  /** Handles a kairos-agent event whose payload is `text`, and returns the JSON response. */
-  readonly answerKairos: (event: string, text: string, version: string) => Promise<string>
 }
 
 /** Repeated signals within this time are ignored, because npx and shells forward the terminal's Ctrl-C again. */
@@ -85,18 +83,8 @@ export function processIo(): Io {
       return openFullScreen(listener, isDumb)
     },
     async runDaemon(inputs, version) {
-      try {
-        const { runDaemon } = await import('../../host/daemon.ts')
-        return await runDaemon(inputs, version)
-      } catch (error) {
-        const { afterFailedStart } = await import('../../host/os/rollout-step/failed-start.ts')
-        const { stateDirectoryOf } = await import('../../config/local/host-settings.ts')
-        throw await afterFailedStart(error, inputs.env, stateDirectoryOf(inputs))
-      }
-    },
-    async answerKairos(event, text, version) {
-      const { answerKairos } = await import('../../tools/kairos-provider/process.ts')
-      return answerKairos(event, text, version)
+      const { runDaemonOrRollBack } = await import('../run-daemon.ts')
+      return runDaemonOrRollBack(inputs, version)
     },
   }
 }

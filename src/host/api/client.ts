@@ -1,7 +1,7 @@
 /** Implements the API client, for the local daemon's socket (`connectTo`) or any other transport (`clientOver`). */
 
 import { request as httpRequest, type IncomingMessage } from 'node:http'
-import type { Socket } from 'node:net'
+import { connect, type Socket } from 'node:net'
 import type * as z from 'zod'
 import type { Digest } from '../../core/base/ids.ts'
 import { LEVEL } from '../../core/base/levels.ts'
@@ -227,7 +227,8 @@ const timedOut = (timeoutMs: number): DaemonApiError =>
 const overSocket = (socketPath: string): DaemonTransport => ({
   open: ({ route: { method }, path, headers, body }, signal) =>
     new Promise((resolve, reject) => {
-      const request = httpRequest({ socketPath, method, path, headers, signal, agent: false }, resolve)
+      const createConnection = (): Socket => connect({ path: socketPath })
+      const request = httpRequest({ createConnection, method, path, headers, signal }, resolve)
       request.once('error', (error: NodeJS.ErrnoException) => reject(unreachable(socketPath, error)))
       request.end(body)
     }),
@@ -250,7 +251,8 @@ function jsonOf(text: string): unknown {
 }
 
 function parse<T>(value: unknown, schema: z.ZodType<T>): T {
-  const result = schema.safeParse(value)
+  // A command parses few responses, so compiling the schema would cost more than it saves.
+  const result = schema.safeParse(value, { jitless: true })
   if (result.success) return result.data
   const [issue] = result.error.issues
   throw invalidResponse(

@@ -4,7 +4,7 @@ import * as z from 'zod'
 import { countSchema, nodeIdSchema } from '../../core/base/record.ts'
 import { basisSchema } from '../../core/plan/basis.ts'
 import { type Command, commandSchema } from '../../core/plan/commands.ts'
-import { LOG_LINES_MAX } from '../observe/journal/journal.ts'
+import { LOG_LINES_MAX } from '../observe/journal/log-line.ts'
 import type { CommandIssuer } from '../state/core-driver.ts'
 
 export const pathSchema = z.strictObject({

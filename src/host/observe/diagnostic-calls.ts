@@ -3,7 +3,7 @@ import * as z from 'zod'
 import { VOLUMES_MAX, type Volume, volumeSchema } from '../../core/status/apps/volumes.ts'
 import { peerCall } from '../net/rpc/call.ts'
 import { type ClusterCaller, itemsFromAnyServer } from '../net/rpc/collect.ts'
-import { LOG_LINES_MAX } from './journal/journal.ts'
+import { LOG_LINES_MAX } from './journal/log-line.ts'
 
 const FORWARDED = { request: z.object({}), item: z.unknown() }
 

@@ -67,7 +67,7 @@ export function packageFiles(root: string): PackageFile[] {
   return [
     { path: 'bin/muster', bytes: LAUNCHER, mode: 0o755 },
     { path: 'bin/agent-provider-muster', bytes: KAIROS_PROVIDER, mode: 0o755 },
-    ...found('dist/muster*.mjs').map((file) => copy(file, `lib/muster/${basename(file)}`)),
+    ...found('dist/muster*.{mjs,cjs,cache}').map((file) => copy(file, `lib/muster/${basename(file)}`)),
     ...found('config/*.service').map((file) => copy(file, `lib/systemd/system/${basename(file)}`)),
     { path: 'lib/systemd/system/cloud-init.target.d/muster.conf', bytes: CLOUD_INIT_DROP_IN, mode: 0o644 },
     // systemd applies the first preset that matches a unit, so the prefix 00 overrides a distribution's `enable *`.

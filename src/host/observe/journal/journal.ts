@@ -9,7 +9,6 @@ import { startLogRingBuffer } from './log-ring-buffer.ts'
 import { outputReader } from './output-reader.ts'
 import { Redactor } from './redactor.ts'
 
-export const LOG_LINES_MAX = 10_000
 /** How many lines are buffered for a slow client that follows a log. The client is told how many more were dropped. */
 const WAITING_MAX = 2_000
 

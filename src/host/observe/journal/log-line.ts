@@ -6,6 +6,8 @@ export const LOG_SOURCES = ['muster', 'k3s', 'k0s', 'etcd'] as const
 export type LogSource = (typeof LOG_SOURCES)[number]
 export type ProgramLogSource = Exclude<LogSource, 'muster'>
 
+/** The maximum number of lines in one query. */
+export const LOG_LINES_MAX = 10_000
 /** The maximum length of a log line. Longer lines, such as dumped documents, are truncated. */
 const TEXT_MAX = 4_096
 /**

@@ -1,0 +1,25 @@
+/** Runs `muster status`, `version` and `help` without loading the other commands, so that they answer at once. */
+import type { Command } from 'commander'
+import { connectTo } from '../host/api/client.ts'
+import { isOverview } from './framework/argv.ts'
+import type { CommandLoaders } from './framework/context.ts'
+import { runCli } from './framework/program.ts'
+import { addStatus } from './status/status.ts'
+import { processIo } from './terminal/io.ts'
+import { addVersion } from './version.ts'
+
+export function runCommand(argv: readonly string[], version: string): Promise<number> {
+  const loaders: CommandLoaders = isOverview(argv)
+    ? { help: loadOverview }
+    : { status: async () => addStatus, version: async () => addVersion }
+  return runCli(loaders, argv, version, processIo(), { connectTo }, [])
+}
+
+/** Loads placeholders for all commands, which have only what the list in the help shows. */
+async function loadOverview(): Promise<(program: Command) => void> {
+  const { OVERVIEW } = await import('./overview.ts')
+  return (program) => {
+    for (const { term, summary, group } of OVERVIEW)
+      program.addCommand(program.createCommand(term).summary(summary).helpGroup(group))
+  }
+}

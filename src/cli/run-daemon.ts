@@ -1,0 +1,13 @@
+/** Runs the daemon for `muster up`. A failed start counts against an OS image that is on trial. */
+import { stateDirectoryOf } from '../config/local/host-settings.ts'
+import type { ConfigInputs } from '../config.ts'
+import { runDaemon } from '../host/daemon.ts'
+import { afterFailedStart } from '../host/os/rollout-step/failed-start.ts'
+
+export async function runDaemonOrRollBack(inputs: ConfigInputs, version: string): Promise<number> {
+  try {
+    return await runDaemon(inputs, version)
+  } catch (error) {
+    throw await afterFailedStart(error, inputs.env, stateDirectoryOf(inputs))
+  }
+}

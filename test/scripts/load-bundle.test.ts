@@ -1,0 +1,29 @@
+import { readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
+import { createRequire } from 'node:module'
+import { join } from 'node:path'
+import { expect, it } from 'vitest'
+import { cacheOf, loadBundle, makeCache, WRAPPER } from '../../scripts/load-bundle.ts'
+import { testDirectory } from '../directories.ts'
+
+const write = (bundle: string, value: number): void =>
+  writeFileSync(bundle, `${WRAPPER.start}module.exports = ${value};${WRAPPER.end}`)
+
+it.for<[string, (bundle: string) => void, number, boolean]>([
+  ['uses a matching cache', () => undefined, 1, true],
+  ['ignores the cache of other code with the same length', (bundle) => write(bundle, 2), 2, false],
+  [
+    'ignores a damaged cache',
+    (bundle) => writeFileSync(cacheOf(bundle), readFileSync(cacheOf(bundle)).fill(7, 64, 96)),
+    1,
+    false,
+  ],
+  ['ignores an empty cache', (bundle) => truncateSync(cacheOf(bundle)), 1, false],
+  ['works without a cache', (bundle) => rmSync(cacheOf(bundle)), 1, false],
+])('the bundle loader %s', async ([, change, value, usesCache]) => {
+  const bundle = join(testDirectory(), 'bundle.cjs')
+  write(bundle, 1)
+  writeFileSync(cacheOf(bundle), await makeCache(bundle, () => undefined))
+  change(bundle)
+  expect(loadBundle(bundle)).toBe(value)
+  expect(bundle in createRequire(bundle).cache).toBe(!usesCache)
+})
