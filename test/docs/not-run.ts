@@ -53,6 +53,7 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
   'it needs a stick, and a machine that boots from it: test/boot/install.test.ts': ['muster image stick'],
   'it needs machines with slots: test/e2e/rollout.slow.test.ts, test/k3s/os-rollback.test.ts': [
     'muster upgrade',
+    'muster rollout rollback --os',
   ],
   'it needs the real containerd: test/pods/app-images.test.ts': ['muster app apply --image'],
   'it needs an origin with releases: test/k3s/offline.test.ts': ['muster bundle'],

@@ -16,7 +16,7 @@ import { settingsEffects, withVolumeBackupOption } from '../framework/feature.ts
 import { type FileToken, foreignCluster } from '../framework/foreign-token.ts'
 import { retryIfOutdated } from '../framework/outdated.ts'
 import { refuseLockout, withOwnKeyOption } from '../operator/allowed-keys.ts'
-import { withWaitOptions } from '../rollout/wait.ts'
+import { type WaitOptions, withWaitOptions } from '../rollout/wait.ts'
 import { ask, declined, isYes, requireTerminalOrYes } from '../terminal/confirm.ts'
 import { plain } from '../terminal/plain.ts'
 import {
@@ -66,7 +66,7 @@ export function addConfigApply(config: CliCommand, context: Context): void {
     })
 }
 
-interface ApplyOptions extends ChangeOptions {
+interface ApplyOptions extends ChangeOptions, WaitOptions {
   readonly keep?: true
 }
 

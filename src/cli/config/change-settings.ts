@@ -33,7 +33,7 @@ import { checkVersionChange } from './going-back.ts'
 import { restartLines } from './restart-text.ts'
 import { changesBetween, type SettingChange, settingChangeLines } from './settings-diff.ts'
 
-export interface ChangeOptions extends OwnKeyOptions, VolumeBackupOption, WaitOptions {
+export interface ChangeOptions extends OwnKeyOptions, VolumeBackupOption {
   readonly dryRun?: true
   readonly acceptDowntime?: true
   readonly allowDowngrade?: true
@@ -71,7 +71,7 @@ const SAME = 'the cluster has these settings already: nothing to change'
 export async function changeSettings(
   current: ClusterSettings,
   wanted: ClusterSettings,
-  options: ChangeOptions,
+  options: ChangeOptions & WaitOptions,
   context: Context,
   {
     about = () => '',
@@ -189,7 +189,7 @@ export async function sendAndPrintSettings(
   current: ClusterSettings,
   wanted: ClusterSettings,
   protect: SettingsEffects['protect'],
-  options: ChangeOptions,
+  options: ChangeOptions & WaitOptions,
   context: Context,
 ): Promise<void> {
   const isPermanent = await isIrreversible(current, wanted, options, context)

@@ -35,7 +35,7 @@ import { backupLines, claimsToBackUp } from '../../volumes/cli/claim-deletion.ts
 import { imageState, mayOwnVolume } from '../core/guards.ts'
 import type { WantedApp, WantedSite } from './folder.ts'
 
-export interface FleetOptions extends ChangeOptions {
+export interface FleetOptions extends ChangeOptions, Pick<WaitOptions, 'timeout'> {
   readonly retry?: true
   readonly deleteVolumes?: true
 }
