@@ -12,7 +12,7 @@ import { lend } from '../../src/features/volumes/backup-server/rest-server.ts'
 import { directoryStore } from '../../src/features/volumes/backup-server/stores.ts'
 import type { Method } from '../../src/features/volumes/core/policy.ts'
 import { VolumeMachine } from '../../src/features/volumes/machine/volume-machine.ts'
-import { freezerRoot } from '../../src/features/volumes/machine/writers.ts'
+import { cgroupRoot } from '../../src/host/base/cgroups.ts'
 import { SYSTEM_CLOCK } from '../../src/host/base/clock.ts'
 import { until } from '../machines/until.ts'
 
@@ -26,7 +26,7 @@ export type Rig = Awaited<ReturnType<typeof createRig>>
 export async function createRig({
   size = '2G',
   type = 'ext4',
-  hierarchy = freezerRoot(),
+  hierarchy = cgroupRoot('freezer'),
   clock = SYSTEM_CLOCK,
 } = {}) {
   await using undo = new AsyncDisposableStack()

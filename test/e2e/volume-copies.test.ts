@@ -7,8 +7,9 @@ import { describe, expect, it } from 'vitest'
 import { createRig, PACE, type Rig, TERMS } from '../../lab/volumes/rig.ts'
 import { SQLITE_CHECK, sqliteOf, sqliteWriter } from '../../lab/volumes/sqlite.ts'
 import { lend } from '../../src/features/volumes/backup-server/rest-server.ts'
-import { freezerRoot, writersOf } from '../../src/features/volumes/machine/writers.ts'
+import { writersOf } from '../../src/features/volumes/machine/writers.ts'
 import { forgetAndPrune, listSnapshots } from '../../src/features/volumes/restic.ts'
+import { cgroupRoot } from '../../src/host/base/cgroups.ts'
 import { parseMountInfo } from '../../src/host/base/files/mounts.ts'
 
 const soon = { timeout: 120_000, interval: 100 }
@@ -104,7 +105,7 @@ while True: memory[:] = open('../run/input', 'rb').read() or memory[:]"`)
 const unified = parseMountInfo(readFileSync('/proc/self/mountinfo', 'utf8')).filter(
   ({ type, point }) => type === 'cgroup2' && point.startsWith('/sys/'),
 )
-it.each([...new Set([freezerRoot(), ...unified.map(({ point }) => point)])])(
+it.each([...new Set([cgroupRoot('freezer'), ...unified.map(({ point }) => point)])])(
   'pods frozen in %s are thawed if muster hangs or is killed during a backup',
   async (hierarchy) => {
     await using rig = await createRig({ size: '64M', hierarchy })

@@ -1,7 +1,7 @@
 /** Renders the output of `muster status`. Callers must sanitize the status document first. */
 
 import { lockWord } from '../../core/plan/plan.ts'
-import { type ClusterHealth, isDown, isUp, overloads } from '../../core/status/health.ts'
+import { type ClusterHealth, heavyPodLines, isDown, isUp, overloads } from '../../core/status/health.ts'
 import {
   countDone,
   hasKubernetes,
@@ -186,7 +186,7 @@ export function healthLines(
   const isUnknown = hasKubernetes(status) && status.distribution.members.length > 0 && health.apps === null
   const unknown = isUnknown ? [['apps up', warn('unknown: Kubernetes has not responded yet')] as const] : []
   const down = (health.apps ?? []).filter((app) => !isUp(app))
-  const { unanswered = [], risks = [], pressures = [] } = health.remarks ?? {}
+  const { unanswered = [], risks = [], pressures = [], oomKills = [] } = health.remarks ?? {}
   const known = factsOf(status, health, now, true).filter(([label]) => label !== 'machines alive')
   return [
     ...unknown,
@@ -201,6 +201,8 @@ export function healthLines(
     ...(down.length > DOWN_MAX ? [['not up', `and ${down.length - DOWN_MAX} more`] as const] : []),
     ...unanswered.map((text) => ['no answer', warn(text)] as const),
     ...pressures.map((text) => ['pressure', warn(text)] as const),
+    ...oomKills.map((text) => ['out of memory', warn(text)] as const),
+    ...heavyPodLines(status, health).map((text) => ['heavy pod', warn(text)] as const),
     ...risks.map((text) => ['at risk', text] as const),
     ...health.machines.flatMap((machine) => {
       const name = status.nodes.find(({ id }) => id === machine.id)?.name ?? machine.id

@@ -12,12 +12,31 @@ const diskSchema = z.object({
 })
 export type DiskHealth = Inferred<typeof diskSchema>
 
+const podUsageSchema = z.object({
+  /** NAMESPACE/NAME. */
+  pod: z.string().max(512),
+  amount: z.number().min(0),
+})
+export type PodUsage = Inferred<typeof podUsageSchema>
+
+/** The pod that uses the most of each resource. A resource is absent unless that pod overloads the machine. */
+export const heavyPodsSchema = z.object({
+  /** In cores. */
+  cpu: podUsageSchema.optional(),
+  /** In bytes. */
+  memory: podUsageSchema.optional(),
+  /** In bytes per second. */
+  logs: podUsageSchema.optional(),
+})
+export type HeavyPods = Inferred<typeof heavyPodsSchema>
+
 const machineSchema = z.object({
   id: z.string(),
   /** The one-minute load average divided by the number of cores. */
   load: z.number(),
   memory: z.number(),
   disks: z.array(diskSchema),
+  heavyPods: heavyPodsSchema.optional(),
 })
 export type MachineHealth = Omit<Inferred<typeof machineSchema>, 'id'>
 
@@ -66,6 +85,8 @@ export const appWarningsSchema = z.object({
   risks: linesSchema,
   /** The machines under disk, memory or PID pressure. Absent if there are none. */
   pressures: linesSchema.optional(),
+  /** The pods that recently ran out of memory, by machine. Absent if there are none. */
+  oomKills: linesSchema.optional(),
   /** How many volumes there are. */
   volumes: z.number(),
   /** The number of volumes with a backup, and the volumes with the oldest backups. Absent if there are none. */
@@ -137,6 +158,18 @@ export const overloads = (machine: MachineHealth): string[] => [
   ...(isMemoryNearlyFull(machine) ? [`memory is ${percent(machine.memory)} full`] : []),
   ...(isBusy(machine) ? ['CPU is overloaded'] : []),
 ]
+
+/** Returns one line for each pod that overloads a machine. */
+export const heavyPodLines = ({ nodes }: StatusDocument, { machines }: ClusterHealth): string[] =>
+  machines.flatMap(({ id, heavyPods: { cpu, memory, logs } = {} }) =>
+    [
+      cpu ? `${cpu.pod} uses ${cpu.amount.toFixed(1)} CPU cores` : [],
+      memory ? `${memory.pod} uses ${Math.round(memory.amount / 2 ** 20)} MiB of memory` : [],
+      logs ? `${logs.pod} writes ${Math.round(logs.amount / 2 ** 20)} MiB of logs per second` : [],
+    ]
+      .flat()
+      .map((text) => `${nodes.find((node) => node.id === id)?.name ?? id}: ${text}`),
+  )
 
 export const isUp = (app: AppHealth): boolean => app.ready >= app.wanted && !isDown(app) && !app.isCrashing
 

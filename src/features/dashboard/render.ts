@@ -6,9 +6,9 @@ import { lockWord, stageWord } from '../../core/plan/plan.ts'
 import { guarded, type OnBug, rethrow } from '../../core/status/guard.ts'
 import {
   type AppHealth,
-  type AppWarnings,
   appsBy,
   type ClusterHealth,
+  heavyPodLines,
   isBusy,
   isDiskNearlyFull,
   isDown,
@@ -219,11 +219,12 @@ function appsOf(status: StatusDocument, health: ClusterHealth | null, showsNames
   return html`<section id="apps" aria-labelledby="apps-title"${apps !== null || hasKubernetes(status) ? '' : html` hidden`}>
 <h2 id="apps-title">Apps</h2>
 ${apps === null ? html`<p class="warn">App health is unknown, because no server has reported it.</p>` : showsNames ? appDetails(apps) : appCounts(apps)}
-${health?.remarks === undefined ? '' : warningsOf(health.remarks, showsNames)}
+${health === null ? '' : warningsOf(status, health, showsNames)}
 ${shared === undefined ? '' : html`<p><small>The cluster’s shared address is <code>${shared}</code>.</small></p>`}</section>`
 }
 
-function warningsOf({ unanswered, risks, pressures = [] }: AppWarnings, showsNames: boolean): Html {
+function warningsOf(status: StatusDocument, health: ClusterHealth, showsNames: boolean): Html {
+  const { unanswered = [], risks = [], pressures = [], oomKills = [] } = health.remarks ?? {}
   if (!showsNames)
     return risks.length === 0 ? html`` : html`<p><small>Some apps depend on a single machine.</small></p>`
   const card = (tone: string, label: string) => (text: string) =>
@@ -231,6 +232,8 @@ function warningsOf({ unanswered, risks, pressures = [] }: AppWarnings, showsNam
   const cards = [
     ...unanswered.map(card('warn', 'no answer')),
     ...pressures.map(card('warn', 'pressure')),
+    ...oomKills.map(card('warn', 'out of memory')),
+    ...heavyPodLines(status, health).map(card('warn', 'heavy pod')),
     ...risks.map(card('plain', 'at risk')),
   ]
   return cards.length === 0 ? html`` : html`<ul class="cards">${cards}</ul>`

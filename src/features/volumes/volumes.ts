@@ -13,6 +13,7 @@ import type { HostProblem } from '../../core/base/problem.ts'
 import { isKubernetes } from '../../core/base/settings.ts'
 import { type K3sRule, matchesRule } from '../../core/kubernetes/settings.ts'
 import type { VolumeAge } from '../../core/status/apps/volumes.ts'
+import { cgroupRoot } from '../../host/base/cgroups.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import type { WriteLog } from '../../host/base/log/log.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
@@ -45,7 +46,6 @@ import { readInventory } from './kubernetes/inventory.ts'
 import { hostPaths } from './kubernetes/pods.ts'
 import { clusterKey } from './kubernetes/records.ts'
 import { VolumeMachine } from './machine/volume-machine.ts'
-import { freezerRoot } from './machine/writers.ts'
 
 export interface VolumesOptions
   extends LocalControlPlane,
@@ -81,7 +81,7 @@ export class Volumes {
       status,
       log,
     } = options
-    this.machine = new VolumeMachine(join(stateDirectory, 'volumes'), freezerRoot(), options.clock)
+    this.machine = new VolumeMachine(join(stateDirectory, 'volumes'), cgroupRoot('freezer'), options.clock)
     const onError = (error: unknown, failures: number): number => {
       log('debug', 'volume.not-looked', { message: errorOf(error).message })
       return backOffMs(failures, BUSY_MS, IDLE_MS)

@@ -1,4 +1,4 @@
-/** Explains the kubelet's pressure conditions, which keep new pods off a machine even after their cause has ended. */
+/** Explains the kubelet's pressure conditions, and names the pods that were evicted or killed for lack of resources. */
 import { joinNames } from '../../base/join-names.ts'
 import { type AppNode, fullName, type Pressure, type WorkloadIndex } from './workloads.ts'
 
@@ -22,9 +22,23 @@ export const pressuresOf = ({ working, read }: WorkloadIndex): string[] =>
     .filter(({ pressures }) => pressures.length > 0)
     .slice(0, LINES_MAX)
     .map((node) => {
-      const evicted = (read.placement?.pods ?? []).filter(
-        ({ machine, failure }) => machine === node.name && failure?.startsWith('Evicted'),
-      )
-      const pods = evicted.length === 0 ? '' : `. Evicted: ${joinNames(evicted.map(fullName))}`
-      return `${node.name} ${pressureText(node)}${pods}`
+      const { pods = [], evictions = [] } = read.placement ?? {}
+      const evicted = [...evictions, ...pods.filter(({ failure }) => failure?.startsWith('Evicted'))]
+      const names = new Set(evicted.filter(({ machine }) => machine === node.name).map(fullName))
+      return `${node.name} ${pressureText(node)}${names.size === 0 ? '' : `. Evicted: ${joinNames([...names])}`}`
     })
+
+/** Longer than the kubelet's longest restart back-off, so that a pod that keeps leaking stays listed. */
+const OOM_SHOWN_MS = 10 * 60_000
+
+/** Returns one line for each machine with recent OOM kills. The kubelet's lease supplies that machine's current time. */
+export const oomKillsOf = ({ working, read }: WorkloadIndex): string[] =>
+  working
+    .flatMap(({ name, renewedAt }) => {
+      const isRecent = (at: number): boolean => renewedAt !== null && renewedAt - at < OOM_SHOWN_MS
+      const killed = (read.placement?.pods ?? []).filter(
+        (pod) => pod.machine === name && pod.oomKills.some(isRecent),
+      )
+      return killed.length === 0 ? [] : `${name}: the kernel killed ${joinNames(killed.map(fullName))}`
+    })
+    .slice(0, LINES_MAX)

@@ -62,6 +62,8 @@ export interface AppPod {
   readonly isRunning: boolean
   readonly restarts: number
   readonly crashes: readonly Crash[]
+  /** When the OOM killer ended the current or previous run of each container, by its machine's clock. */
+  readonly oomKills: readonly number[]
   /** A human-readable reason why the pod cannot run. */
   readonly failure: string | null
   readonly images: readonly PodImage[]
@@ -137,6 +139,8 @@ export interface Placement {
   readonly volumes: readonly Volume[]
   /** The kubelet's latest volume mount error, by pod UID. */
   readonly failedMounts: ReadonlyMap<string, string>
+  /** The pods that kubelets have evicted within the last hour. They are read only while a machine is under pressure. */
+  readonly evictions: readonly Pick<AppPod, 'namespace' | 'name' | 'machine'>[]
 }
 
 export interface Workloads {

@@ -1,36 +1,16 @@
 /** Finds the pods that can write to a volume. It reads /proc and cgroups, because the Kubernetes API may be stale. */
-import { existsSync } from 'node:fs'
-import { readdir, readFile } from 'node:fs/promises'
+import { readFile } from 'node:fs/promises'
 import { join, relative } from 'node:path'
+import { childCgroups, podCgroups } from '../../../host/base/cgroups.ts'
 import { type Mount, mountOf, parseMountInfo } from '../../../host/base/files/mounts.ts'
-
-/** Returns the root of the cgroup hierarchy that has the freezer, for cgroup v1 or v2. */
-export const freezerRoot = (): string =>
-  existsSync('/sys/fs/cgroup/freezer') ? '/sys/fs/cgroup/freezer' : '/sys/fs/cgroup'
-
-/** Matches a pod's cgroup: `kubepods/burstable/podUID`, or with systemd `kubepods-burstable-podUID.slice`. */
-const POD = /pod[0-9a-f_-]{32,36}(\.slice)?$/
-/** The depth of the search for pod cgroups. It allows for a kubelet `--cgroup-root` of two levels. */
-const DEPTH_MAX = 5
 
 /** Reads a file, or returns an empty string, because a process or cgroup can disappear at any moment. */
 const textOf = (path: string): Promise<string> => readFile(path, 'utf8').catch(() => '')
 
-async function groupsIn(group: string): Promise<string[]> {
-  const entries = await readdir(group, { withFileTypes: true }).catch(() => [])
-  return entries.filter((entry) => entry.isDirectory()).map(({ name }) => join(group, name))
-}
-
-async function podsIn(group: string, depth: number): Promise<string[]> {
-  if (POD.test(group)) return [group]
-  const below = depth === DEPTH_MAX ? [] : await groupsIn(group)
-  return (await Promise.all(below.map((each) => podsIn(each, depth + 1)))).flat()
-}
-
 /** Returns the PIDs in a cgroup and its descendants, as one list per cgroup. */
 async function processesIn(group: string): Promise<string[][]> {
   const own = (await textOf(join(group, 'cgroup.procs'))).split('\n').filter((pid) => pid !== '')
-  return [own, ...(await Promise.all((await groupsIn(group)).map(processesIn))).flat()]
+  return [own, ...(await Promise.all((await childCgroups(group)).map(processesIn))).flat()]
 }
 
 async function mountsOfAny(pids: readonly string[]): Promise<Mount[]> {
@@ -54,7 +34,7 @@ export async function writersOf(path: string, cgroups: string): Promise<string[]
     // be counted as writers of this volume.
     !/\/pods\/[^/]+\/volume(s|-subpaths)\//.test(point)
   const writers: string[] = []
-  for (const pod of await podsIn(cgroups, 0)) {
+  for (const pod of await podCgroups(cgroups)) {
     const mounts = await Promise.all((await processesIn(pod)).map(mountsOfAny))
     if (mounts.flat().some(isOfVolume)) writers.push(pod)
   }

@@ -135,7 +135,7 @@ export const leaseSchema = z.object({
 })
 
 export const eventSchema = z.object({
-  involvedObject: section({ uid: text }),
+  involvedObject: section({ uid: text, namespace: text, name: text }),
   source: section({ host: text }),
   reason: text,
   message: text,

@@ -10,6 +10,7 @@ import {
   BACKUP_PROBLEMS_MAX,
   backupProblemSchema,
   type ClusterHealth,
+  heavyPodsSchema,
 } from '../../../core/status/health.ts'
 import { hasKubernetes, type StatusDocument, type StatusNode } from '../../../core/status/status.ts'
 import { peerCall } from '../../net/rpc/call.ts'
@@ -46,6 +47,7 @@ export const machineHealthSchema = z.object({
     .array(z.object({ path: z.string().max(4_096), used: share }))
     .max(64)
     .readonly(),
+  heavyPods: heavyPodsSchema.optional(),
   /** The time of the latest datastore backup in Unix milliseconds. Null on agents; `at` is null if none exists. */
   backup: z.object({ at: z.number().nullable() }).nullable(),
   backupProblems: z.array(backupProblemSchema).max(BACKUP_PROBLEMS_MAX).optional(),

@@ -4,7 +4,7 @@ import { errorText } from '../../../core/base/error-text.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 import { endpointsOf } from '../../../core/status/apps/endpoints.ts'
 import { judgeApps } from '../../../core/status/apps/judge.ts'
-import { pressuresOf } from '../../../core/status/apps/pressure.ts'
+import { oomKillsOf, pressuresOf } from '../../../core/status/apps/pressure.ts'
 import { risksOf } from '../../../core/status/apps/risks.ts'
 import { unansweredOf } from '../../../core/status/apps/unanswered.ts'
 import { savedVolumesOf, type Volume, type VolumeAge } from '../../../core/status/apps/volumes.ts'
@@ -99,8 +99,10 @@ export function localHealth({
     async appWarnings() {
       const index = indexOf(await readAll())
       const pressures = pressuresOf(index)
+      const oomKills = oomKillsOf(index)
       return {
         ...(pressures.length > 0 && { pressures }),
+        ...(oomKills.length > 0 && { oomKills }),
         unanswered: unansweredOf(index, own.status(), settings(), Date.now()),
         risks: risksOf(index),
         volumes: index.read.placement?.volumes.length ?? 0,

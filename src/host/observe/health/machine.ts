@@ -3,6 +3,7 @@ import { readFile, statfs } from 'node:fs/promises'
 import { availableParallelism, freemem, loadavg, totalmem } from 'node:os'
 import type { DiskHealth, MachineHealth } from '../../../core/status/health.ts'
 import { type Mount, mountOf, parseMountInfo } from '../../base/files/mounts.ts'
+import { findHeavyPods } from './heavy-pods.ts'
 
 /** The maximum number of disks to report. Any further mounts usually belong to pods or to a storage server. */
 const DISKS_MAX = 16
@@ -11,9 +12,11 @@ export async function machineHealth(directory: string): Promise<MachineHealth> {
   const mounts = parseMountInfo(await readFile('/proc/self/mountinfo', 'utf8').catch(() => ''))
   const points = disksOf(mounts, directory)
   const disks = await Promise.all(points.map(async (path) => ({ path, used: await usedOf(path) })))
+  const usage = { load: (loadavg()[0] ?? 0) / availableParallelism(), memory: 1 - freemem() / totalmem() }
+  const heavyPods = await findHeavyPods(usage)
   return {
-    load: (loadavg()[0] ?? 0) / availableParallelism(),
-    memory: 1 - freemem() / totalmem(),
+    ...usage,
+    ...(Object.keys(heavyPods).length > 0 && { heavyPods }),
     disks: disks.filter((disk): disk is DiskHealth => disk.used !== null),
   }
 }

@@ -1,5 +1,6 @@
 /** Reads workloads from the Kubernetes API. The number of list calls does not depend on the number of apps. */
 
+import type * as z from 'zod'
 import type { Volume } from '../../../core/status/apps/volumes.ts'
 import type { Placement, Workloads } from '../../../core/status/apps/workloads.ts'
 import { listObjects, type Requests } from '../../distribution/kubernetes/objects.ts'
@@ -69,20 +70,33 @@ async function readPlacement(api: Requests, list: ListCollection): Promise<Place
     nodes: nodes.map((node) => ({ ...node, renewedAt: renewed.get(node.name) ?? null })),
     volumes,
     failedMounts: isWaiting ? await readFailedMounts(api) : new Map(),
+    evictions: nodes.some(({ pressures }) => pressures.length > 0) ? await readEvictions(api) : [],
   }
 }
 
+/** Lists events, oldest first. A failure is ignored, because app health is still useful without them. */
+async function readEvents(api: Requests, reason: string): Promise<z.infer<typeof eventSchema>[]> {
+  const query = { fieldSelector: `reason=${reason}` }
+  const events = await listObjects(api, '/api/v1/events', eventSchema, query).catch(() => [])
+  return events
+    .filter((event) => event.reason === reason)
+    .sort((a, b) => (a.lastTimestamp ?? 0) - (b.lastTimestamp ?? 0))
+}
+
+/** Reads evictions from events, because StatefulSets and DaemonSets delete their evicted pods at once. */
+const readEvictions = async (api: Requests): Promise<Placement['evictions']> =>
+  (await readEvents(api, 'Evicted'))
+    // The kubelet gives the same reason when it refuses a new pod.
+    .filter(({ message }) => message.startsWith('The node was low on resource'))
+    .map(({ involvedObject: { namespace, name }, source }) => ({ namespace, name, machine: source.host }))
+
 /** Reads mount errors from events, because a pod that cannot mount a volume only reports `ContainerCreating`. */
 async function readFailedMounts(api: Requests): Promise<Map<string, string>> {
-  // Ignore a failure to list events: app health is still useful without the mount errors.
-  const events = await listObjects(api, '/api/v1/events', eventSchema, {
-    fieldSelector: 'reason=FailedMount',
-  }).catch(() => [])
+  const events = await readEvents(api, 'FailedMount')
   return new Map(
     events
       // Keep only MountVolume errors, which name the cause. Older kubelets follow them with generic timeout events.
-      .filter(({ reason, message }) => reason === 'FailedMount' && message.startsWith('MountVolume'))
-      .sort((a, b) => (a.lastTimestamp ?? 0) - (b.lastTimestamp ?? 0))
+      .filter(({ message }) => message.startsWith('MountVolume'))
       .map(({ involvedObject, message }) => [involvedObject.uid, message]),
   )
 }

@@ -90,6 +90,9 @@ export const toAppPod = ({ metadata, spec, status, ...pod }: Pod): AppPod => ({
   isRunning: status.containerStatuses.some(({ state }) => state.waiting == null),
   restarts: pod.restarts,
   crashes: status.containerStatuses.flatMap((container) => lastCrashOf(container) ?? []),
+  oomKills: [...status.initContainerStatuses, ...status.containerStatuses]
+    .flatMap(({ state, lastState }) => [state.terminated, lastState.terminated])
+    .flatMap((exit) => (exit?.reason === 'OOMKilled' ? Date.parse(exit.finishedAt) : [])),
   failure: podError(status),
   images: [...spec.initContainers, ...spec.containers].map(({ image, imagePullPolicy }) => ({
     name: image,

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
 import { judgeApps } from '../../../../src/core/status/apps/judge.ts'
-import { pressuresOf } from '../../../../src/core/status/apps/pressure.ts'
+import { oomKillsOf, pressuresOf } from '../../../../src/core/status/apps/pressure.ts'
 import { risksOf } from '../../../../src/core/status/apps/risks.ts'
 import { unansweredOf } from '../../../../src/core/status/apps/unanswered.ts'
 import { WorkloadIndex } from '../../../../src/core/status/apps/workloads.ts'
@@ -387,6 +387,30 @@ it('status names disk pressure, when it ends, the evicted pod and the app that w
     expect.stringMatching(/^rack-1 .*disk pressure.*5 min.*shop\/till-rack-1$/),
   ])
   expect((await till(lists))?.why).toContain('rack-1, which is under disk pressure')
+})
+
+it('status names an evicted pod that was deleted, but no pod that the kubelet only refused', async () => {
+  const full = kubernetesNode('rack-1')
+  full.status.conditions.push({ type: 'MemoryPressure', status: 'True' })
+  const events = [
+    ['leak', 'The node was low on resource: memory.'],
+    ['late', 'The node had condition: [MemoryPressure].'],
+  ].map(([name, message]) => ({
+    reason: 'Evicted',
+    message,
+    involvedObject: { namespace: 'shop', name },
+    source: { host: 'rack-1' },
+  }))
+  expect(pressuresOf(await indexOf({ nodes: [full], events }))[0]).toMatch(/Evicted: shop\/leak$/)
+})
+
+it('status names a pod for ten minutes after its first OOM kill, by its machine’s clock', async () => {
+  const terminated = { reason: 'OOMKilled', finishedAt: '2020-01-01T00:00:00Z' }
+  const pods = [on1({ containerStatuses: [{ lastState: { terminated } }] })]
+  const linesAt = async (renewTime: string) =>
+    oomKillsOf(await indexOf({ pods, leases: [{ metadata: { name: 'rack-1' }, spec: { renewTime } }] }))
+  expect(await linesAt('2020-01-01T00:09:00Z')).toEqual(['rack-1: the kernel killed shop/till-rack-1'])
+  expect(await linesAt('2020-01-01T00:11:00Z')).toEqual([])
 })
 
 it('status names the failing Traefik job of k3s instead of a missing Ingress controller', async () => {
