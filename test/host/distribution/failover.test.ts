@@ -147,14 +147,8 @@ describe('marking a machine as failed', () => {
   const HOOK = { ownerReferences: [], annotations: { 'helm.sh/hook': 'pre-upgrade' } }
   it.each([
     ['ends Helm’s pod', HELM, UNREACHABLE, 0],
-    [
-      'ends a hook that Helm has deleted',
-      { ...HOOK, deletionTimestamp: '2026-01-01T00:00:00Z' },
-      UNREACHABLE,
-      0,
-    ],
+    ['ends the pod of a Helm hook', HOOK, UNREACHABLE, 0],
     ['keeps Helm’s pod until Kubernetes has lost the Node too', HELM, LOST, undefined],
-    ['keeps a hook that Helm still waits for', HOOK, UNREACHABLE, undefined],
     ['keeps the pod of another Job', {}, UNREACHABLE, undefined],
   ])('%s', async (_, more, key, gracePeriodSeconds) => {
     const api = kubernetes({

@@ -8,16 +8,19 @@ import { deletePod, listPods } from '../kubernetes/pods.ts'
 import { nodeSchema, type Pod } from '../kubernetes/schemas.ts'
 import { UNREACHABLE } from './movable-pods.ts'
 
-const blocksHelm = ({ metadata, controller, isTerminating }: Pod): boolean =>
-  controller
-    ? controller.kind === 'Job' && 'helmcharts.helm.cattle.io/chart' in metadata.labels
-    : isTerminating && 'helm.sh/hook' in metadata.annotations
+const runsHelm = ({ metadata, controller }: Pod): boolean =>
+  controller?.kind === 'Job' && 'helmcharts.helm.cattle.io/chart' in metadata.labels
+
+const isHook = ({ metadata, controller }: Pod): boolean =>
+  !controller && 'helm.sh/hook' in metadata.annotations
 
 /** Force-deletes those pods from a machine that was marked as failed, and whose kubelet has not returned. */
 export async function endHelmPods(api: Requests, machine: string): Promise<void> {
   const node = await readObject(api, nodePath(machine), nodeSchema)
   // Wait until Kubernetes has lost the Node too, so that a brief network outage does not interrupt Helm.
   if (!node?.spec.taints.some(({ key }) => key === UNREACHABLE)) return
-  for (const pod of await listPods(api, { fieldSelector: `spec.nodeName=${machine}` }))
-    if (!pod.isFinished && blocksHelm(pod)) await deletePod(api, pod.metadata, { gracePeriodSeconds: 0 })
+  const pods = await listPods(api, { fieldSelector: `spec.nodeName=${machine}` })
+  // Hooks go first. Helm 4 can take an old hook's terminating pod for its new one, and then waits until its timeout.
+  for (const { metadata, isFinished } of [...pods.filter(isHook), ...pods.filter(runsHelm)])
+    if (!isFinished) await deletePod(api, metadata, { gracePeriodSeconds: 0 })
 }
