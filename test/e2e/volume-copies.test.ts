@@ -92,7 +92,7 @@ while True: memory[:] = open('../run/input', 'rb').read() or memory[:]"`)
     expect((await listSnapshots(rig.repository, PACE)).map(({ kind }) => kind)).toEqual(['unfit', 'unfit'])
   })
 
-  it('deletes its mirror when the disk runs low on space', async () => {
+  it('deletes its local staging copy when the disk runs low on space', async () => {
     await using rig = await createRig({ size: '64M' })
     await rig.save()
     await rig.machine.sweep()

@@ -131,7 +131,7 @@ describe('a pod on an unreachable machine', () => {
     expect(db?.why).toContain('a StatefulSet waits until that machine is back')
   })
 
-  it('is not given as the reason once a replacement pod exists', async () => {
+  it('is not shown as the cause of an app outage once a replacement pod exists', async () => {
     const old = pod('till', 'rack-1', { metadata: { deletionTimestamp: ago(5) } })
     const fresh = pod('till', 'rack-2', { status: waiting('ErrImagePull') })
     expect((await till({ pods: [old, fresh] }, 'rack-1'))?.why).toContain('cannot get its image')
@@ -241,7 +241,7 @@ describe('single points of failure', () => {
     ])
   })
 
-  it('are not listed if the only other machine is a witness', async () => {
+  it('are not listed if the only other machine is tainted against apps', async () => {
     const nodes = [
       kubernetesNode('rack-2'),
       kubernetesNode('rack-3', 'True', [{ key: 'witness', effect: 'NoSchedule' }]),
