@@ -205,20 +205,8 @@ describe('a node with a damaged state file', () => {
   test('is blocked from bootstrap, because its earlier promises are unknown', async () => {
     const world = await createWorld({ count: 1, expect: 9 })
     const a = world.actor(0)
-    const first = start(a.keys.crypto, millis(0), {
-      id: a.id,
-      settings: a.settings,
-      claim: a.claim,
-      version: 'test',
-      fingerprint: null,
-      ephemeral: null,
-      damaged: { message: 'torn', hint: 'reset' },
-      boot: null,
-      entropy: new Uint8Array(32),
-      wallMs: 0,
-      durable: null,
-      distribution: NO_DATASTORE,
-    })
+    const damaged = { message: 'torn', hint: 'reset' }
+    const first = start(a.keys.crypto, millis(0), { ...startOf(a), damaged, durable: null })
     expect(first.state.blocked).toMatchObject({ code: 'state.damaged', message: 'torn' })
     expect(mayPromise(first.state)).toBe(false)
     expect(bootstrapRefusal(first.state, millis(0))).toBe('blocked')

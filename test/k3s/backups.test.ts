@@ -59,7 +59,7 @@ describe('three k3s servers and an agent that are all lost', () => {
     expect((await first.call('GET', `${DATA}/kept`)).status).toBe(404)
 
     const order = ['snapshot', 'restore', `${SHARED_PATH}/last.backup`, '--yes', '--why', 'fire']
-    const restored = await succeeded(first.host.muster(order, { timeoutMs: TIMEOUT_MS }))
+    await succeeded(first.host.muster(order, { timeoutMs: TIMEOUT_MS }))
     await untilSeen(hosts, 'the datastore was restored', async () =>
       (await historyOf(first.host)).some(({ cause }) => cause === 'restored'),
     )

@@ -94,7 +94,7 @@ describe('a k3s that muster did not start', () => {
         '--why',
         'the old cluster moves',
       ]
-      const restored = await succeeded(server.host.muster(order, { timeoutMs: TIMEOUT_MS }))
+      await succeeded(server.host.muster(order, { timeoutMs: TIMEOUT_MS }))
       await untilSeen(hosts, 'the datastore was restored', async () =>
         (await historyOf(server.host)).some(({ cause }) => cause === 'restored'),
       )

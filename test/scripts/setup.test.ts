@@ -32,7 +32,7 @@ const INSTALLS = `
 describe('scripts/setup.mjs', () => {
   const root = useEmptyDirectory()
   const write = (path: string, text: string): string => putFile(join(root, path), text)
-  const writePackages = (path: string, packages: object): void => write(path, JSON.stringify({ packages }))
+  const writePackages = (path: string, packages: object): string => write(path, JSON.stringify({ packages }))
   const setUp = (...flags: string[]) =>
     spawnSync(process.execPath, [...flags, join(root, 'scripts/setup.mjs')], {
       encoding: 'utf8',

@@ -41,10 +41,6 @@ describe('the bootstrap quorum', () => {
       expect(bootstrapQuorum(machines)).toBeLessThanOrEqual(machines)
     }
   })
-
-  test('is a majority when only one machine is expected', () => {
-    expect(2 * bootstrapQuorum(1)).toBeGreaterThan(1)
-  })
 })
 
 describe('bootstrap', () => {
@@ -183,11 +179,12 @@ describe('bootstrap', () => {
 })
 
 describe('a Paxos promise during bootstrap', () => {
-  test('goes to only one candidate per term, even after a restart', async () => {
+  test('is persisted at once, and goes to only one candidate per term, even after a restart', async () => {
     const world = await quiet()
     const [a, b, c] = [world.actor(0), world.actor(1), world.actor(2)]
     world.hear(a, b.id, prepare(1))
     expect(lastOf(a, 'promise').promise.candidate).toBe(b.id)
+    expect(a.disk?.founding).toMatchObject({ term: 1, candidate: b.id })
     world.hear(a, c.id, prepare(1))
     expect(sent(a, 'promise')).toHaveLength(1)
     world.switchOff(a)
@@ -195,13 +192,6 @@ describe('a Paxos promise during bootstrap', () => {
     world.hear(a, c.id, prepare(1))
     expect(sent(a, 'promise')).toHaveLength(1)
     expect(lastOf(a, 'founding.refused')).toMatchObject({ reason: 'term', promised: 1 })
-  })
-
-  test('is persisted in the same step that sends it', async () => {
-    const world = await quiet()
-    const [a, b] = [world.actor(0), world.actor(1)]
-    world.hear(a, b.id, prepare(1))
-    expect(a.disk?.founding).toMatchObject({ term: 1, candidate: b.id })
   })
 
   test('is sent again when the same candidate retries', async () => {

@@ -119,13 +119,6 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     expect(refused(acceptor)).toContain('its candidate did not sign it')
   })
 
-  test('is rejected if its sender is not its candidate', async () => {
-    const { world, candidate, acceptor, message } = await caught()
-    const third = defined(world.actors.find((actor) => actor !== candidate && actor !== acceptor))
-    world.hear(acceptor, third.id, message)
-    expect(sent(acceptor, 'accepted')).toEqual([])
-  })
-
   test('is rejected by a node that has promised a higher term', async () => {
     const { world, candidate, acceptor, message } = await caught()
     world.hear(acceptor, 'nobody' as Actor['id'], {

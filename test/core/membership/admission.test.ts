@@ -75,15 +75,6 @@ describe('a node that joins an existing cluster', () => {
     expect(planIn(world.actor(0)).plan.members).toHaveLength(4)
   })
 
-  test('waits for approval with `admission: approve`, and shows that in its status', async () => {
-    const world = await dayTwo({ admission: 'approve' })
-    const newcomer = world.actor(3)
-    world.switchOn(newcomer)
-    world.pass(10_000)
-    expect(memberOf(world.actor(0), newcomer)).toBeUndefined()
-    expect(statusIn(world, newcomer).waitingFor[0]).toContain('an operator to approve this node')
-  })
-
   test('is refused once max_nodes is reached', async () => {
     const world = await dayTwo({ maxNodes: 3 })
     const newcomer = world.actor(3)

@@ -9,6 +9,7 @@ import {
   leaveDatastore,
   removeMember,
 } from '../../../src/core/plan/changes/membership.ts'
+import type { Command } from '../../../src/core/plan/commands.ts'
 import type { NextPlan, Plan, RemoveLock } from '../../../src/core/plan/plan.ts'
 import { statusOf } from '../../../src/core/status/report.ts'
 import { atLeast, defined } from '../../defined.ts'
@@ -37,8 +38,7 @@ const settle = (world: TestWorld): void => {
   world.until(() => isFormed(world) && world.actors.filter(({ isOn }) => isOn).every(isReady))
 }
 const isReady = (actor: Actor): boolean => actor.state.mesh.up && actor.state.meshed
-const givenTo = (world: TestWorld, verb: object): ReturnType<typeof command> =>
-  runCommand(world, leaderOf(world), verb)
+const givenTo = (world: TestWorld, verb: Command) => runCommand(world, leaderOf(world), verb)
 
 async function threeAndTwo(cluster: object = {}): Promise<TestWorld> {
   const world = await formed({

@@ -42,6 +42,7 @@ describe('following a problem’s hint', () => {
     const [server, newcomer] = [world.actor(0), world.actor(3)]
     world.switchOn(newcomer)
     world.pass(60_000)
+    expect(planIn(server).plan.members).toHaveLength(3)
     expect(statusIn(world, newcomer).problems).toEqual([])
     expect(statusIn(world, newcomer).cluster.state).toBe('formed')
     expect(statusIn(world, newcomer).waitingFor[0]).toContain('an operator to approve this node')
@@ -96,18 +97,6 @@ describe('following a problem’s hint', () => {
     expect(problems[0]?.hint).toMatch(/`muster token pin` prints on a server .* `muster reset`/)
   })
 
-  test('completes a bootstrap that waited for a powered-off machine', async () => {
-    const world = await createWorld({ count: 3, off: (i) => i === 2 })
-    world.pass(60_000)
-    const [waiting, late] = [world.actor(0), world.actor(2)]
-    expect(found(world, waiting, 'founding.machines-missing')?.hint).toContain(
-      'power on the missing machines',
-    )
-    world.switchOn(late)
-    world.until(() => statusIn(world, late).self.stage === 'ready')
-    expect(statusIn(world, waiting).problems).toEqual([])
-  })
-
   test('resolves a disagreement about the expected cluster size', async () => {
     const world = await createWorld({ count: 3, settings: (i) => (i === 2 ? { expect: 5 } : {}) })
     world.pass(10_000)
@@ -131,6 +120,9 @@ describe('following a problem’s hint', () => {
     world.pass(10_000)
     const holder = world.actor(2)
     expect(found(world, world.actor(0), 'founding.datastore-found')?.hint).toContain('`muster reset` there')
+    expect(found(world, world.actor(0), 'founding.datastore-found')?.message).toContain(
+      'unknown cluster on host-2',
+    )
     expect(found(world, holder, 'datastore.orphan')?.hint).toContain('`muster reset`')
     world.switchOff(holder)
     data = NO_DATASTORE as typeof data

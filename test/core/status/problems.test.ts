@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { CLUSTER, NO_DATASTORE } from '../../../sim/engine/defaults.ts'
+import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import { digest, nodeId } from '../../../src/core/base/ids.ts'
 import { DISCOVERY_MS, LEADERLESS_MS, UNREACHABLE_AFTER_MS } from '../../../src/core/base/timing.ts'
 import {
@@ -143,6 +143,7 @@ describe('the problem list in the status', () => {
     world.switchOn(c)
     world.pass(10_000)
     expect(codes(world, a)).toEqual([])
+    expect(statusIn(world, c).self.stage).toBe('ready')
   })
 
   test('reports unanswered bootstrap requests with a firewall hint', async () => {
@@ -178,20 +179,6 @@ describe('the problem list in the status', () => {
     expect(statusIn(world, world.actor(0)).waitingFor).toMatchObject([
       expect.stringMatching(/^cluster abababababab, which the token is pinned to \(/),
     ])
-  })
-
-  test('reports orphaned datastore data on the affected machine and on its peers', async () => {
-    const data = { ...NO_DATASTORE, dataPresent: true, dataEpoch: 1 }
-    const world = await createWorld({
-      count: 3,
-      expect: 3,
-      distribution: (i) => (i === 0 ? data : NO_DATASTORE),
-    })
-    world.pass(2_000)
-    expect(problem(world, world.actor(0), 'datastore.orphan').hint).toContain('muster reset')
-    expect(problem(world, world.actor(1), 'founding.datastore-found').message).toContain(
-      'unknown cluster on host-0',
-    )
   })
 
   test('reports a configuration that differs from the plan, with the key and both values', async () => {

@@ -4,9 +4,7 @@ import { leaderOf, planIn, statusIn } from '../../core/harness.ts'
 import { OLD, slotted, upgrade } from '../../core/os-harness.ts'
 import { testDirectory } from '../../directories.ts'
 
-test('an upgrade back to the good OS image clears the fallback warning, and a restarted daemon remembers the failed image', async ({
-  onTestFinished,
-}) => {
+test('an upgrade back to the good OS image clears the fallback warning, and a restarted daemon remembers the failed image', async () => {
   const directory = testDirectory()
   const stage = await slotted({ count: 3 })
   const cluster = { plan: () => planIn(leaderOf(stage)).plan, status: () => statusIn(stage, leaderOf(stage)) }

@@ -1,73 +1,24 @@
 import { join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, test } from 'vitest'
-import type { OsFacts, OsOrder, OsRelease } from '../../../src/core/plan/os.ts'
+import { beforeEach, describe, expect, test } from 'vitest'
+import type { OsFacts, OsOrder } from '../../../src/core/plan/os.ts'
 import { DrainError, PodsRemainError } from '../../../src/host/distribution/node-drainer.ts'
-import { SlotController, type SlotControllerOptions } from '../../../src/host/os/slot-controller.ts'
 import { NO_TRAITS, SlotError } from '../../../src/host/os/slot-engine.ts'
-import { testDirectory } from '../../directories.ts'
 import { eventually } from '../../eventually.ts'
-import { NEW, NO_CHECKS, OLD, TwoSlotMachine } from './two-slots.ts'
+import {
+  directory,
+  expectFacts,
+  machine,
+  order,
+  restart,
+  running,
+  start,
+  useSlotMachine,
+} from './slot-controller.ts'
+import { NEW, OLD } from './two-slots.ts'
 
-const target = (digest = NEW): OsRelease => ({
-  version: 'v2',
-  images: [{ digest, arch: null, size: 3, source: null, signature: null }],
-})
 const wayBack = (step: OsOrder['step']): OsOrder => ({ number: 2, target: null, window: null, step })
-const order = (step: OsOrder['step'], digest = NEW): OsOrder => ({
-  number: 1,
-  target: target(digest),
-  window: null,
-  step,
-})
 
-let directory: string
-let machine: TwoSlotMachine
-let facts: OsFacts | null
-let running: SlotController | null
-
-const start = (changes: Partial<SlotControllerOptions> = {}): SlotController => {
-  running = new SlotController({
-    ...{ ...NO_CHECKS, engine: machine, name: 'test' },
-    directory,
-    drainer: {
-      drain: async () => {
-        machine.calls.push('empty')
-        return true
-      },
-      uncordon: async () => {
-        machine.calls.push('restore')
-      },
-    },
-    prepare: async () => ({ path: '/image', digest: NEW, size: 3, version: 'v2', ref: null }),
-    reboot: async () => {
-      machine.calls.push('reboot')
-    },
-    health: { failure: () => null, stop: async () => undefined },
-    isOpen: () => true,
-    onFacts: (expectFacts) => {
-      facts = expectFacts
-    },
-    log: () => undefined,
-    pollMs: 5,
-    upMs: () => 7_000,
-    ...changes,
-  })
-  return running
-}
-
-const restart = async (changes: Partial<SlotControllerOptions> = {}): Promise<SlotController> => {
-  await running?.stop()
-  return start(changes)
-}
-
-const expectFacts = (wanted: Partial<OsFacts>) => eventually(() => expect(facts).toMatchObject(wanted))
-
-beforeEach(async () => {
-  directory = testDirectory()
-  machine = new TwoSlotMachine()
-  facts = null
-})
-afterEach(() => running?.stop())
+useSlotMachine()
 
 describe('an OS image download', () => {
   test('reports progress in 5% increments and any problem, until it completes', async () => {
@@ -81,10 +32,9 @@ describe('an OS image download', () => {
         await whole.promise
         return { path: '/image', digest: NEW, size: 1_000, version: 'v2', ref: null }
       },
-      onFacts: (expectFacts) => {
-        facts = expectFacts
-        problems.add(expectFacts.problem)
-        if (expectFacts.fetched !== null) seen.push(expectFacts.fetched)
+      onFacts: (facts) => {
+        problems.add(facts.problem)
+        if (facts.fetched !== null) seen.push(facts.fetched)
       },
     })
     await expectFacts({ staged: null, fetched: null })
@@ -334,7 +284,6 @@ describe('in an OS upgrade, a reboot that does not happen', () => {
     await restart({
       reboot,
       onFacts: (now) => {
-        facts = now
         if (reboots() > 0) problems.add(now.problem)
       },
     })

@@ -1,6 +1,6 @@
 /** Engines that start real programs are in slot-engine.slow.test.ts. */
 import { join } from 'node:path'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished } from 'vitest'
 import { ExecTool } from '../../../src/host/os/engines/exec.ts'
 import { systemShell } from '../../../src/host/os/shell.ts'
 import { putFile, useSharedDirectory } from '../../directories.ts'
@@ -33,16 +33,13 @@ for (const [name, machine, death] of fakes) slotContract({ name, death, machine:
 it('a k3OS upgrade that exits with 0 but does not update the boot symlink counts as failed', async () => {
   const machine = new K3osFake()
   machine.isFull = true
-  try {
-    const engine = await machine.engine()
-    await expect(engine.stage(machine.target('v2'))).rejects.toMatchObject({
-      code: 'MUSTER_E_SLOT_ADAPTER',
-      message: expect.stringMatching(/next boot is set to v1 instead of v2/),
-    })
-    expect((await engine.status()).staged).toBeNull()
-  } finally {
-    await machine.remove()
-  }
+  onTestFinished(() => machine.remove())
+  const engine = await machine.engine()
+  await expect(engine.stage(machine.target('v2'))).rejects.toMatchObject({
+    code: 'MUSTER_E_SLOT_ADAPTER',
+    message: expect.stringMatching(/next boot is set to v1 instead of v2/),
+  })
+  expect((await engine.status()).staged).toBeNull()
 })
 
 it.each([
@@ -51,16 +48,13 @@ it.each([
   ['Ubuntu Core', () => new SnapFake(true)],
 ])('%s does not reboot while an OS image is staged', async (_, make) => {
   const machine = make()
-  try {
-    const engine = await machine.engine()
-    await engine.stage(machine.target('v2'))
-    if (!engine.declares.armReboots) await engine.arm({ attempt: 1, digest: machine.target('v2').digest })
-    expect(machine.isGoingDown).toBe(false)
-    if (engine.declares.armReboots) await engine.arm({ attempt: 1, digest: machine.target('v2').digest })
-    expect(await machine.boot()).toBe('v2')
-  } finally {
-    await machine.remove()
-  }
+  onTestFinished(() => machine.remove())
+  const engine = await machine.engine()
+  await engine.stage(machine.target('v2'))
+  if (!engine.declares.armReboots) await engine.arm({ attempt: 1, digest: machine.target('v2').digest })
+  expect(machine.isGoingDown).toBe(false)
+  if (engine.declares.armReboots) await engine.arm({ attempt: 1, digest: machine.target('v2').digest })
+  expect(await machine.boot()).toBe('v2')
 })
 
 it.each(['reboot', 'poweroff'])(
@@ -68,35 +62,29 @@ it.each(['reboot', 'poweroff'])(
   async (key) => {
     const machine = new KairosUkiFake()
     machine.config[`upgrade.${key}`] = 'true\n'
-    try {
-      const engine = await machine.engine()
-      for (const operation of ['prefetch', 'stage'] as const) {
-        await expect(engine[operation]?.(machine.target('v2'))).rejects.toMatchObject({
-          code: 'MUSTER_E_SLOT_LATER',
-          message: expect.stringContaining(`upgrade: {${key}: true}`),
-        })
-      }
-      expect(machine.called.filter((line) => line.includes(' upgrade '))).toEqual([])
-    } finally {
-      await machine.remove()
+    onTestFinished(() => machine.remove())
+    const engine = await machine.engine()
+    for (const operation of ['prefetch', 'stage'] as const) {
+      await expect(engine[operation]?.(machine.target('v2'))).rejects.toMatchObject({
+        code: 'MUSTER_E_SLOT_LATER',
+        message: expect.stringContaining(`upgrade: {${key}: true}`),
+      })
     }
+    expect(machine.called.filter((line) => line.includes(' upgrade '))).toEqual([])
   },
 )
 
 it('the Kairos EFI partition is remounted read-only after staging runs out of space', async () => {
   const machine = new KairosUkiFake()
-  try {
-    const { digest } = machine.target('dies')
-    await (await machine.engine()).stage(machine.target('dies'))
-    await (await machine.engine()).arm({ attempt: 1, digest })
-    expect(await machine.boot()).toBe('v1')
-    Object.assign(machine.programs, { cp: () => failedWith('No space left on device') })
-    const stage = (await machine.engine()).stage(machine.target('v2'))
-    await expect(stage).rejects.toThrow(/No space left/)
-    expect(machine.called.findLast((line) => line.startsWith('mount'))).toBe('mount -o remount,ro /efi')
-  } finally {
-    await machine.remove()
-  }
+  onTestFinished(() => machine.remove())
+  const { digest } = machine.target('dies')
+  await (await machine.engine()).stage(machine.target('dies'))
+  await (await machine.engine()).arm({ attempt: 1, digest })
+  expect(await machine.boot()).toBe('v1')
+  Object.assign(machine.programs, { cp: () => failedWith('No space left on device') })
+  const stage = (await machine.engine()).stage(machine.target('v2'))
+  await expect(stage).rejects.toThrow(/No space left/)
+  expect(machine.called.findLast((line) => line.startsWith('mount'))).toBe('mount -o remount,ro /efi')
 })
 
 describe('the `exec` OS upgrade backend reports an error if the user’s program', () => {

@@ -3,7 +3,7 @@
  * documentation, a set of files with a simulated boot loader, or the real system.
  */
 import { mkdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
-import { afterEach, describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished } from 'vitest'
 import {
   type Fallback,
   type SlotEngine,
@@ -37,13 +37,9 @@ export interface EngineUnderTest {
 
 export function slotContract({ name, machine: make, death }: EngineUnderTest): void {
   describe(`the OS upgrade backend for ${name}`, () => {
-    const machines: TestMachine[] = []
-    afterEach(async () => {
-      for (const machine of machines.splice(0)) await machine.remove?.()
-    })
     const machineOn = async (): Promise<TestMachine> => {
       const machine = await make()
-      machines.push(machine)
+      onTestFinished(() => machine.remove?.())
       return machine
     }
 

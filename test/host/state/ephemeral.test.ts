@@ -10,7 +10,7 @@ describe('a state directory', () => {
   const root = useEmptyDirectory()
 
   const put = (path: string, text: string): string => putFile(join(root, path), text)
-  const mounts = (...lines: string[]): void => put('proc/self/mountinfo', `${lines.join('\n')}\n`)
+  const mounts = (...lines: string[]): string => put('proc/self/mountinfo', `${lines.join('\n')}\n`)
 
   it('on a disk counts as persistent', () => {
     mounts(DISK, '40 36 0:5 / /run rw - tmpfs tmpfs rw')

@@ -3,24 +3,13 @@ import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import { generateKeyPair, privateKeyToProtobuf } from '@libp2p/crypto/keys'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
-import { describe, expect, test, vi } from 'vitest'
+import { describe, expect, vi } from 'vitest'
 import { nodeId } from '../../../../src/core/base/ids.ts'
-import { type MeshHost, type MeshIdentity, type MeshLab, makeMeshLab } from './lab.ts'
+import type { MeshHost, MeshIdentity, MeshLab } from './lab.ts'
+import { it } from './meshes.ts'
 
 /** A generous timeout. It is not a performance requirement. */
 const WAIT = { timeout: 120_000, interval: 50 }
-
-const it = test.extend<{ lab: MeshLab }>({
-  // biome-ignore lint/correctness/noEmptyPattern: vitest reads from the pattern what a fixture needs
-  lab: async ({}, use) => {
-    const lab = makeMeshLab()
-    try {
-      await use(lab)
-    } finally {
-      await lab.end()
-    }
-  },
-})
 
 describe('two machines with UDP blocked between them', () => {
   it('use a relayed path, and switch to a direct path once UDP is allowed', async ({ lab }) => {

@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process'
 import { existsSync, mkdirSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished } from 'vitest'
 import { withLayout } from '../../../../src/host/os/engines/oci-layout.ts'
 import { systemShell } from '../../../../src/host/os/shell.ts'
 import { putFile, testDirectory } from '../../../directories.ts'
@@ -17,20 +17,17 @@ it.each<[string, () => FakeOs, string]>([
   ['kairos-agent', () => new KairosAgentFake(), 'kairos-agent upgrade --source ocifile:/content/os:v2'],
 ])('%s boots an image from an OCI archive', async (_, make, reported) => {
   const machine = make()
-  try {
-    // Unpacking is tested separately below.
-    const programs: Record<string, ToolFake> = machine.programs
-    programs.sh = () => 'ustar'
-    programs.rm = () => ''
-    const target = by(null, 'v2', '/content/os:v2')
-    await (await machine.engine()).stage(target)
-    await (await machine.engine()).arm({ attempt: 1, digest: target.digest })
-    expect(machine.called.join('\n')).toContain(reported)
-    expect(await machine.boot()).toBe('v2')
-    expect((await (await machine.engine()).status()).booted.digest).toBe(target.digest)
-  } finally {
-    await machine.remove()
-  }
+  onTestFinished(() => machine.remove())
+  // Unpacking is tested separately below.
+  const programs: Record<string, ToolFake> = machine.programs
+  programs.sh = () => 'ustar'
+  programs.rm = () => ''
+  const target = by(null, 'v2', '/content/os:v2')
+  await (await machine.engine()).stage(target)
+  await (await machine.engine()).arm({ attempt: 1, digest: target.digest })
+  expect(machine.called.join('\n')).toContain(reported)
+  expect(await machine.boot()).toBe('v2')
+  expect((await (await machine.engine()).status()).booted.digest).toBe(target.digest)
 })
 
 it('an OCI archive is unpacked into a private directory that is removed afterwards', {

@@ -1,5 +1,5 @@
 /** Auto-update services reboot into an image as soon as it is staged, outside any rollout step. */
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished } from 'vitest'
 import { BootcFake } from './deployments.ts'
 import { FlatcarFake } from './flatcar-fake.ts'
 
@@ -8,19 +8,16 @@ it.each([
   ['bootc-fetch-apply-updates.timer', () => new BootcFake()],
 ])('staging an OS image is refused with a hint while %s could reboot the machine', async (unit, make) => {
   const machine = make()
-  try {
-    machine.rebootsAutomatically = true
-    const engine = await machine.engine()
-    for (const operation of ['prefetch', 'stage'] as const) {
-      await expect(engine[operation]?.(machine.target('v2'))).rejects.toMatchObject({
-        code: 'MUSTER_E_SLOT_LATER',
-        message: expect.stringContaining(unit),
-        hint: expect.stringContaining(`systemctl mask --now ${unit}`),
-      })
-    }
-    expect((await engine.status()).staged).toBeNull()
-    expect(await machine.boot()).toBe('v1')
-  } finally {
-    await machine.remove()
+  onTestFinished(() => machine.remove())
+  machine.rebootsAutomatically = true
+  const engine = await machine.engine()
+  for (const operation of ['prefetch', 'stage'] as const) {
+    await expect(engine[operation]?.(machine.target('v2'))).rejects.toMatchObject({
+      code: 'MUSTER_E_SLOT_LATER',
+      message: expect.stringContaining(unit),
+      hint: expect.stringContaining(`systemctl mask --now ${unit}`),
+    })
   }
+  expect((await engine.status()).staged).toBeNull()
+  expect(await machine.boot()).toBe('v1')
 })

@@ -1,20 +1,17 @@
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { afterEach, beforeEach, describe, expect, it, onTestFinished } from 'vitest'
 import type { SlotEngine } from '../../../../src/host/os/slot-engine.ts'
 import { BootcFake } from './deployments.ts'
 import { named } from './fake.ts'
 
 it('bootc does not treat a downloaded-only image as the next boot', async () => {
   const machine = new BootcFake()
-  try {
-    machine.fetched = named('v3')
-    const engine = await machine.engine()
-    expect((await engine.status()).next.slot).toBe(named('v1'))
-    await engine.stage(machine.target('v2'))
-    expect((await engine.status()).next.slot).toBe(named('v2'))
-    expect(await machine.boot()).toBe('v2')
-  } finally {
-    await machine.remove()
-  }
+  onTestFinished(() => machine.remove())
+  machine.fetched = named('v3')
+  const engine = await machine.engine()
+  expect((await engine.status()).next.slot).toBe(named('v1'))
+  await engine.stage(machine.target('v2'))
+  expect((await engine.status()).next.slot).toBe(named('v2'))
+  expect(await machine.boot()).toBe('v2')
 })
 
 describe.each(['ostree', 'composefs'] as const)('with %s and a manually queued rollback,', (by) => {

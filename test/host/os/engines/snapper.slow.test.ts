@@ -4,7 +4,7 @@
  */
 
 import { readFileSync } from 'node:fs'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished } from 'vitest'
 import { leaveOut } from '../../../left-out.ts'
 import { slotContract } from '../slot-engine.ts'
 import { SnapperFake } from './fakes.ts'
@@ -29,31 +29,25 @@ describe.each(kinds)('with snapper-based OS upgrades on %s,', (name, make) => {
 
   it('a fallback from an unbootable image names the snapshot numbers', async () => {
     const machine = new SnapperFake(make())
-    try {
-      const target = machine.target('dies')
-      await (await machine.engine()).stage(target)
-      await (await machine.engine()).arm({ attempt: 1, digest: target.digest })
-      await machine.boot()
-      const { fallback } = await (await machine.engine()).status()
-      expect(fallback?.evidence).toMatch(/^health-checker went back from 2 to 1;/)
-    } finally {
-      await machine.remove()
-    }
+    onTestFinished(() => machine.remove())
+    const target = machine.target('dies')
+    await (await machine.engine()).stage(target)
+    await (await machine.engine()).arm({ attempt: 1, digest: target.digest })
+    await machine.boot()
+    const { fallback } = await (await machine.engine()).status()
+    expect(fallback?.evidence).toMatch(/^health-checker went back from 2 to 1;/)
   })
 
   it('health-checker never returns to a snapshot that muster has rolled back', async () => {
     const machine = new SnapperFake(make())
-    try {
-      const target = machine.target('v2')
-      await (await machine.engine()).stage(target)
-      await (await machine.engine()).arm({ attempt: 1, digest: target.digest })
-      expect(await machine.boot()).toBe('v2')
-      await (await machine.engine()).rollback(1, 'sick')
-      machine.failsHealthCheck = true
-      expect(await machine.boot()).toBe('v1')
-    } finally {
-      await machine.remove()
-    }
+    onTestFinished(() => machine.remove())
+    const target = machine.target('v2')
+    await (await machine.engine()).stage(target)
+    await (await machine.engine()).arm({ attempt: 1, digest: target.digest })
+    expect(await machine.boot()).toBe('v2')
+    await (await machine.engine()).rollback(1, 'sick')
+    machine.failsHealthCheck = true
+    expect(await machine.boot()).toBe('v1')
   })
 
   it('snapper has the output and behaviour that muster relies on', () => {

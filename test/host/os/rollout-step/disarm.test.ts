@@ -1,53 +1,16 @@
-import { afterEach, beforeEach, expect, test } from 'vitest'
-import type { OsFacts, OsOrder } from '../../../../src/core/plan/os.ts'
-import { SlotController } from '../../../../src/host/os/slot-controller.ts'
+import { beforeEach, expect, test } from 'vitest'
+import type { SlotController } from '../../../../src/host/os/slot-controller.ts'
 import { NO_TRAITS } from '../../../../src/host/os/slot-engine.ts'
-import { testDirectory } from '../../../directories.ts'
 import { eventually } from '../../../eventually.ts'
-import { NEW, NO_CHECKS, TwoSlotMachine } from '../two-slots.ts'
+import { expectFacts, machine, order, start, useSlotMachine } from '../slot-controller.ts'
+import { NEW } from '../two-slots.ts'
 
-const images = [{ digest: NEW, arch: null, size: 3, source: null, signature: null }]
-const order = (step: OsOrder['step']): OsOrder => ({
-  number: 1,
-  target: { version: 'v2', images },
-  window: null,
-  step,
-})
-
-let directory: string
-let machine: TwoSlotMachine
-let facts: OsFacts | null
 let slots: SlotController
-
-const start = (): void => {
-  slots = new SlotController({
-    ...NO_CHECKS,
-    engine: machine,
-    name: 'test',
-    directory,
-    drainer: { drain: async () => false, uncordon: async () => undefined },
-    prepare: async () => ({ path: '/image', digest: NEW, size: 3, version: 'v2', ref: null }),
-    reboot: async () => {
-      machine.calls.push('reboot')
-    },
-    health: { failure: () => null, stop: async () => undefined },
-    isOpen: () => true,
-    onFacts: (expectFacts) => {
-      facts = expectFacts
-    },
-    log: () => undefined,
-    pollMs: 5,
-  })
+useSlotMachine()
+const startWithoutNode = (): void => {
+  slots = start({ drainer: { drain: async () => false, uncordon: async () => undefined } })
 }
-const expectFacts = (wanted: Partial<OsFacts>) => eventually(() => expect(facts).toMatchObject(wanted))
-
-beforeEach(async () => {
-  directory = testDirectory()
-  machine = new TwoSlotMachine()
-  facts = null
-  start()
-})
-afterEach(() => slots.stop())
+beforeEach(startWithoutNode)
 
 test('an OS image that booted without muster’s order is rejected without another reboot', async () => {
   machine.armed = { attempt: 7, digest: NEW }
@@ -89,7 +52,7 @@ test('a cancelled OS upgrade resets the next boot if the update tool switched it
   slots.apply(order({ kind: 'drain', attempt: 7 }))
   await expectFacts({ armed: 7, problem: 'killed' })
   await slots.stop()
-  start()
+  startWithoutNode()
   slots.apply(order({ kind: 'rest' }))
   await expectFacts({ armed: null, problem: null })
   expect(machine.calls).toEqual(['unstage'])

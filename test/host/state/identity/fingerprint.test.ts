@@ -12,7 +12,7 @@ describe('the fingerprint of a machine', () => {
   const root = useEmptyDirectory()
 
   const put = (path: string, text: string): string => putFile(join(root, path), text)
-  const putUuid = (text: string): void => put('sys/class/dmi/id/product_uuid', text)
+  const putUuid = (text: string): string => put('sys/class/dmi/id/product_uuid', text)
 
   it('is stable and ignores the case of the DMI UUID', () => {
     putUuid(`${UUID}\n`)

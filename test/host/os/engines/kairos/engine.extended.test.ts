@@ -1,7 +1,7 @@
 // @module-tag e2fsprogs
 import { appendFileSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterEach, beforeAll, describe, expect, it } from 'vitest'
+import { beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import type { PreparedImage } from '../../../../../src/host/os/slot-engine.ts'
 import { type Grub, imageBuilder, KairosTestMachine } from './machines.ts'
 import { cutInEveryStep, upgrade } from './upgrades.ts'
@@ -20,14 +20,9 @@ beforeAll(async () => {
   unreadable = await buildImage('v2-unreadable', 'unreadable')
 })
 
-const machines: KairosTestMachine[] = []
-afterEach(async () => {
-  for (const machine of machines.splice(0)) await machine.remove()
-})
-
 async function machineOn(grub: Grub, active: PreparedImage = v1): Promise<KairosTestMachine> {
   const machine = await KairosTestMachine.installed(grub, active, factory)
-  machines.push(machine)
+  onTestFinished(() => machine.remove())
   return machine
 }
 

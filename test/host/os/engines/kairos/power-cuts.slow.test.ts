@@ -1,4 +1,4 @@
-import { afterEach, describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished } from 'vitest'
 import type { PreparedImage } from '../../../../../src/host/os/slot-engine.ts'
 import { type Grub, imageOf, KairosTestMachine, type Running } from './machines.ts'
 import { cutInEveryStep, upgrade } from './upgrades.ts'
@@ -9,14 +9,9 @@ const v2 = await imageOf('v2')
 const panics = await imageOf('v2-panics', 'panics')
 const unreadable = await imageOf('v2-unreadable', 'unreadable')
 
-const machines: KairosTestMachine[] = []
-afterEach(async () => {
-  for (const machine of machines.splice(0)) await machine.remove()
-})
-
 async function machineOn(grub: Grub): Promise<KairosTestMachine> {
   const machine = await KairosTestMachine.installed(grub, v1, factory)
-  machines.push(machine)
+  onTestFinished(() => machine.remove())
   return machine
 }
 
