@@ -17,6 +17,10 @@ const LONG = [
   'relayed',
   'joining',
   'cloned-disks',
+  'two-operators',
+  'encrypted-disks',
+  'proxy',
+  'nat',
 ]
 
 const placeOf = ({ moduleId }: TestSpecification): number => {

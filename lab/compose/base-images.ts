@@ -16,13 +16,18 @@ const LEFT_OUT = ['/usr/share/doc/*', '/usr/share/info/*', '/usr/share/man/*', '
 
 const read = (file: string): string => readFileSync(join(ROOT, file), 'utf8')
 
-export async function makeBaseImages({ env }: Engine): Promise<void> {
+async function cachedRoots(): Promise<{ debian: string; node: string; registry: string }> {
   // npm's cache identifies a package by its URL.
   const { stdout: registry } = await execa('npm', ['config', 'get', 'registry', '--no-json'])
   const [debian, node] = await Promise.all([
     debianRoot(),
     cached('node', `${registry} ${read('package-lock.json')}`, layOutNode),
   ])
+  return { debian, node, registry }
+}
+
+export async function makeBaseImages({ env }: Engine): Promise<void> {
+  const { debian, node, registry } = await cachedRoots()
   // `docker import` would spend most of its time on compressing the archive.
   await execa('docker', ['build', '--tag', DEBIAN, '--file', '-', debian], {
     env,
@@ -64,3 +69,6 @@ async function layOutNode(directory: string, scratch: string): Promise<void> {
     copyFileSync(join(ROOT, file), join(scratch, file))
   await execa('npm', ['ci', '--ignore-scripts', '--cache', join(directory, 'root/.npm')], { cwd: scratch })
 }
+
+// .ci/run fills the cache in the background.
+if (import.meta.main) await cachedRoots()

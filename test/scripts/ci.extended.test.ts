@@ -19,7 +19,7 @@ function run(stages: string, ...args: string[]) {
 
 it('the CI gate reports the output and the failure of a stage that ran in the background', async () => {
   const { stdout, exitCode } = await run(
-    `gate power-cuts 1 true; gate boot 1 'echo no kernel; exit 3'; nightly other 1 false`,
+    `gate compose 1 true; gate boot 1 'echo no kernel; exit 3'; nightly other 1 false`,
   )
   expect(stdout).toContain('no kernel\n<== boot: FAILED (code 3)')
   expect(stdout).toMatch(/\n3 passed, 1 failed$/)
