@@ -1,18 +1,24 @@
-/** A Helm chart with a volume on three real k3s servers, one of which loses power and stays off. */
+/** A Helm chart with a volume on three real k3s servers, one of which loses power. */
 import { join } from 'node:path'
 import { execa } from 'execa'
-import { expect, it } from 'vitest'
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import { supplyAddOns, WITH_ADD_ONS, WITHOUT_METRICS } from '../../lab/k3s/with-add-ons.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
+import { eventually, outputOf } from '../../lab/recovery/site.ts'
+import { LOST } from '../../src/core/kubernetes/tolerations.ts'
 import type { Listing } from '../../src/features/volumes/core/listing.ts'
-import { statusOf } from '../e2e/cluster.ts'
-import { eventually, kubectl, site, useSite } from '../k3s/serving-site.ts'
-import { describeNeeds } from '../k3s/tested-program.ts'
+import { createCluster, statusOf } from '../e2e/cluster.ts'
+import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
 import { TILL_FILES, writeChart } from '../k3s/till-chart.ts'
+import { UpgradeSite } from '../k3s/upgrade-site.ts'
 
 const CLAIM = 'ledger/books'
+let site: UpgradeSite
 /** The server that runs the app and the test's commands. */
 const home = (): LabHost => site.cluster.host(1)
+const kubectl = (line: string): Promise<string> =>
+  outputOf(home().exec([testedK3s.binary ?? '', 'kubectl', ...line.split(' ')]))
 
 /** Applies a version of a chart whose hook runs the command `migration`. */
 async function applyChart(version: string, migration = 'exit 0'): Promise<void> {
@@ -30,8 +36,8 @@ const dataOf = (version: string): Promise<string> =>
     return stdout.startsWith(version) && stdout.slice(version.length)
   })
 
-async function scheduleOn(...hosts: LabHost[]): Promise<void> {
-  for (const host of site.hosts) await kubectl(`${hosts.includes(host) ? 'uncordon' : 'cordon'} ${host.name}`)
+async function scheduleOn(only: LabHost): Promise<void> {
+  for (const host of site.hosts) await kubectl(`${host === only ? 'uncordon' : 'cordon'} ${host.name}`)
 }
 
 async function otherServer(): Promise<string | null | undefined> {
@@ -57,45 +63,81 @@ async function interruptUpgrade(server: LabHost): Promise<void> {
   await scheduleOn(server)
   const upgrading = Promise.allSettled([applyChart('2.0.0', 'busybox sleep 15')])
   const firstHook = await eventually('the hook runs', async () => (await hookUid()) || null)
-  await scheduleOn(...site.hosts)
+  await kubectl(`uncordon ${home().name}`)
   await site.machines.cutPower(server)
-  await expectWithin(120_000, 'the hook runs again', async () => !['', firstHook].includes(await hookUid()))
+  await Promise.all([
+    expectWithin(120_000, 'the hook runs again', async () => !['', firstHook].includes(await hookUid())),
+    returnWithoutK3s(server),
+  ])
   expect.soft(await upgrading).toEqual([{ status: 'fulfilled' }])
 }
 
-/** Backs up the volume while the daemon of the only other server hangs. Its k3s keeps etcd's quorum. */
-async function saveWithout(server: LabHost): Promise<void> {
-  server.pause()
-  await home().untilStatus('it is alone', ({ nodes }) => nodes.filter(({ alive }) => alive).length === 1)
-  const { stderr } = await home().muster(['volume', 'save', CLAIM])
-  server.resume()
-  expect.soft(stderr).toContain('no other server has the newest backup')
+/** Powers the server on after its failover, with k3s' port taken. Its daemon answers again, but its kubelet does not. */
+async function returnWithoutK3s(server: LabHost): Promise<void> {
+  await eventually('the server is failed over', async () =>
+    (await kubectl(`get nodes -l ${LOST} -o name`)).includes(server.name),
+  )
+  await site.machines.restorePower(server)
+  server.spawn([process.execPath, '-e', 'net.createServer().listen(6443)'])
 }
 
-describeNeeds(['containerd', 'images'], 'after the power cut of one of three servers,', () => {
-  useSite(3, 0)
+/** Backs up the volume while the other servers' daemons hang. Their k3s keeps etcd's quorum. */
+async function saveOnOwnMachine(): Promise<void> {
+  const others = site.hosts.filter((host) => host !== home())
+  for (const host of others) host.pause()
+  await home().untilStatus('it is alone', ({ nodes }) => nodes.filter(({ alive }) => alive).length === 1)
+  expect.soft(await otherServer()).toBeNull()
+  const { stderr } = await home().muster(['volume', 'save', CLAIM])
+  for (const host of others) host.resume()
+  expect.soft(stderr).toContain('no other server has the newest backup')
+  expect.soft(await hasSameMachineProblem()).toBe(true)
+}
 
-  it('a chart upgrade continues with its data, and a backup leaves the volume’s own machine', async () => {
+describeNeeds(['containerd', 'images'], 'on three servers,', () => {
+  beforeAll(async () => {
+    const cluster = await createCluster({
+      name: 'interrupted-chart',
+      hosts: 3,
+      expect: 3,
+      distribution: 'k3s',
+      ownDirectories: ['/etc', '/var/lib', '/var/log'],
+      settings: {
+        bin: testedK3s.binary,
+        args: [...WITH_ADD_ONS, '--disable=traefik'],
+        agent: { args: WITH_ADD_ONS.filter((arg) => arg !== WITHOUT_METRICS) },
+      },
+    })
+    site = new UpgradeSite(cluster)
+    await supplyAddOns(cluster.lab, testedK3s.images ?? '')
+    await site.start(cluster.lab.hosts)
+    await site.useRouter(await cluster.lab.addHost())
+  })
+  afterAll(() => site?.stop())
+
+  // The two scenarios overlap, because each of them mostly waits.
+  it('a chart upgrade survives a power cut with its data, and a backup leaves the volume’s own machine', async () => {
     await scheduleOn(home())
     await applyChart('1.0.0')
     const data = await dataOf('1.0.0')
-    const backupServer = await eventually('another server has a backup', otherServer)
-    const lost = site.hosts.find(({ name }) => name === backupServer) ?? expect.unreachable()
-    const third = site.hosts.find((host) => host !== home() && host !== lost) ?? expect.unreachable()
+    await eventually('another server has a backup', otherServer)
+    await saveOnOwnMachine()
+    const repeating = expectWithin(
+      300_000,
+      'the backup is repeated',
+      async () => !(await hasSameMachineProblem()),
+    )
+    await site.until(
+      'all servers are back',
+      ({ cluster, nodes }) => cluster.leader !== null && nodes.every(({ alive }) => alive),
+    )
 
-    await interruptUpgrade(lost)
+    await interruptUpgrade(site.cluster.host(2))
     expect(await dataOf('2.0.0')).toBe(data)
-    expect.soft(await otherServer()).toBeNull()
-
-    await saveWithout(third)
-    expect.soft(await hasSameMachineProblem()).toBe(true)
-    await Promise.all([
-      expectWithin(300_000, 'the backup is repeated', async () => !(await hasSameMachineProblem())),
-      home()
-        .untilStatus('there is a leader', ({ cluster }) => cluster.leader !== null)
-        .then(() => applyChart('3.0.0')),
-    ])
-    expect(await otherServer()).toBe(third.name)
+    await applyChart('3.0.0')
     expect(await dataOf('3.0.0')).toBe(data)
+    expect(await kubectl(`get node ${site.cluster.host(2).name}`)).toContain('NotReady')
+
+    await repeating
+    expect(await otherServer()).toBe(site.cluster.host(3).name)
   })
 })

@@ -310,6 +310,7 @@ describe('the status check of a Helm chart installation', () => {
     ['pending', [['OLD', 'deployed']]],
     ['pending', [HOOK_FAILED, ['OLD', 'failed']]],
     ['pending', [['NEW', 'failed', 'status forced by helm-set-status']]],
+    ['pending', [['NEW', 'failed', 'Preparing upgrade']]],
     ['failed', [['OLD', 'deployed'], HOOK_FAILED, ['NEW', 'pending-upgrade']]],
     ['deployed', [HOOK_FAILED, ['NEW', 'deployed']]],
   ])('reports "%s" if the Helm release history is %j', async ([kind, revisions]) => {

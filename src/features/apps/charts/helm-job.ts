@@ -41,6 +41,8 @@ const PAUSED = 'muster.dev/paused'
 const PAUSE_AFTER_FAILURES = 3
 const REPEAT_MS = 60_000
 const PAUSE_MS = 10 * 60_000
+/** The descriptions of a revision that was marked as failed after an interruption. The Helm job then repeats it. */
+const INTERRUPTED = /^(status forced|Preparing upgrade$|Initial install underway$)/
 const NO_ARCHIVE = new RegExp(`${STATIC_CHARTS}/\\S+ : 404`)
 
 const NOT_STARTED: ChartProgress = { kind: 'pending', reason: 'k3s has not started the Helm job' }
@@ -92,9 +94,7 @@ export async function chartProgress(chart: HelmChart, check: Check): Promise<Cha
   if (check.isLeader)
     await paceRetries(job, own[0]?.status === 'failed' && failed.length >= PAUSE_AFTER_FAILURES, check)
   const message = failed[0]?.content().info.description
-  // "status forced" is not a real failure: the Helm job marks an interrupted revision as failed with this description,
-  // and then repeats the upgrade.
-  if (message !== undefined && !message.startsWith('status forced')) return { kind: 'failed', message }
+  if (message !== undefined && !INTERRUPTED.test(message)) return { kind: 'failed', message }
   return await podProgress(check.api, job, own[0]?.status?.startsWith('pending') === true)
 }
 
