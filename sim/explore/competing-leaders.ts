@@ -9,13 +9,13 @@
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Keys } from '../engine/crypto.ts'
-import { disksAfter, founded, NO_CRASH, upTo } from './initial-states.ts'
+import { bootstrapped, disksAfter, NO_CRASH, upTo } from './initial-states.ts'
 import type { Model, ModelBounds } from './model.ts'
 import { replicationModel } from './replication.ts'
 
 export function rivalsModel(keys: readonly Keys[], bounds: ModelBounds): Model {
-  const { founding, disks } = founded(keys, keys.length, { servers: 3, promote: 'any' })
-  const { cluster } = founding
+  const { bootstrap, disks } = bootstrapped(keys, keys.length, { servers: 3, promote: 'any' })
+  const { cluster } = bootstrap
   const beginning = {
     name: 'a plan of four voters, and two leaders that each add one',
     cluster,

@@ -1,7 +1,7 @@
 import { beforeEach, describe, expect, test } from 'vitest'
 import { term } from '../../src/core/base/ids.ts'
 import type { Message } from '../../src/core/protocol.ts'
-import { createWorld, formed, genesisIn } from '../core/harness.ts'
+import { type Actor, createWorld, formed, genesisIn } from '../core/harness.ts'
 import {
   begin,
   broken,
