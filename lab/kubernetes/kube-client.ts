@@ -10,32 +10,11 @@
  */
 import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { parse } from 'yaml'
-import * as z from 'zod'
 import { call, type HttpsReply } from './https-client.ts'
-
-const Kubeconfig = z.object({
-  clusters: z.tuple([
-    z.looseObject({
-      cluster: z.object({
-        server: z.string(),
-        'certificate-authority-data': z.base64(),
-        'tls-server-name': z.string().optional(),
-      }),
-    }),
-  ]),
-  users: z.tuple([
-    z.looseObject({
-      user: z.object({ 'client-certificate-data': z.base64(), 'client-key-data': z.base64() }),
-    }),
-  ]),
-})
+import { readKubeconfig } from './kubectl.ts'
 
 const { KUBECONFIG = '/etc/rancher/k3s/k3s.yaml', KUBE_SERVERS = '' } = process.env
-const { clusters, users } = Kubeconfig.parse(parse(readFileSync(KUBECONFIG, 'utf8')))
-const plain = (base64: string): string => Buffer.from(base64, 'base64').toString('utf8')
-const [{ cluster }] = clusters
-const [{ user }] = users
+const cluster = readKubeconfig(readFileSync(KUBECONFIG, 'utf8'))
 const servers = KUBE_SERVERS === '' ? [cluster.server] : KUBE_SERVERS.split(',')
 
 function ask(
@@ -45,12 +24,9 @@ function ask(
   body: string | undefined,
   timeoutMs: number,
 ): Promise<HttpsReply> {
-  const { 'tls-server-name': serverName } = cluster
   return call(`${server}${path}`, {
-    ...(serverName === undefined ? {} : { serverName }),
+    ...cluster.tls,
     method,
-    ca: plain(cluster['certificate-authority-data']),
-    cert: { crt: plain(user['client-certificate-data']), key: plain(user['client-key-data']) },
     headers: { 'content-type': method === 'PATCH' ? 'application/merge-patch+json' : 'application/json' },
     ...(body === undefined ? {} : { body }),
     timeoutMs,

@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { parse } from 'yaml'
 import * as z from 'zod'
-import { call } from './https-client.ts'
+import { type Call, call } from './https-client.ts'
 
 const Config = z.object({
   clusters: z.tuple([
@@ -20,6 +20,15 @@ const Config = z.object({
     }),
   ]),
 })
+
+export function readKubeconfig(text: string): { server: string; tls: Call } {
+  const { clusters, users } = Config.parse(parse(text))
+  const [{ cluster }] = clusters
+  const [{ user }] = users
+  const { server, 'tls-server-name': serverName, 'certificate-authority-data': ca } = cluster
+  const cert = { crt: atob(user['client-certificate-data']), key: atob(user['client-key-data']) }
+  return { server, tls: { ca: atob(ca), cert, ...(serverName === undefined ? {} : { serverName }) } }
+}
 
 const Status = z.object({ reason: z.string(), message: z.string() })
 
@@ -60,18 +69,9 @@ export async function runKubectl(
   } catch {
     return fail(`error: stat ${file}: no such file or directory`)
   }
-  const { clusters, users } = Config.parse(parse(text))
-  const plain = (base64: string): string => Buffer.from(base64, 'base64').toString('utf8')
-  const [{ cluster }] = clusters
-  const [{ user }] = users
-  const cert = { crt: plain(user['client-certificate-data']), key: plain(user['client-key-data']) }
-  const { 'tls-server-name': serverName } = cluster
+  const { server, tls } = readKubeconfig(text)
   try {
-    const reply = await call(`${cluster.server}${path ?? '/api/v1/nodes'}`, {
-      ...(serverName === undefined ? {} : { serverName }),
-      ca: plain(cluster['certificate-authority-data']),
-      cert,
-    })
+    const reply = await call(`${server}${path ?? '/api/v1/nodes'}`, tls)
     if (reply.status >= 200 && reply.status < 300) {
       process.stdout.write(isNodes ? nodeTable(reply.text) : reply.text)
       return 0

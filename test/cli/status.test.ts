@@ -91,15 +91,6 @@ describe('muster status', () => {
       },
     })
   })
-
-  it('exits with 1 if the daemon returns an error', async () => {
-    lab().daemon.status = () => {
-      throw new Error('detail')
-    }
-    const { code, stderr } = await run(status())
-    expect(code).toBe(1)
-    expect(stderr).toContain('the daemon failed to answer')
-  })
 })
 
 describe('muster status --wait', () => {
@@ -204,15 +195,6 @@ describe('muster status --wait', () => {
     expect(code).toBe(3)
     expect(stderr).toContain('the daemon did not answer within 60 s')
   })
-
-  it('fails immediately if the daemon returns an error', async () => {
-    lab().daemon.status = () => {
-      throw new Error('detail')
-    }
-    const { code, stderr } = await run(status('--wait', 'ready'))
-    expect(code).toBe(1)
-    expect(stderr).toContain('the daemon failed to answer')
-  })
 })
 
 describe('muster status --watch', () => {
@@ -272,14 +254,18 @@ describe('muster status --watch', () => {
     end.abort()
     expect((await watching).code).toBe(3)
   })
+})
 
-  it('exits with 1 if the daemon returns an error', async () => {
+it.for(['', '--wait=ready', '--watch'])(
+  '`muster status %s` exits with 1 if the daemon returns an error',
+  async (option) => {
     lab().daemon.status = () => {
       throw new Error('detail')
     }
-    expect((await run(status('--watch'))).code).toBe(1)
-  })
-})
+    const { code, stderr } = await run(option === '' ? status() : status(option))
+    expect([code, stderr]).toEqual([1, expect.stringContaining('the daemon failed to answer')])
+  },
+)
 
 describe('muster status with invalid options', () => {
   it.each([

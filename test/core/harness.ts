@@ -6,9 +6,10 @@ import { type Keys, randomBytes, sha256, symbolicKeymaker } from '../../sim/engi
 import { CLUSTER, NO_DATASTORE } from '../../sim/engine/defaults.ts'
 import { randomFrom } from '../../sim/engine/random.ts'
 import { type Core, PRESENT } from '../../sim/engine/releases.ts'
-import { type Millis, millis, type NodeId } from '../../src/core/base/ids.ts'
+import { type Millis, millis, type NodeId, term } from '../../src/core/base/ids.ts'
 import type { Claim } from '../../src/core/base/record.ts'
 import type { ClusterSettings, Settings } from '../../src/core/base/settings.ts'
+import { type Step } from '../../src/core/base/step.ts'
 import type { BootstrapLevels } from '../../src/core/consensus/state.ts'
 import type { Effect, Event } from '../../src/core/events.ts'
 import type { SavedDowntime } from '../../src/core/membership/state.ts'
@@ -20,6 +21,28 @@ import type { Message, MessageOf } from '../../src/core/protocol.ts'
 import type { Durable, NodeState, StandIn } from '../../src/core/state.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import { defined } from '../defined.ts'
+
+/** The start-up input of a node with an empty disk, apart from its identity and settings. */
+export const FIRST_START = {
+  version: 'test',
+  fingerprint: null,
+  ephemeral: null,
+  damaged: null,
+  boot: null,
+  entropy: new Uint8Array(32),
+  wallMs: 0,
+  durable: null,
+  distribution: NO_DATASTORE,
+}
+
+export const NODE_SETTINGS = {
+  pin: null,
+  settleMs: 3_000,
+  founders: null,
+  serverPreference: 'neutral',
+  allowEphemeral: false,
+  cluster: CLUSTER,
+} as const
 
 export interface Actor {
   readonly name: string
@@ -270,14 +293,10 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
       ...options.claim?.(i),
     }
     const settings: Settings = {
+      ...NODE_SETTINGS,
       network: 'stage',
       networkId: sha256(new TextEncoder().encode('stage')),
       expect,
-      pin: null,
-      settleMs: 3_000,
-      founders: null,
-      serverPreference: 'neutral',
-      allowEphemeral: false,
       cluster: { ...CLUSTER, ...options.cluster },
       ...options.settings?.(i),
     }
@@ -305,20 +324,7 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
 }
 
 function unborn(keys: Keys, settings: Settings, claim: Claim): NodeState {
-  return start(keys.crypto, millis(0), {
-    id: keys.id,
-    settings,
-    claim,
-    version: 'test',
-    fingerprint: null,
-    ephemeral: null,
-    damaged: null,
-    boot: null,
-    entropy: new Uint8Array(32),
-    wallMs: 0,
-    durable: null,
-    distribution: NO_DATASTORE,
-  }).state
+  return start(keys.crypto, millis(0), { ...FIRST_START, id: keys.id, settings, claim }).state
 }
 
 /** Returns a cluster in which every running node has the genesis and follows the same leader. */
@@ -395,3 +401,21 @@ export function runCommand(world: TestWorld, at: Actor, command: Command, option
   world.until(() => answer() !== undefined)
   return defined(answer())
 }
+
+export const stepOf = ({ now }: TestWorld, { keys: { crypto }, state }: Actor): Step => ({
+  now,
+  crypto,
+  state,
+  effects: [],
+  dirty: false,
+})
+
+/** Builds a reply that refuses a vote and reports this term. */
+export const pollAnswer = (to: Actor, inTerm: number): MessageOf<'poll.answer'> => ({
+  kind: 'poll.answer',
+  pre: false,
+  era: planIn(to).plan.era,
+  term: term(inTerm),
+  granted: false,
+  signature: null,
+})

@@ -4,7 +4,7 @@ import { K3S_DEADLINE_MS, UPGRADE_ERROR_MS } from '../../src/core/base/timing.ts
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { agentSecretFrom } from '../../src/core/membership/secrets.ts'
 import type { DistributionFacts } from '../../src/core/plan/orders.ts'
-import { defined } from '../defined.ts'
+import { atLeast, defined } from '../defined.ts'
 import { type Actor, formed, leaderOf, logged, planIn, sent, statusIn } from './harness.ts'
 import { agentsOf, CLUSTER_ID, factsOf, orderOf, running, serversOf, work, workUntil } from './k3s-harness.ts'
 
@@ -232,9 +232,8 @@ describe('k3s agents', () => {
   test('reject a secret that comes from a non-server or is encrypted for another node', async () => {
     const world = await formed({ count: 4, cluster: K3S, settings: () => ({}) })
     world.until(() => agentsOf(world).every(({ state }) => state.durable.agentSecret !== null))
-    const [agent] = agentsOf(world)
-    const [server] = serversOf(world)
-    if (agent === undefined || server === undefined) throw new Error('no agent')
+    const [agent] = atLeast(1, agentsOf(world))
+    const [server] = atLeast(1, serversOf(world))
     const { era } = planIn(agent).plan
     const seal = (to: Actor): Uint8Array =>
       server.keys.crypto.seal(
@@ -252,9 +251,8 @@ describe('k3s agents', () => {
 
   test('that take over a removed machine’s name wait until its Node is gone, and have their temporary Node deleted', async () => {
     const world = await running({ count: 5 })
-    const [old, heir] = agentsOf(world)
+    const [old, heir] = atLeast(2, agentsOf(world))
     const leader = leaderOf(world)
-    if (old === undefined || heir === undefined) throw new Error('no agents')
     const nameOf = (of: Actor): string | undefined =>
       planIn(leader).plan.members.find(({ id }) => id === of.id)?.name
     const [oldName, firstName] = [nameOf(old) ?? '', nameOf(heir) ?? '']

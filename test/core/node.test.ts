@@ -1,5 +1,4 @@
 import { describe, expect, test } from 'vitest'
-import { NO_DATASTORE } from '../../sim/engine/defaults.ts'
 import { digest, millis } from '../../src/core/base/ids.ts'
 import { RECALL_MS } from '../../src/core/base/timing.ts'
 import { bootstrapRefusal } from '../../src/core/bootstrap/refusal.ts'
@@ -8,22 +7,16 @@ import { mayPromise } from '../../src/core/gossip/gossip.ts'
 import { type HardwareIds, NO_HARDWARE_IDS } from '../../src/core/membership/hardware-ids.ts'
 import { start, step } from '../../src/core/node.ts'
 import { stageOf } from '../../src/core/rollouts/node-stage.ts'
-import { type Actor, createWorld, formed, sent, statusIn, type TestWorld } from './harness.ts'
+import { atLeast } from '../defined.ts'
+import { type Actor, createWorld, FIRST_START, formed, sent, statusIn, type TestWorld } from './harness.ts'
 
 /** Builds the start-up input from a node's disk, independent of the hardware. */
 const startOf = ({ id, settings, claim, disk: durable }: Actor): NodeStart => ({
+  ...FIRST_START,
   id,
   settings,
   claim,
-  version: 'test',
-  fingerprint: null,
-  ephemeral: null,
-  damaged: null,
-  boot: null,
-  entropy: new Uint8Array(32),
-  wallMs: 0,
   durable,
-  distribution: NO_DATASTORE,
 })
 
 function startElsewhere(world: TestWorld, actor: Actor, name: string | null) {
@@ -63,8 +56,7 @@ describe('a node', () => {
 
   test('keeps its ID, address and cluster after a restart', async () => {
     const world = await formed({ count: 3 })
-    const [a] = world.actors
-    if (a === undefined) throw new Error()
+    const [a] = atLeast(1, world.actors)
     const before = statusIn(world, a)
     world.switchOff(a)
     world.switchOn(a)
@@ -88,8 +80,7 @@ describe('a node', () => {
 
   test('stops waiting for an unresponsive mesh peer after a timeout, and later reports mesh.unreachable', async () => {
     const world = await formed({ count: 3 })
-    const [a, b] = world.actors
-    if (a === undefined || b === undefined) throw new Error()
+    const [a, b] = atLeast(2, world.actors)
     world.switchOff(a)
     world.switchOn(a)
     const peers = world.actors
@@ -115,8 +106,7 @@ describe('a node with an ephemeral state directory', () => {
       ephemeral: (i) => (i === 2 ? 'a live system' : null),
     })
     world.pass(60_000)
-    const [a, , c] = world.actors
-    if (a === undefined || c === undefined) throw new Error()
+    const [a, , c] = atLeast(3, world.actors)
     expect(a.state.genesisId).toBeNull()
     expect(sent(c, 'promise')).toEqual([])
     expect(statusIn(world, a).nodes.map(({ name }) => name)).toContain('host-2')

@@ -9,7 +9,7 @@ import { applyCause } from '../../src/core/plan/changes.ts'
 import { DEFAULT_POLICY, type RolloutPolicy } from '../../src/core/plan/os.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import { withoutNode } from '../../src/core/plan/rollout.ts'
-import { defined } from '../defined.ts'
+import { atLeast, defined } from '../defined.ts'
 import { type Actor, leaderOf, planIn } from './harness.ts'
 import { slotted, slottedK3s, steered, target } from './os-harness.ts'
 
@@ -25,10 +25,11 @@ async function setUp(policy: Partial<RolloutPolicy> = {}) {
     applyCause(crypto, to, { what, by, term: 1, index: 90, at: 3 })
   const isServer = ({ id }: { id: NodeId }): boolean => plan.voters.includes(id)
   const servers = world.actors.filter((actor) => isServer(actor) && actor !== leader)
-  const [first, second] = servers
-  const [agent, other] = world.actors.filter((actor) => !isServer(actor))
-  if (first === undefined || second === undefined || agent === undefined || other === undefined)
-    throw new Error('too few')
+  const [first, second] = atLeast(2, servers)
+  const [agent, other] = atLeast(
+    2,
+    world.actors.filter((actor) => !isServer(actor)),
+  )
   return { world, plan, begun, given, apply, leader, first, second, agent, other }
 }
 

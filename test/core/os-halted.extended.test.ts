@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { OS_ROLLOUT_STEP_MS, UPGRADE_ERROR_MS } from '../../src/core/base/timing.ts'
 import { DEFAULT_POLICY } from '../../src/core/plan/os.ts'
-import { defined } from '../defined.ts'
+import { atLeast, defined } from '../defined.ts'
 import { type Actor, followersOf, leaderOf, planIn, statusIn } from './harness.ts'
 import { configure } from './k3s-harness.ts'
 import { answerTo, command, OLD, type SlotWorld, slotted, slottedK3s, upgrade } from './os-harness.ts'
@@ -157,10 +157,9 @@ describe('an unhealthy server that never booted the new OS image', () => {
     const world = await slotted({ count: 5 })
     upgrade(world, leaderOf(world), 'good-1', { canary: 2 })
     world.workUntil(() => osIn(world)?.state === 'paused')
-    const [agent, next] = world.boots
+    const [agent, next] = atLeast(1, world.boots)
     const server = actorOf(world, leaderOf(world).id)
-    const slot = world.slots.get(server)
-    if (agent === undefined || slot === undefined) throw new Error('nobody rebooted')
+    const slot = defined(world.slots.get(server))
     slot.facts = { ...slot.facts, failedCheck: 'a check fails', isReversible: true }
     world.tell(server, { kind: 'os', facts: slot.facts })
     world.pass(3_000)
@@ -296,10 +295,9 @@ describe('agents that upgrade in parallel', () => {
     const world = await slotted({ count: 9, cluster: { servers: 3 } })
     upgrade(world, leaderOf(world), 'good-1', { maxUnavailable: 2 })
     world.workUntil(() => osIn(world)?.under.length === 2)
-    const [server] = followersOf(world)
+    const [server] = atLeast(1, followersOf(world))
     const leader = leaderOf(world)
-    const agent = world.actors.find(({ id }) => !planIn(leader).plan.voters.includes(id))
-    if (server === undefined || agent === undefined) throw new Error('too few machines')
+    const agent = defined(world.actors.find(({ id }) => !planIn(leader).plan.voters.includes(id)))
     const guarded = { verb: 'act-run', node: server.id, acceptDowntime: false } as const
     const told = `has the image, and waits for ${server.claim.name} to run its command`
     world.workUntil(() => {

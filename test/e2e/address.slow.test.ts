@@ -2,7 +2,15 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { ADDRESS_LEASE_MS, ADDRESS_PROMISE_MS } from '../../src/core/base/timing.ts'
-import { type Cluster, createCluster, startAll, untilReady, untilSeen, untilView } from './cluster.ts'
+import {
+  type Cluster,
+  createCluster,
+  startAll,
+  untilAddressHolder,
+  untilReady,
+  untilSeen,
+  untilView,
+} from './cluster.ts'
 
 const ADDRESS = '10.77.9.9'
 
@@ -18,19 +26,6 @@ beforeAll(async () => {
   await untilReady(servers)
 })
 afterAll(() => cluster.lab.destroy())
-
-/** Returns the holder of the address once all these hosts agree on it. */
-async function holderNow(asked: readonly LabHost[]): Promise<LabHost> {
-  let name: string | null | undefined
-  await untilView(asked, 'one holder of the address', (view) => {
-    const names = new Set([...view.values()].map(({ cluster: { address } }) => address?.holder))
-    ;[name] = names
-    return names.size === 1 && typeof name === 'string'
-  })
-  const holder = servers.find((host) => host.name === name)
-  if (holder === undefined) throw new Error(`${name} is no server`)
-  return holder
-}
 
 /** Pings ten times a second, and returns the longest gap between replies in milliseconds. */
 async function longestGap(happens: () => Promise<void>, seconds: number, address = ADDRESS): Promise<number> {
@@ -48,7 +43,7 @@ const addressesOf = async (host: LabHost): Promise<string> =>
 
 describe('the shared address', () => {
   it('is assigned only to the server that the status names, and answers pings', async () => {
-    const holder = await holderNow(servers)
+    const holder = await untilAddressHolder(servers)
     for (const host of servers)
       expect((await addressesOf(host)).includes(`${ADDRESS}/32`)).toBe(host === holder)
     const { exitCode, stdout } = await client.exec(['ping', '-c', '1', '-W', '2', ADDRESS])
@@ -56,10 +51,10 @@ describe('the shared address', () => {
   })
 
   it('moves before its lease expires when the holder’s daemon stops', async () => {
-    const holder = await holderNow(servers)
+    const holder = await untilAddressHolder(servers)
     const gapMs = await longestGap(() => holder.stop(), 8)
     const others = servers.filter((host) => host !== holder)
-    const next = await holderNow(others)
+    const next = await untilAddressHolder(others, servers)
     const left = await addressesOf(holder)
     await holder.startDaemon()
     await untilReady(servers)
@@ -70,7 +65,7 @@ describe('the shared address', () => {
   })
 
   it('moves within seconds of a power cut', async () => {
-    const holder = await holderNow(servers)
+    const holder = await untilAddressHolder(servers)
     const gapMs = await longestGap(() => cluster.lab.powerOff(holder), 14)
     await cluster.lab.powerOn(holder)
     await holder.startDaemon()
@@ -80,10 +75,14 @@ describe('the shared address', () => {
   })
 
   it('moves away from a machine whose daemon is frozen', async () => {
-    const holder = await holderNow(servers)
+    const holder = await untilAddressHolder(servers)
     holder.pause()
     const others = servers.filter((host) => host !== holder)
-    await untilSeen(others, 'another holder', async () => (await holderNow(others)) !== holder)
+    await untilSeen(
+      others,
+      'another holder',
+      async () => (await untilAddressHolder(others, servers)) !== holder,
+    )
     expect(await addressesOf(holder)).not.toContain(ADDRESS)
     holder.resume()
     await untilReady(servers)
@@ -101,7 +100,7 @@ describe('an IPv6 shared address', () => {
     for (const [i, host] of [...servers, client].entries())
       await host.exec(['ip', 'address', 'add', `fd77::${i + 1}/64`, 'dev', 'eth0', 'nodad'])
     await set('fd77::99')
-    const holder = await holderNow(servers)
+    const holder = await untilAddressHolder(servers)
     await untilSeen(
       servers,
       'it answers',
@@ -111,7 +110,7 @@ describe('an IPv6 shared address', () => {
     await holder.startDaemon()
     await untilReady(servers)
     await set(ADDRESS)
-    await holderNow(servers)
+    await untilAddressHolder(servers)
     console.log(`IPv6, handed over: ${Math.round(gapMs)} ms without an answer`)
     expect(gapMs).toBeLessThan(ADDRESS_LEASE_MS)
   })
@@ -130,16 +129,16 @@ describe('a shared address problem is reported', () => {
     await untilProblem('address.taken', servers)
     for (const host of servers) expect(await addressesOf(host)).not.toContain(`${client.address}/32`)
     await set(ADDRESS)
-    await holderNow(servers)
+    await untilAddressHolder(servers)
     await untilProblem('address.taken', servers, false)
   })
 
   it('if another host takes the address later, and the holder keeps it', async () => {
-    const holder = await holderNow(servers)
+    const holder = await untilAddressHolder(servers)
     const place = [`${ADDRESS}/32`, 'dev', 'eth0']
     await client.exec(['ip', 'address', 'add', ...place])
     await untilProblem('address.contested', [holder])
-    expect(await holderNow(servers)).toBe(holder)
+    expect(await untilAddressHolder(servers)).toBe(holder)
     await client.exec(['ip', 'address', 'delete', ...place])
     await untilProblem('address.contested', [holder], false)
   })
@@ -157,7 +156,7 @@ describe('a shared address problem is reported', () => {
     await set('198.51.100.7')
     await untilProblem('address.no-network', servers)
     await set(ADDRESS)
-    await holderNow(servers)
+    await untilAddressHolder(servers)
     await untilProblem('address.no-network', servers, false)
   })
 })

@@ -15,6 +15,7 @@ import {
   historyOf,
   keys,
   logged,
+  replaceMachines,
   TIMEOUT_MS,
   untilReady,
   untilSeen,
@@ -121,11 +122,7 @@ describe('a cluster with an S3 backup bucket', () => {
 
   it('is recovered from the bucket after all machines are lost', async () => {
     const before = genesisOf(view)
-    await Promise.all(hosts.map((host) => cluster.lab.powerOff(host)))
-    for (const host of hosts) {
-      cluster.lab.wipe(host)
-      await cluster.lab.powerOn(host)
-    }
+    await replaceMachines(cluster.lab, hosts)
     await Promise.all(hosts.map((host) => host.startDaemon({ upArguments })))
     view = await untilReady(hosts)
     expect(genesisOf(view)).not.toBe(before)

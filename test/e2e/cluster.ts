@@ -14,6 +14,7 @@ import { until } from '../../lab/machines/until.ts'
 import { geneses, isDistributed, isFormed, isMeshed, isReady, type LabView } from '../../lab/machines/view.ts'
 import { describeView } from '../../lab/machines/watch.ts'
 import type { HistoryEntry, StatusDocument } from '../../src/core/status/status.ts'
+import { atLeast, defined } from '../defined.ts'
 
 /** Far above what any condition takes. Three real k3s servers need about four minutes to form a cluster. */
 export const TIMEOUT_MS = process.env.K3S_BIN || process.env.K0S_BIN ? 900_000 : 280_000
@@ -210,9 +211,8 @@ export async function expectServes(hosts: readonly LabHost[], view: LabView, val
     const self = view.get(host.index)?.self
     return self?.role === 'server' && self.address !== null ? [{ host, address: self.address }] : []
   })
-  const [first] = servers
-  const last = servers.at(-1)
-  if (first === undefined || last === undefined) throw new Error('no server answers')
+  const [first] = atLeast(1, servers)
+  const last = defined(servers.at(-1))
   // An election may be under way.
   await untilSeen(hosts, `etcd accepts ${value}`, async () => {
     await keys.put(first.host, [first.address], 'scenario', value)
@@ -234,5 +234,25 @@ export async function expectBootstrappedOnce(hosts: readonly LabHost[], view: La
     expect(history.filter(({ cause }) => cause === 'founded')).toHaveLength(1)
     expect(history.filter(({ cause }) => cause === 'initialised')).toHaveLength(1)
     expect(history.filter(({ cause }) => cause === 'joined')).toHaveLength(hosts.length - 1)
+  }
+}
+
+/** Waits until these hosts agree that one of the candidates has the shared address, and returns that host. */
+export async function untilAddressHolder(asked: readonly LabHost[], candidates = asked): Promise<LabHost> {
+  const holderIn = (view: LabView): LabHost | undefined => {
+    const names = new Set([...view.values()].map(({ cluster }) => cluster.address?.holder))
+    return candidates.find(({ name }) => names.size === 1 && names.has(name))
+  }
+  return defined(
+    holderIn(await untilView(asked, 'one holder of the address', (view) => holderIn(view) !== undefined)),
+  )
+}
+
+/** Cuts the power of these hosts, and powers them on again with empty disks. */
+export async function replaceMachines(lab: Lab, hosts: readonly LabHost[]): Promise<void> {
+  await Promise.all(hosts.map((host) => lab.powerOff(host)))
+  for (const host of hosts) {
+    lab.wipe(host)
+    await lab.powerOn(host)
   }
 }

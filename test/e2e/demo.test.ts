@@ -1,9 +1,10 @@
 /** These tests need no root. CI runs the demo on lab machines separately. */
 import { spawn } from 'node:child_process'
-import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
 import * as z from 'zod'
 import { parseOptions } from '../../lab/demo/options.ts'
+import { processesNaming } from '../../lab/machines/registry.ts'
 import { until } from '../../lab/machines/until.ts'
 import { UsageError } from '../../sim/campaign/flags.ts'
 import { directoryOf, start } from './demo.ts'
@@ -22,18 +23,6 @@ const Report = z.strictObject({
   notChecked: z.array(z.string()),
 })
 
-function processesWith(...words: string[]): string[] {
-  return readdirSync('/proc').filter((entry) => {
-    if (!/^\d+$/.test(entry)) return false
-    try {
-      const line = readFileSync(`/proc/${entry}/cmdline`, 'utf8')
-      return words.every((word) => line.includes(word))
-    } catch {
-      return false
-    }
-  })
-}
-
 describe('the demo on loopback addresses', () => {
   it('forms a cluster, prints one JSON report, and cleans up', async () => {
     const demo = start('--loopback', '--json')
@@ -47,20 +36,22 @@ describe('the demo on loopback addresses', () => {
     expect(report.checks.map((check) => check.name)).toContain('a key written on one node is read on another')
     expect(report.notChecked.join()).toContain('WireGuard')
     expect(existsSync(directory)).toBe(false)
-    expect(processesWith(directory)).toEqual([])
+    expect(processesNaming(directory)).toEqual([])
   })
 
   it('cleans up when it is interrupted', async () => {
     const demo = start('--loopback', '--json')
     const directory = await until('the demo’s lab exists', () => directoryOf(demo.process.pid))
-    await until('a datastore', () => processesWith(directory, '--data-dir=').length > 0)
+    await until('a datastore', () =>
+      processesNaming('--data-dir=').some((pid) => processesNaming(directory).includes(pid)),
+    )
     // Like a command that a daemon runs: it names the lab's directory, but no host's.
     spawn('tail', ['-f', `${directory}/muster.yaml`], { stdio: 'ignore' })
     demo.process.kill('SIGINT')
     expect(await demo.ended, demo.output()).toBe(130)
     expect(await demo.stdout).toBe('')
     expect(existsSync(directory)).toBe(false)
-    expect(processesWith(directory)).toEqual([])
+    expect(processesNaming(directory)).toEqual([])
   })
 })
 

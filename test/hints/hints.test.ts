@@ -25,11 +25,11 @@ const TESTED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   'test/core/rollouts/command-rollout.test.ts': ['act.no-reboot'],
   'test/boot/encrypted-tang.test.ts': ['disk.unprotected.NAME'],
   'test/boot/encrypted-upgrades.test.ts': ['disk.locked-out.NAME'],
+  'test/core/status/problems.test.ts': ['founding.machines-missing'],
   'test/core/status/hints.test.ts': [
     'datastore.orphan',
     'founding.datastore-found',
     'founding.expect-differs',
-    'founding.machines-missing',
     'leader.none',
     'node.pending',
     'secrets.exposed',

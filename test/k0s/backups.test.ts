@@ -10,7 +10,7 @@ import { ADMINS, callAs } from '../../lab/kubernetes/administrator.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { atLeast, defined } from '../defined.ts'
-import { historyOf, startAll, statusOf, untilSeen } from '../e2e/cluster.ts'
+import { historyOf, replaceMachines, startAll, statusOf, untilSeen } from '../e2e/cluster.ts'
 import {
   createConfigMap,
   createK0sCluster,
@@ -71,11 +71,7 @@ describe('three controllers with k0s and a worker', () => {
 
   itNeeds([], 'restore a backup on new machines after the loss of all machines', async () => {
     const { hosts, cluster } = k0sCluster
-    await Promise.all(hosts.map((host) => cluster.lab.powerOff(host)))
-    for (const host of hosts) {
-      cluster.lab.wipe(host)
-      await cluster.lab.powerOn(host)
-    }
+    await replaceMachines(cluster.lab, hosts)
     await startAll(hosts)
     for (const host of await expectControllers(k0sCluster, 3))
       expect(await authorityOf(host)).not.toBe(authority)

@@ -5,6 +5,7 @@ import { ADMINS, callAs } from '../../lab/kubernetes/administrator.ts'
 import { OriginServer } from '../../lab/machines/origin.ts'
 import type { LabView } from '../../lab/machines/view.ts'
 import { K0S } from '../../src/host/distribution/k0s/program.ts'
+import { atLeast, defined } from '../defined.ts'
 import { useSharedDirectory } from '../directories.ts'
 import { historyOf, startAll, viewOf } from '../e2e/cluster.ts'
 import { expectRollingStop } from '../k3s/clusters.ts'
@@ -66,8 +67,7 @@ describe('four machines that fetch k0s', () => {
     'roll out the next version and new settings one at a time, and lose no acknowledged write',
     async () => {
       const controllers = await controllersAre(3)
-      const [by] = controllers
-      if (by === undefined) throw new Error('there are three controllers')
+      const [by] = atLeast(1, controllers)
       const view = await viewOf(controllers)
       const servers = [...view.values()].map(({ self }) => `https://${self.address}:6443`)
       const writer = K3sWriter.start(by, 'life', servers, '/var/lib/k0s/pki/admin.conf')
@@ -95,10 +95,8 @@ describe('four machines that fetch k0s', () => {
 
   itNeeds(['node'], 'promote a worker, and demote a controller', async () => {
     const controllers = await controllersAre(3)
-    const [by, , last] = controllers
-    const worker = k0sCluster.hosts.find((host) => !controllers.includes(host))
-    if (worker === undefined || last === undefined)
-      throw new Error('there are three controllers and a worker')
+    const [by, , last] = atLeast(3, controllers)
+    const worker = defined(k0sCluster.hosts.find((host) => !controllers.includes(host)))
     // A worker is promoted only once it reports the newest plan.
     await runMuster(by, 'node', 'promote', worker.name)
     await controllersAre(4)

@@ -4,9 +4,11 @@ import { expect } from 'vitest'
 import { installK0s } from '../../lab/k0s/install.ts'
 import { ADMINS, callAs } from '../../lab/kubernetes/administrator.ts'
 import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
+import { succeeded } from '../../lab/machines/host.ts'
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { OriginServer } from '../../lab/machines/origin.ts'
 import { isReady, type LabView } from '../../lab/machines/view.ts'
+import { defined } from '../defined.ts'
 import { type Cluster, type ClusterOptions, createCluster, untilView } from '../e2e/cluster.ts'
 import { expectVoters, TIMEOUT_MS } from '../k3s/machines.ts'
 import { K0sMachine, VERSION } from './machines.ts'
@@ -63,12 +65,8 @@ export async function expectControllers(
   return controllers
 }
 
-export async function runMuster(by: LabHost | undefined, ...words: string[]): Promise<ExecResult> {
-  if (by === undefined) throw new Error('there is no controller')
-  const done = await by.muster(words, { timeoutMs: TIMEOUT_MS })
-  expect(done.exitCode, done.stderr).toBe(0)
-  return done
-}
+export const runMuster = (by: LabHost | undefined, ...words: string[]): Promise<ExecResult> =>
+  succeeded(defined(by).muster(words, { timeoutMs: TIMEOUT_MS }))
 
 export async function createConfigMap(by: LabHost | undefined, name: string): Promise<void> {
   if (by === undefined) throw new Error('there is no controller')

@@ -1,5 +1,5 @@
 /** Lab machines with k0s, which run the distribution without the rest of muster. */
-import { copyFileSync, mkdirSync, readFileSync } from 'node:fs'
+import { copyFileSync, mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { installK0s } from '../../lab/k0s/install.ts'
@@ -9,8 +9,9 @@ import { createLab, type Lab } from '../../lab/machines/lab.ts'
 import { DISK_PATH, signal } from '../../lab/machines/lab-machine.ts'
 import { until } from '../../lab/machines/until.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { readTextOrNull } from '../../src/host/base/files/read.ts'
 import { DistributionNode, type ManagedProgram } from '../k3s/distribution-node.ts'
-import { TIMEOUT_MS } from '../k3s/machines.ts'
+import { etcdMembers, type ListedMember, TIMEOUT_MS } from '../k3s/machines.ts'
 import { agentArguments, testedK0s } from './tested-program.ts'
 
 export const VERSION = 'v1.36.1+k0s.0'
@@ -52,9 +53,6 @@ export async function createMachines(
   return { lab, all: machines.map((machine) => new DistributionNode(machine, program)) }
 }
 
-const List = z.object({
-  members: z.array(z.object({ name: z.string().default(''), isLearner: z.boolean().default(false) })),
-})
 const Items = z.object({ items: z.array(z.object({ metadata: z.object({ name: z.string() }) })) })
 
 export class K0sMachine {
@@ -81,11 +79,7 @@ export class K0sMachine {
 
   /** Reads a file in the machine's directory on the host. Returns an empty string if the file is missing. */
   read(path: string): string {
-    try {
-      return readFileSync(join(this.#directory, path), 'utf8')
-    } catch {
-      return ''
-    }
+    return readTextOrNull(join(this.#directory, path)) ?? ''
   }
 
   pids(): Promise<number[]> {
@@ -128,18 +122,8 @@ export class K0sMachine {
   }
 
   /** Lists the etcd members. This fails on a learner. */
-  async members(): Promise<z.infer<typeof List>['members']> {
-    const { stdout, stderr, exitCode } = await this.host.exec(
-      [
-        ...['etcdctl', '--endpoints=https://127.0.0.1:2379', `--cacert=${DATA}/pki/etcd/ca.crt`],
-        ...['--dial-timeout=30s', '--command-timeout=30s'],
-        ...[`--cert=${DATA}/pki/apiserver-etcd-client.crt`, `--key=${DATA}/pki/apiserver-etcd-client.key`],
-        ...['member', 'list', '-w', 'json'],
-      ],
-      { env: { ETCDCTL_API: '3' } },
-    )
-    if (exitCode !== 0) throw new Error(stderr)
-    return List.parse(JSON.parse(stdout)).members
+  members(): Promise<ListedMember[]> {
+    return etcdMembers(this.host, `${DATA}/pki/etcd/ca.crt`, `${DATA}/pki/apiserver-etcd-client`)
   }
 
   async voters(): Promise<string[]> {

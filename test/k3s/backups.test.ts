@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { describe, expect } from 'vitest'
 import { succeeded } from '../../lab/machines/host.ts'
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
-import { historyOf, logged, startAll, statusOf, untilSeen } from '../e2e/cluster.ts'
+import { historyOf, logged, replaceMachines, startAll, statusOf, untilSeen } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster, machineOf } from './clusters.ts'
 import { type K3sMachine, TIMEOUT_MS } from './machines.ts'
 import { itNeeds } from './tested-program.ts'
@@ -39,11 +39,7 @@ describe('three k3s servers and an agent that are all lost', () => {
     )
 
     const replaceAllMachines = async (): Promise<readonly K3sMachine[]> => {
-      await Promise.all(hosts.map((host) => lab.powerOff(host)))
-      for (const host of hosts) {
-        lab.wipe(host)
-        await lab.powerOn(host)
-      }
+      await replaceMachines(lab, hosts)
       await startAll(hosts)
       return expectOneCluster(cluster, hosts, 3)
     }

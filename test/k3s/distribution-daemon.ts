@@ -10,8 +10,6 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
-import { digest, nodeId } from '../../src/core/base/ids.ts'
-import { kubernetesSettingsSchema } from '../../src/core/kubernetes/settings.ts'
 import { startDistribution } from '../../src/host/distribution/distribution.ts'
 import type { ArtefactStore } from '../../src/host/distribution/kubernetes/program/fetch.ts'
 
@@ -26,33 +24,9 @@ const Options = z.object({
   drainTimeoutMs: z.number(),
   serviceManager: z.enum(['systemd', 'openrc', 'own']).nullable(),
 })
-const Bytes = z.array(z.number()).transform((bytes) => Uint8Array.from(bytes))
-const Member = z.object({ id: z.string().transform(nodeId), name: z.string(), address: z.string() })
-const Order = z.object({
-  kind: z.enum(['k3s', 'k0s']),
-  role: z.enum(['server', 'agent']),
-  action: z.enum(['initialise', 'join', 'run', 'reset', 'stop']),
-  epoch: z.number(),
-  made: z.number(),
-  genesis: z.string().transform(digest),
-  self: Member,
-  members: z.array(Member),
-  servers: z.array(Member),
-  clusterId: z.string().nullable(),
-  gone: z.array(z.string()),
-  evict: z.array(z.string()),
-  secret: Bytes.nullable(),
-  agentSecret: Bytes.nullable(),
-  otherSecret: Bytes.nullable(),
-  otherAgentSecret: Bytes.nullable(),
-  renews: z.boolean(),
-  settings: kubernetesSettingsSchema,
-  revision: z.number(),
-  version: z.string().nullable(),
-  prepare: z.object({ revision: z.number(), settings: kubernetesSettingsSchema }),
-  snapshot: z.string().nullable(),
-  source: z.string().nullable(),
-})
+/** JSON carries the secrets of an order as lists of numbers. */
+const withBytes = (key: string, value: unknown): unknown =>
+  /^secret$|Secret$/.test(key) && Array.isArray(value) ? Uint8Array.from(value) : value
 
 const storeAt = (directory: string): ArtefactStore => ({
   async ensure({ sha256 }, { signal } = {}) {
@@ -117,7 +91,7 @@ for await (const line of createInterface({ input: process.stdin })) {
         .kubeconfig(asked.data.kubeconfig)
         .catch((error: unknown) => String(error)),
     })
-  else distribution.apply(Order.parse(JSON.parse(line)))
+  else distribution.apply(JSON.parse(line, withBytes))
 }
 // The test has closed the input.
 await distribution.stop()

@@ -10,6 +10,7 @@ import type { KubernetesKind } from '../../src/core/base/settings.ts'
 import { type KubernetesSettings, plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import type { DatastoreMember, DistributionFacts, KubernetesOrder } from '../../src/core/plan/orders.ts'
 import type { ServiceManager } from '../../src/host/distribution/service/service.ts'
+import { k3sOrder } from '../host/distribution/k3s/fixtures.ts'
 import { K3S, type K3sMachine, scriptPids, TIMEOUT_MS } from './machines.ts'
 import { testedK3s } from './tested-program.ts'
 
@@ -157,29 +158,18 @@ export class DistributionNode<Machine extends Pick<K3sMachine, 'host' | 'read'> 
     const mine = more.settings ?? this.#program.settings()
     const revision = more.revision ?? 1
     return {
+      ...k3sOrder(),
       kind: this.#program.kind,
-      role: 'server',
       action,
-      epoch: 1,
-      made: 1,
       genesis: GENESIS,
       self: this.self,
-      members: [],
       servers: [this.self, ...(more.members ?? [])],
-      clusterId: null,
-      gone: [],
-      evict: [],
       secret: SECRET,
       agentSecret: AGENT_SECRET,
-      otherSecret: null,
-      otherAgentSecret: null,
-      renews: true,
       settings: mine,
       revision,
       version: mine.version,
       prepare: { revision, settings: mine },
-      snapshot: null,
-      source: null,
       ...more,
     }
   }
@@ -257,7 +247,6 @@ export class DistributionNode<Machine extends Pick<K3sMachine, 'host' | 'read'> 
   async killDaemon(): Promise<void> {
     await this.#end(async (daemon) => {
       for (const pid of await scriptPids(this.machine.host, 'distribution-daemon.ts')) signal(pid, 'SIGKILL')
-      return daemon
     })
   }
 
@@ -265,11 +254,10 @@ export class DistributionNode<Machine extends Pick<K3sMachine, 'host' | 'read'> 
   async stop(): Promise<void> {
     await this.#end(async (daemon) => {
       daemon.stdin?.end()
-      return daemon
     })
   }
 
-  async #end(how: (daemon: ChildProcess) => Promise<ChildProcess>): Promise<void> {
+  async #end(how: (daemon: ChildProcess) => Promise<void>): Promise<void> {
     const daemon = this.#daemon
     if (daemon === null || daemon.exitCode !== null || daemon.signalCode !== null) return
     const gone = once(daemon, 'exit')

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, expect } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { until } from '../../lab/machines/until.ts'
-import { startAll, untilReady, untilView } from '../e2e/cluster.ts'
+import { startAll, untilAddressHolder, untilReady } from '../e2e/cluster.ts'
 import { createK3sCluster } from './clusters.ts'
 import { callApi, TIMEOUT_MS } from './machines.ts'
 import { itNeeds, testedK3s } from './tested-program.ts'
@@ -29,21 +29,6 @@ beforeAll(async () => {
 })
 afterAll(() => cluster.lab.destroy())
 
-/** Waits until these servers agree on which server has the shared address, and returns that server. */
-async function holderNow(asked: readonly LabHost[]): Promise<LabHost> {
-  const view = await untilView(
-    asked,
-    'one holder of the address',
-    (seen) =>
-      new Set([...seen.values()].map(({ cluster: { address } }) => address?.holder ?? null)).size === 1 &&
-      [...seen.values()][0]?.cluster.address?.holder != null,
-  )
-  const name = [...view.values()][0]?.cluster.address?.holder
-  const found = servers.find((host) => host.name === name)
-  if (found === undefined) throw new Error(`${name} is no server`)
-  return found
-}
-
 /** Lists ConfigMaps through the shared address, with certificate verification. */
 async function isAnswering(): Promise<boolean> {
   const { exitCode } = await client.exec([
@@ -55,7 +40,7 @@ async function isAnswering(): Promise<boolean> {
 }
 
 itNeeds([], 'kubectl reaches Kubernetes at the shared address, and its certificate names it', async () => {
-  const holder = await holderNow(servers)
+  const holder = await untilAddressHolder(servers)
   const { stdout, exitCode, stderr } = await holder.muster(['kubeconfig'])
   expect(exitCode, stderr).toBe(0)
   expect(stdout).toContain(`server: https://${ADDRESS}:6443`)
@@ -72,11 +57,16 @@ itNeeds([], 'kubectl reaches Kubernetes at the shared address, and its certifica
 })
 
 itNeeds([], 'kubectl reaches the shared address again after its server loses power', async () => {
-  const holder = await holderNow(servers)
+  const holder = await untilAddressHolder(servers)
   expect(await isAnswering()).toBe(true)
   await cluster.lab.powerOff(holder)
   const cutAt = performance.now()
   await until('Kubernetes answers at the shared address', isAnswering, { timeoutMs: OUTAGE_MAX_MS })
   console.log(`Kubernetes answered ${Math.round(performance.now() - cutAt)} ms after the power cut`)
-  expect(await holderNow(servers.filter((host) => host !== holder))).not.toBe(holder)
+  expect(
+    await untilAddressHolder(
+      servers.filter((host) => host !== holder),
+      servers,
+    ),
+  ).not.toBe(holder)
 })

@@ -1,7 +1,6 @@
 /** Lab machines on which tests start k3s itself, without muster. */
 import { type ChildProcessByStdio, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { readFileSync } from 'node:fs'
 import { copyFile, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
@@ -12,9 +11,11 @@ import { installK3s } from '../../lab/k3s/install.ts'
 import { withKubelets } from '../../lab/k3s/provision.ts'
 import { ADMINS, type AdminResponse, callAs, rawAs } from '../../lab/kubernetes/administrator.ts'
 import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
+import { outputOf } from '../../lab/machines/host.ts'
 import { createLab, type Lab, type LabOptions } from '../../lab/machines/lab.ts'
 import { DISK_PATH, signal } from '../../lab/machines/lab-machine.ts'
 import { type UntilOptions, until } from '../../lab/machines/until.ts'
+import { readTextOrNull } from '../../src/host/base/files/read.ts'
 import { eventually } from '../eventually.ts'
 import { testedK3s } from './tested-program.ts'
 
@@ -159,11 +160,7 @@ export class K3sMachine {
 
   /** Reads a file in the machine's directory on the host. Returns an empty string if the file is missing. */
   read(path: string): string {
-    try {
-      return readFileSync(join(this.#directory, path), 'utf8')
-    } catch {
-      return ''
-    }
+    return readTextOrNull(join(this.#directory, path)) ?? ''
   }
 
   /** Makes the fake k3s fail as described in lab/kubernetes/stages.ts. */
@@ -205,18 +202,9 @@ export class K3sMachine {
   }
 
   /** Lists the etcd members. Throws on a learner, because learners do not serve this request. */
-  async members(): Promise<readonly ListedMember[]> {
+  members(): Promise<readonly ListedMember[]> {
     const keys = '/var/lib/rancher/k3s/server/tls/etcd'
-    const { stdout, exitCode, stderr } = await this.host.exec(
-      [
-        ...['etcdctl', '--endpoints=https://127.0.0.1:2379', `--cacert=${keys}/server-ca.crt`],
-        ...['--dial-timeout=30s', '--command-timeout=30s'],
-        ...[`--cert=${keys}/client.crt`, `--key=${keys}/client.key`, 'member', 'list', '-w', 'json'],
-      ],
-      { env: { ETCDCTL_API: '3' } },
-    )
-    if (exitCode !== 0) throw new Error(stderr)
-    return List.parse(JSON.parse(stdout)).members
+    return etcdMembers(this.host, `${keys}/server-ca.crt`, `${keys}/client`)
   }
 
   async voters(): Promise<string[]> {
@@ -259,15 +247,7 @@ export async function callApi(
 export async function scriptPids(host: LabHost, name: string): Promise<number[]> {
   const { stdout } = await host.exec(['pgrep', '--full', name])
   const pids = host.place.outer(new Set(stdout.split('\n').filter(Boolean).map(Number)))
-  return pids.filter((pid) => commandLine(pid).startsWith(`${process.execPath}\0`))
-}
-
-function commandLine(pid: number): string {
-  try {
-    return readFileSync(`/proc/${pid}/cmdline`, 'utf8')
-  } catch {
-    return ''
-  }
+  return pids.filter((pid) => readTextOrNull(`/proc/${pid}/cmdline`)?.startsWith(`${process.execPath}\0`))
 }
 
 export class K3sWriter {
@@ -314,6 +294,15 @@ export interface ListedMember {
   /** The node name, which is empty until the member has started. */
   readonly node: string
   readonly isLearner: boolean
+}
+
+/** @param client the path of the client certificate and key, without the extension */
+export async function etcdMembers(host: LabHost, ca: string, client: string): Promise<ListedMember[]> {
+  const argv = [
+    ...['etcdctl', '--endpoints=https://127.0.0.1:2379', '--dial-timeout=30s', '--command-timeout=30s'],
+    ...[`--cacert=${ca}`, `--cert=${client}.crt`, `--key=${client}.key`, 'member', 'list', '-w', 'json'],
+  ]
+  return List.parse(JSON.parse(await outputOf(host.exec(argv, { env: { ETCDCTL_API: '3' } })))).members
 }
 
 const List = z.object({

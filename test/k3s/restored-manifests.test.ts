@@ -10,7 +10,7 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { parseToken } from '../../src/core/base/token.ts'
 import { checkBackup, openBackup, sealBackup } from '../../src/features/backups/backup-file.ts'
-import { type Cluster, historyOf, startAll, statusOf } from '../e2e/cluster.ts'
+import { type Cluster, historyOf, replaceMachines, startAll, statusOf } from '../e2e/cluster.ts'
 import { createK3sCluster, machineOf, serversOf } from './clusters.ts'
 import { TIMEOUT_MS } from './machines.ts'
 import { itNeeds } from './tested-program.ts'
@@ -90,11 +90,7 @@ describe('three servers with k3s, whose configuration files have the initial man
     await muster('snapshot', 'save', 'last')
     copyFileSync(join(cluster.host(1).place.stateDirectory, 'backups/last.backup'), shared('last.backup'))
 
-    await Promise.all(hosts.map((host) => cluster.lab.powerOff(host)))
-    for (const host of hosts) {
-      cluster.lab.wipe(host)
-      await cluster.lab.powerOn(host)
-    }
+    await replaceMachines(cluster.lab, hosts)
     await startAll(hosts)
     await serversOf(cluster, hosts)
     await untilVersion('one')

@@ -7,7 +7,7 @@ import { type LabHost, pathOn } from '../../lab/machines/host.ts'
 import { signal } from '../../lab/machines/lab-machine.ts'
 import { type PowerButtons, powerButtons } from '../../lab/machines/power-button.ts'
 import { HUNG_MS } from '../../src/host/distribution/kubernetes/hang-watch.ts'
-import { type Cluster, historyOf, logged, statusOf, untilSeen, untilView } from '../e2e/cluster.ts'
+import { type Cluster, historyOf, logged, statusOf, untilAddressHolder, untilSeen } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster, machineOf } from './clusters.ts'
 import { callApi, TIMEOUT_MS } from './machines.ts'
 import { itNeeds, testedK3s } from './tested-program.ts'
@@ -59,18 +59,6 @@ async function expireOnDisks(): Promise<string[]> {
   const all = await Promise.all(hosts.map((host) => expireAll(pathOn(host, DATA), authorities())))
   for (const paths of all) expect(paths.length).toBeGreaterThan(0)
   return all.flat()
-}
-
-/** Waits until all servers agree on the holder of the shared address, which must differ from `not`. */
-async function holderNow(not: LabHost | null = null): Promise<LabHost> {
-  const holders = (view: Awaited<ReturnType<typeof untilView>>) => [
-    ...new Set([...view.values()].map(({ cluster }) => cluster.address?.holder)),
-  ]
-  const view = await untilView(servers, 'one holder of the address', (seen) => {
-    const [name, ...others] = holders(seen)
-    return name != null && name !== not?.name && others.length === 0
-  })
-  return servers.find(({ name }) => name === holders(view)[0]) ?? expect.fail('a server holds it')
 }
 
 /** Returns a function that creates a ConfigMap through the shared address, using a fresh kubeconfig. */
@@ -140,14 +128,17 @@ itNeeds(
 )
 
 itNeeds([], 'the shared address moves away from a server whose API hangs', async () => {
-  const holder = await holderNow()
+  const holder = await untilAddressHolder(servers)
   const write = await clientOn(servers.find((host) => host !== holder) ?? first)
   const pids = await machineOf(cluster, holder).pids()
   expect(pids).not.toEqual([])
   const began = Date.now()
   for (const pid of pids) signal(pid, 'SIGSTOP')
   try {
-    await holderNow(holder)
+    await untilAddressHolder(
+      servers,
+      servers.filter((host) => host !== holder),
+    )
     console.log(`hung API: the address moved after ${Date.now() - began} ms`)
     await write('beside-a-hung-api')
   } finally {
@@ -183,7 +174,7 @@ itNeeds([], 'a leader whose disk stalls is not restarted, marked as failed or re
   ])
   console.log(`stalled disk: ${changed.stdout}${changed.stderr}`)
   await expectOneCluster(cluster, hosts, 3)
-  await holderNow()
+  await untilAddressHolder(servers)
   expect((await machineOf(cluster, leader).call('GET', `${MAPS}/during-a-stall`)).status).toBe(200)
   expect(endingsSince(since)).toEqual([])
   const causes = (await historyOf(other)).flatMap(({ index, cause }) => (index > before ? cause : []))

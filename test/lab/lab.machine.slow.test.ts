@@ -1,6 +1,6 @@
 /** Tests the lab itself, without muster. */
 import { spawn } from 'node:child_process'
-import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
@@ -8,7 +8,7 @@ import { outputOf } from '../../lab/machines/host.ts'
 import { createLab, type Lab } from '../../lab/machines/lab.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import type { MusterProgram } from '../../lab/machines/program.ts'
-import { cleanStale } from '../../lab/machines/registry.ts'
+import { cleanStale, processesNaming } from '../../lab/machines/registry.ts'
 import { until } from '../../lab/machines/until.ts'
 
 /** A placeholder for muster that only waits for SIGTERM. */
@@ -158,7 +158,7 @@ describe('the test lab of simulated machines', () => {
     await second?.startDaemon()
     await other.destroy()
     expect(existsSync(other.directory)).toBe(false)
-    expect(processesWith(other.directory)).toEqual([])
+    expect(processesNaming(other.directory)).toEqual([])
     expect(readFileSync('/proc/self/mountinfo', 'utf8')).not.toContain(other.directory)
   })
 
@@ -177,22 +177,11 @@ describe('the test lab of simulated machines', () => {
     const directory = await new Promise<string>((resolve) => {
       owner.stdout.once('data', (chunk: Buffer) => resolve(chunk.toString().trim()))
     })
-    expect(processesWith(directory).length).toBeGreaterThan(1)
+    expect(processesNaming(directory).length).toBeGreaterThan(1)
     expect(cleanStale('orphan')).toEqual([])
     owner.kill('SIGKILL')
-    await until('its machines are gone', () => processesWith(directory).length === 0)
+    await until('its machines are gone', () => processesNaming(directory).length === 0)
     expect(cleanStale('orphan')).toEqual([directory])
     expect(existsSync(directory)).toBe(false)
   })
 })
-
-function processesWith(directory: string): string[] {
-  return readdirSync('/proc').filter((entry) => {
-    if (!/^\d+$/.test(entry)) return false
-    try {
-      return readFileSync(`/proc/${entry}/cmdline`, 'utf8').includes(directory)
-    } catch {
-      return false
-    }
-  })
-}

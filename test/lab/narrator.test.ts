@@ -3,18 +3,10 @@ import { expect, it } from 'vitest'
 import { Narrator } from '../../lab/demo/narrator.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
 import type { StatusDocument, StatusNode, StatusProblem } from '../../src/core/status/status.ts'
+import { node as readyNode, readyStatus } from '../host/api/fixtures.ts'
 
-const node = (id: string, path: StatusNode['path'], address: string | null): StatusNode => ({
-  id,
-  name: 'vm',
-  address,
-  role: 'server',
-  stage: null,
-  alive: true,
-  lastSeenMs: 0,
-  path,
-  os: { slot: null, version: null, digest: null },
-})
+const node = (id: string, path: StatusNode['path'], address: string | null): StatusNode =>
+  readyNode(0, { id, name: 'vm', address, stage: null, path })
 
 const unresponsive: StatusProblem = {
   code: 'node.silent.vm',
@@ -25,26 +17,11 @@ const unresponsive: StatusProblem = {
 }
 
 const status = (id: string, more: Partial<StatusDocument> = {}): StatusDocument => ({
-  apiVersion: 'muster/v1',
+  ...readyStatus(),
   self: { id, name: 'vm', stage: 'ready', address: '10.0.0.1', role: 'server' },
-  cluster: {
-    id: 'c'.repeat(64),
-    network: 'lab',
-    state: 'formed',
-    expect: 2,
-    era: null,
-    term: 1,
-    leader: null,
-    planIndex: 0,
-  },
+  cluster: { ...readyStatus().cluster, id: 'c'.repeat(64), expect: 2, leader: null },
   nodes: [node('id-one', 'self', '10.0.0.1'), node('id-two', 'direct', '10.0.0.2')],
   distribution: { kind: 'none', version: null, healthy: true, members: [] },
-  act: null,
-  turns: [],
-  rollout: null,
-  beside: null,
-  waitingFor: [],
-  problems: [],
   ...more,
 })
 

@@ -6,6 +6,7 @@ import { highestAccepted } from '../../../src/core/bootstrap/proposal.ts'
 import { bootstrapRefusal } from '../../../src/core/bootstrap/refusal.ts'
 import { bootstrapQuorum } from '../../../src/core/plan/genesis.ts'
 import type { Message, MessageOf } from '../../../src/core/protocol.ts'
+import { atLeast, defined } from '../../defined.ts'
 import { type Actor, createWorld, genesisIn, logged, sent, statusIn, type TestWorld } from '../harness.ts'
 
 const geneses = ({ actors }: TestWorld): Set<string> =>
@@ -267,9 +268,8 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     }
     for (const actor of world.actors) world.switchOn(actor)
     world.until(() => world.actors.some((actor) => sent(actor, 'propose').length > 0))
-    const candidate = world.actors.find((actor) => sent(actor, 'propose').length > 0)
-    const first = candidate?.disk?.founding.accepted
-    if (candidate === undefined || first == null) throw new Error('nobody proposed')
+    const candidate = defined(world.actors.find((actor) => sent(actor, 'propose').length > 0))
+    const first = defined(candidate?.disk?.founding.accepted)
     world.switchOff(candidate)
     world.drop = () => false
     return { world, candidate, first: JSON.stringify(first.genesis.members.map(({ id }) => id)) }
@@ -300,8 +300,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
   test('records the earlier terms in which it was proposed, once another candidate adopts it', async () => {
     const { world } = await halfAccepted(1)
     world.until(() => geneses(world).size > 0)
-    const adopter = world.actors.find((actor) => logged(actor, 'founding.adopt').length > 0)
-    if (adopter === undefined) throw new Error('nobody adopted')
+    const adopter = defined(world.actors.find((actor) => logged(actor, 'founding.adopt').length > 0))
     const terms = lastOf(adopter, 'propose').proposal.layers.map((layer) => layer.term)
     expect(terms).toHaveLength(2)
     expect(terms[0]).toBeLessThan(terms[1] ?? 0)
@@ -327,14 +326,14 @@ describe('an acceptance of a genesis proposal', () => {
     world.drop = (_from, _to, message) => message.kind === 'accepted'
     for (const actor of world.actors) world.switchOn(actor)
     world.until(() => world.actors.some((actor) => sent(actor, 'propose').length > 0))
-    const candidate = world.actors.find((actor) => sent(actor, 'propose').length > 0)
+    const candidate = defined(world.actors.find((actor) => sent(actor, 'propose').length > 0))
     const others = world.actors.filter((actor) => actor !== candidate)
-    if (candidate === undefined) throw new Error('nobody proposed')
     world.until(() => others.every((actor) => sent(actor, 'accepted').length > 0))
-    const [one, two] = others.map((actor) => lastOf(actor, 'accepted'))
-    const [first, second] = others
-    if (one === undefined || two === undefined || first === undefined || second === undefined)
-      throw new Error()
+    const [one, two] = atLeast(
+      2,
+      others.map((actor) => lastOf(actor, 'accepted')),
+    )
+    const [first, second] = atLeast(2, others)
     // A late acceptance is not an error.
     world.hear(candidate, first.id, { ...one, term: term(one.term - 1) })
     expect(logged(candidate, 'message.refused')).toEqual([])

@@ -1,7 +1,6 @@
 /** A proposal is accepted only if it follows from a quorum of valid promises (rule 1). */
 import { describe, expect, test } from 'vitest'
 import { digest, term } from '../../../src/core/base/ids.ts'
-import type { Step } from '../../../src/core/base/step.ts'
 import {
   promiseStatement,
   proposalError,
@@ -10,8 +9,8 @@ import {
 } from '../../../src/core/bootstrap/proposal.ts'
 import { type Genesis, genesisIdOf } from '../../../src/core/plan/genesis.ts'
 import type { BootstrapPromise, MessageOf, Proposal, ProposalLayer } from '../../../src/core/protocol.ts'
-import { defined } from '../../defined.ts'
-import { type Actor, createWorld, logged, sent, type TestWorld } from '../harness.ts'
+import { atLeast, defined } from '../../defined.ts'
+import { type Actor, createWorld, logged, sent, stepOf, type TestWorld } from '../harness.ts'
 
 const ELSEWHERE = digest('e'.repeat(64))
 
@@ -28,9 +27,8 @@ async function caught(): Promise<{
   world.drop = (_from, _to, message) => message.kind === 'propose'
   for (const actor of world.actors) world.switchOn(actor)
   world.until(() => world.actors.some((actor) => sent(actor, 'propose').length > 0))
-  const candidate = world.actors.find((actor) => sent(actor, 'propose').length > 0)
-  const acceptor = world.actors.find((actor) => actor !== candidate)
-  if (candidate === undefined || acceptor === undefined) throw new Error('nobody proposed')
+  const candidate = defined(world.actors.find((actor) => sent(actor, 'propose').length > 0))
+  const acceptor = defined(world.actors.find((actor) => actor !== candidate))
   return { world, candidate, acceptor, message: proposeOf(candidate) }
 }
 
@@ -65,14 +63,6 @@ function signedAnew({ world, candidate }: { world: TestWorld; candidate: Actor }
   return { promise, layer }
 }
 
-const stepOf = ({ now }: TestWorld, { keys: { crypto }, state }: Actor): Step => ({
-  now,
-  crypto,
-  state,
-  effects: [],
-  dirty: false,
-})
-
 describe('in the Paxos round of bootstrap, a genesis proposal', () => {
   test('is accepted and persisted if it is valid', async () => {
     const { world, candidate, acceptor, message } = await caught()
@@ -92,9 +82,8 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
 
   test('is rejected if it repeats one promise to reach the quorum', async () => {
     const { world, candidate, acceptor, message } = await caught()
-    const [layer] = message.proposal.layers
-    const one = layer?.promises[0]
-    if (layer === undefined || one === undefined) throw new Error('no layer')
+    const [layer] = atLeast(1, message.proposal.layers)
+    const one = defined(layer?.promises[0])
     const layers = [{ ...layer, promises: [one, one, one] }]
     world.hear(acceptor, candidate.id, { ...message, proposal: { ...message.proposal, layers } })
     expect(refused(acceptor)).toContain('it lacks a quorum')
@@ -247,12 +236,10 @@ describe('a Paxos promise during bootstrap', () => {
     world.drop = (_from, _to, { kind }) => kind === 'promise'
     for (const actor of world.actors) world.switchOn(actor)
     world.until(() => world.actors.some((actor) => sent(actor, 'promise').length > 0))
-    const node = world.actors.find((actor) => sent(actor, 'promise').length > 0)
-    const [promised] = node === undefined ? [] : sent(node, 'promise')
-    const candidate = world.actors.find(({ id }) => id === promised?.promise.candidate)
-    const other = world.actors.find((actor) => actor !== node && actor !== candidate)
-    if (node === undefined || promised === undefined || candidate === undefined || other === undefined)
-      throw new Error('nobody promised')
+    const node = defined(world.actors.find((actor) => sent(actor, 'promise').length > 0))
+    const [promised] = atLeast(1, node === undefined ? [] : sent(node, 'promise'))
+    const candidate = defined(world.actors.find(({ id }) => id === promised?.promise.candidate))
+    const other = defined(world.actors.find((actor) => actor !== node && actor !== candidate))
     const { promise } = signedAnew({ world, candidate })
     const counts = (from: Actor, message: MessageOf<'promise'>): boolean => {
       world.hear(candidate, from.id, message)

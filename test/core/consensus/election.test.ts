@@ -15,10 +15,10 @@ import {
   amend,
   followersOf,
   formed,
-  genesisIn,
   leaderOf,
   logged,
   planIn,
+  pollAnswer,
   sent,
   type TestWorld,
 } from '../harness.ts'
@@ -59,10 +59,11 @@ async function orphans(): Promise<{ world: TestWorld; voter: Actor; other: Actor
 }
 
 describe('in leader elections, a node', () => {
-  test('grants only one vote per term', async () => {
+  test('grants only one vote per term, and persists it at once', async () => {
     const { world, voter, other, former } = await orphans()
     world.hear(voter, other.id, poll(voter))
     expect(isGranted(voter)).toBe(true)
+    expect(voter.disk?.voting).toMatchObject({ term: voter.state.durable.voting.term, vote: other.id })
     const inTerm = voter.state.durable.voting.term
     world.hear(voter, former.id, poll(voter, { term: inTerm }))
     expect(isGranted(voter)).toBe(false)
@@ -81,12 +82,6 @@ describe('in leader elections, a node', () => {
     expect(isGranted(voter)).toBe(false)
     world.hear(voter, other.id, poll(voter, { term: inTerm }))
     expect(isGranted(voter)).toBe(true)
-  })
-
-  test('persists its vote in the same step that sends it', async () => {
-    const { world, voter, other } = await orphans()
-    world.hear(voter, other.id, poll(voter))
-    expect(voter.disk?.voting).toMatchObject({ term: voter.state.durable.voting.term, vote: other.id })
   })
 
   test('does not vote for a candidate whose log is behind its own', async () => {
@@ -144,14 +139,7 @@ describe('in leader elections, a node', () => {
     const { term: before } = sleeper.state.durable.voting
     const others = world.actors.filter((actor) => actor !== sleeper)
     world.isolate(sleeper)
-    const far: Message = {
-      kind: 'poll.answer',
-      pre: false,
-      era: genesisIn(sleeper).id,
-      term: term(before + 5 * TERM_JUMP_MAX),
-      granted: false,
-      signature: null,
-    }
+    const far: Message = pollAnswer(sleeper, before + 5 * TERM_JUMP_MAX)
     for (const actor of others) {
       world.hear(actor, sleeper.id, far)
       expect(actor.state.durable.voting.term).toBe(before + TERM_JUMP_MAX)
@@ -182,9 +170,8 @@ describe('in leader elections, a node', () => {
   test('answers vote requests even as an agent, in case it was promoted, unless it is barred from voting', async () => {
     const world = await formed({ count: 4 })
     const { voters } = planIn(world.actor(0)).plan
-    const agent = world.actors.find(({ id }) => !voters.includes(id))
-    const [voter] = followersOf(world)
-    if (agent === undefined || voter === undefined) throw new Error('no agent')
+    const agent = defined(world.actors.find(({ id }) => !voters.includes(id)))
+    const [voter] = atLeast(1, followersOf(world))
     const doesAnswer = (): boolean => {
       const before = answers(agent).length
       world.hear(agent, voter.id, poll(agent, { pre: true }))
@@ -212,9 +199,8 @@ describe('in leader elections, a node', () => {
 
   test('returns from a partition without raising its term or deposing the leader', async () => {
     const world = await formed({ count: 3 })
-    const [isolated] = followersOf(world)
+    const [isolated] = atLeast(1, followersOf(world))
     const leader = leaderOf(world)
-    if (isolated === undefined) throw new Error('no follower')
     const inTerm = leader.state.durable.voting.term
     world.isolate(isolated)
     world.pass(120_000)
@@ -226,9 +212,8 @@ describe('in leader elections, a node', () => {
 
   test('rejects a second leader in the same term', async () => {
     const world = await formed({ count: 3 })
-    const [voter, other] = followersOf(world)
+    const [voter, other] = atLeast(2, followersOf(world))
     const leader = leaderOf(world)
-    if (voter === undefined || other === undefined) throw new Error('no followers')
     world.hear(voter, other.id, lead(voter, voter.state.replication.leaderTerm))
     expect(voter.state.replication.leader).toBe(leader.id)
     expect(logged(voter, 'message.refused').at(-1)?.fields.why).toBe('a second leader in one term')
@@ -330,9 +315,8 @@ describe('an election candidate', () => {
     world.switchOff(former)
     world.drop = (_from, _to, message) => message.kind === 'poll.answer' && !message.pre
     world.until(() => world.actors.some((actor) => sent(actor, 'poll').some((p) => !p.pre && p.term > 1)))
-    const stands = [candidate, voter].find((actor) => actor.state.replication.role === 'candidate')
-    const votes = [candidate, voter].find((actor) => actor !== stands)
-    if (stands === undefined || votes === undefined) throw new Error('nobody stands')
+    const stands = defined([candidate, voter].find((actor) => actor.state.replication.role === 'candidate'))
+    const votes = defined([candidate, voter].find((actor) => actor !== stands))
     const answer = defined(answers(votes).findLast((given) => given.granted && !given.pre))
     world.hear(stands, former.id, answer)
     expect(stands.state.replication.role).toBe('candidate')
@@ -347,14 +331,7 @@ describe('an election candidate', () => {
     world.drop = () => true
     world.until(() => voter.state.replication.role === 'pre-candidate')
     const { term: before } = voter.state.durable.voting
-    const would = (inTerm: number): Message => ({
-      kind: 'poll.answer',
-      pre: true,
-      era: planIn(voter).plan.era,
-      term: term(inTerm),
-      granted: true,
-      signature: null,
-    })
+    const would = (inTerm: number): Message => ({ ...pollAnswer(voter, inTerm), pre: true, granted: true })
     world.hear(voter, other.id, would(before))
     expect(voter.state.replication.role).toBe('pre-candidate')
     world.hear(voter, other.id, would(before + 1))
@@ -365,7 +342,7 @@ describe('an election candidate', () => {
     const world = await formed({ count: 3 })
     for (const voter of followersOf(world)) world.switchOff(voter)
     world.pass(600_000)
-    expect(() => leaderOf(world)).toThrow('nobody leads')
+    expect(world.actors.some(({ isOn, state }) => isOn && state.replication.leadership !== null)).toBe(false)
   })
 
   test('that restarts mid-election causes a new election in a higher term', async () => {
@@ -404,9 +381,8 @@ describe('a leader', () => {
 
   test('stays leader while one of its two followers responds', async () => {
     const world = await formed({ count: 3 })
-    const [voter] = followersOf(world)
+    const [voter] = atLeast(1, followersOf(world))
     const leader = leaderOf(world)
-    if (voter === undefined) throw new Error('no follower')
     world.switchOff(voter)
     world.pass(60_000)
     expect(leaderOf(world)).toBe(leader)
@@ -431,14 +407,7 @@ describe('a leader', () => {
     const world = await formed({ count: 3 })
     const leader = leaderOf(world)
     const voter = defined(followersOf(world)[0])
-    world.hear(leader, voter.id, {
-      kind: 'poll.answer',
-      pre: false,
-      era: planIn(leader).plan.era,
-      term: term(5),
-      granted: false,
-      signature: null,
-    })
+    world.hear(leader, voter.id, pollAnswer(leader, 5))
     expect(leader.state.replication.leadership).toBeNull()
     expect(leader.state.durable.voting).toMatchObject({ term: 5, vote: null })
   })
@@ -447,14 +416,7 @@ describe('a leader', () => {
     const world = await formed({ count: 3 })
     const leader = leaderOf(world)
     const { term: before } = leader.state.durable.voting
-    world.hear(leader, nodeId('stranger'), {
-      kind: 'poll.answer',
-      pre: false,
-      era: planIn(leader).plan.era,
-      term: term(5),
-      granted: false,
-      signature: null,
-    })
+    world.hear(leader, nodeId('stranger'), pollAnswer(leader, 5))
     expect(leader.state.durable.voting.term).toBe(before)
     expect(leaderOf(world)).toBe(leader)
   })

@@ -10,6 +10,7 @@ import {
   UNREACHABLE_AFTER_MS,
 } from '../../../src/core/base/timing.ts'
 import { livingVoters } from '../../../src/core/consensus/election.ts'
+import { atLeast, defined } from '../../defined.ts'
 import { amend, followersOf, formed, leaderOf, planIn, sent, statusIn } from '../harness.ts'
 
 const TIMES = 8
@@ -20,9 +21,8 @@ async function large(members = TIMES * FULL_RATE_HEARTBEATS_MAX) {
   world.pass(30_000)
   const leader = leaderOf(world)
   const { plan } = planIn(leader)
-  const agent = world.actors.find(({ id }) => !plan.voters.includes(id))
-  const [first] = plan.members
-  if (agent === undefined || first === undefined) throw new Error('no agent')
+  const agent = defined(world.actors.find(({ id }) => !plan.voters.includes(id)))
+  const [first] = atLeast(1, plan.members)
   const others = Array.from({ length: members - plan.members.length }, (_, i) => ({
     ...first,
     id: nodeId(`z${i}`),
@@ -70,8 +70,7 @@ describe('the cluster leader', () => {
   test('counts a voter as responsive after one lost and one late heartbeat reply, but no longer', async () => {
     const world = await formed({ count: 3 })
     const { state } = leaderOf(world)
-    const [voter] = followersOf(world)
-    if (voter === undefined) throw new Error('nobody follows')
+    const [voter] = atLeast(1, followersOf(world))
     const isCounted = (downtimeMs: number): boolean => {
       state.replication.acked.set(voter.id, millis(world.now - downtimeMs))
       return livingVoters(state, planIn(voter).plan, world.now).includes(voter.id)

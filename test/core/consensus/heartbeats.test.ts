@@ -13,9 +13,8 @@ async function beside() {
   world.pass(5_000)
   const leader = leaderOf(world)
   const { plan, index } = planIn(leader)
-  const agent = world.actors.find(({ id }) => !plan.voters.includes(id))
-  const [server, other] = followersOf(world)
-  if (agent === undefined || server === undefined || other === undefined) throw new Error('other roles')
+  const agent = defined(world.actors.find(({ id }) => !plan.voters.includes(id)))
+  const [server, other] = atLeast(2, followersOf(world))
   world.drop = () => true
   const { leaderTerm } = leader.state.replication
   const answer = (changes: Partial<MessageOf<'beat.answer'>>): MessageOf<'beat.answer'> => ({
@@ -83,9 +82,8 @@ test('a delayed heartbeat does not overwrite a newer view of the cluster', async
   world.pass(30_000)
   const leader = leaderOf(world)
   const { voters } = planIn(leader).plan
-  const agent = world.actors.find(({ id }) => !voters.includes(id))
-  const gone = followersOf(world).find((actor) => actor !== agent)
-  if (agent === undefined || gone === undefined) throw new Error('nobody follows')
+  const agent = defined(world.actors.find(({ id }) => !voters.includes(id)))
+  const gone = defined(followersOf(world).find((actor) => actor !== agent))
   const isSeen = (): boolean => statusIn(world, agent).nodes.some(({ id, alive }) => id === gone.id && alive)
   const told = leader.outbox.length
   world.switchOff(gone)

@@ -60,8 +60,7 @@ describe('a leader record in the DHT', () => {
 
   test('makes a node dial the leader, unless the record is forged', async () => {
     const { world, record, leader } = await published()
-    const finder = world.actors.find((actor) => actor !== leader)
-    if (finder === undefined) throw new Error()
+    const finder = defined(world.actors.find((actor) => actor !== leader))
     world.isolate(finder)
     const dials = () => finder.effects.filter(({ kind }) => kind === 'dial').length
     const before = dials()

@@ -67,9 +67,8 @@ describe('a server whose disk was restored from an old copy', () => {
 
   test('can learn its newest signature from peers, which never replace it with an older one', async () => {
     const { world, voter } = await backup()
-    const [other] = followersOf(world)
-    const known = other?.state.recall.entries.get(voter.id)
-    if (other === undefined || known === undefined) throw new Error('nothing is held')
+    const [other] = atLeast(1, followersOf(world))
+    const known = defined(other?.state.recall.entries.get(voter.id))
     keepEntry(other.state, voter.id, { ...known, index: known.index + 5 })
     keepEntry(other.state, voter.id, known)
     expect(other.state.recall.entries.get(voter.id)?.index).toBe(known.index + 5)

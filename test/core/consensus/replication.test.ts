@@ -1,6 +1,5 @@
 import { describe, expect, test } from 'vitest'
 import { term } from '../../../src/core/base/ids.ts'
-import type { Step } from '../../../src/core/base/step.ts'
 import { CAUSES_MAX } from '../../../src/core/base/timing.ts'
 import { propose } from '../../../src/core/consensus/replication.ts'
 import type { Cause } from '../../../src/core/plan/causes.ts'
@@ -16,7 +15,9 @@ import {
   leaderOf,
   logged,
   planIn,
+  pollAnswer,
   sent,
+  stepOf,
   type TestWorld,
 } from '../harness.ts'
 
@@ -25,13 +26,7 @@ const proposeInitialise = (world: TestWorld, leader: Actor, node: Actor): void =
   ask(world, leader, { kind: 'initialise', node: node.id })
 
 function ask(world: TestWorld, leader: Actor, what: Cause['what']): void {
-  const turn: Step = {
-    now: world.now,
-    crypto: leader.keys.crypto,
-    state: leader.state,
-    effects: [],
-    dirty: false,
-  }
+  const turn = stepOf(world, leader)
   propose(turn, what)
   leader.disk = leader.state.durable
   for (const effect of turn.effects) {
@@ -79,6 +74,14 @@ async function three(): Promise<{ world: TestWorld; leader: Actor; voter: Actor;
   return { world, leader, voter, other }
 }
 
+/** Proposes an entry whose offers and signatures only the test delivers. */
+async function intercepted() {
+  const { world, leader, voter, other } = await three()
+  world.drop = (_from, _to, { kind }) => kind === 'offer' || kind === 'signed'
+  proposeInitialise(world, leader, voter)
+  return { world, leader, voter, other, offer: offerOf(leader) }
+}
+
 describe('a Raft log entry', () => {
   test('is committed once a majority has signed it, and reaches every node', async () => {
     const { world, leader, voter } = await three()
@@ -102,20 +105,14 @@ describe('a Raft log entry', () => {
   })
 
   test('is persisted by a voter in the same step that signs it', async () => {
-    const { world, leader, voter } = await three()
-    world.drop = (_from, _to, message) => message.kind === 'offer' || message.kind === 'signed'
-    proposeInitialise(world, leader, voter)
-    const offer = offerOf(leader)
+    const { world, leader, voter, offer } = await intercepted()
     world.hear(voter, leader.id, offer)
     expect(sent(voter, 'signed').at(-1)).toMatchObject({ term: offer.term, index: offer.index })
     expect(voter.disk?.voting.accepted).toMatchObject({ term: offer.term, index: offer.index })
   })
 
   test('is signed only if its listed changes turn the previous plan into its plan', async () => {
-    const { world, leader, voter, other } = await three()
-    world.drop = (_from, _to, message) => message.kind === 'offer' || message.kind === 'signed'
-    proposeInitialise(world, leader, voter)
-    const offer = offerOf(leader)
+    const { world, leader, voter, other, offer } = await intercepted()
     const count = sent(voter, 'signed').length
     world.hear(voter, leader.id, { ...offer, causes: [] })
     const lie = offer.causes.map((cause) => ({
@@ -130,10 +127,7 @@ describe('a Raft log entry', () => {
   })
 
   test('is rejected if the voter signed a different plan at that position, even after a restart', async () => {
-    const { world, leader, voter, other } = await three()
-    world.drop = (_from, _to, message) => message.kind === 'offer' || message.kind === 'signed'
-    proposeInitialise(world, leader, voter)
-    const offer = offerOf(leader)
+    const { world, leader, voter, other, offer } = await intercepted()
     world.hear(voter, leader.id, offer)
     const count = sent(voter, 'signed').length
     const causes = offer.causes.map((cause) => ({
@@ -157,18 +151,8 @@ describe('a Raft log entry', () => {
   })
 
   test('is not signed by a voter that has moved to a higher term', async () => {
-    const { world, leader, voter, other } = await three()
-    world.drop = (_from, _to, message) => message.kind === 'offer' || message.kind === 'signed'
-    proposeInitialise(world, leader, voter)
-    const offer = offerOf(leader)
-    world.hear(voter, other.id, {
-      kind: 'poll.answer',
-      pre: false,
-      era: planIn(voter).plan.era,
-      term: offer.term + 1,
-      granted: false,
-      signature: null,
-    } as MessageOf<'poll.answer'>)
+    const { world, leader, voter, other, offer } = await intercepted()
+    world.hear(voter, other.id, pollAnswer(voter, offer.term + 1))
     const count = sent(voter, 'signed').length
     world.hear(voter, leader.id, offer)
     expect(sent(voter, 'signed')).toHaveLength(count)
@@ -254,10 +238,7 @@ describe('a Raft log entry', () => {
   })
 
   test('is unaffected by late signatures, which are not logged as errors', async () => {
-    const { world, leader, voter, other } = await three()
-    world.drop = (_from, _to, message) => message.kind === 'offer' || message.kind === 'signed'
-    proposeInitialise(world, leader, voter)
-    const offer = offerOf(leader)
+    const { world, leader, voter, other, offer } = await intercepted()
     world.hear(voter, leader.id, offer)
     const signed = defined(sent(voter, 'signed').at(-1))
     const { index, term: inTerm } = signed

@@ -210,8 +210,7 @@ describe('a server with existing datastore data', () => {
     const { world } = await begun()
     completeAll(world)
     for (const actor of world.actors) world.switchOff(actor)
-    const [a] = world.actors
-    if (a === undefined) throw new Error()
+    const [a] = atLeast(1, world.actors)
     a.order = null
     world.switchOn(a)
     expect(a.order).toBeNull()
@@ -309,9 +308,8 @@ describe('a server that joins the datastore', () => {
     const { world, first, joiner } = await joining()
     world.until(() => planIn(first).plan.datastore.aborted.includes(joiner.id))
     const { plan } = planIn(first)
-    const left = plan.members.find(({ id }) => id === joiner.id)
-    const heir = plan.members.find(({ id }) => id !== joiner.id && id !== first.id)
-    if (left === undefined || heir === undefined) throw new Error('too few members')
+    const left = defined(plan.members.find(({ id }) => id === joiner.id))
+    const heir = defined(plan.members.find(({ id }) => id !== joiner.id && id !== first.id))
     const evicted = (heirName: string): readonly string[] => {
       const members = plan.members
         .filter(({ id }) => id !== left.id)

@@ -4,6 +4,7 @@ import { VOTER_CHANGES_MAX } from '../../../src/core/base/timing.ts'
 import { generationStatement } from '../../../src/core/generations/generation.ts'
 import { serversChange } from '../../../src/core/membership/server-replacement.ts'
 import { planStatement, type VoterChange } from '../../../src/core/plan/plan.ts'
+import { defined } from '../../defined.ts'
 import { type Actor, createWorld, leaderOf, planIn, type TestWorld } from '../harness.ts'
 import { answerTo, generationIn, problemsIn, proposed, settled, survey } from './lost-quorum.ts'
 
@@ -62,9 +63,8 @@ const serversIn = (world: TestWorld): Actor[] =>
 test('a cluster whose history of voter changes is full replaces no server, but accepts other changes', async () => {
   const world = await full()
   const { voters, members } = planIn(leaderOf(world)).plan
-  const agent = members.find(({ role }) => role === 'agent')
-  const dead = serversIn(world).find((actor) => actor !== leaderOf(world))
-  if (agent === undefined || dead === undefined) throw new Error('other roles')
+  const agent = defined(members.find(({ role }) => role === 'agent'))
+  const dead = defined(serversIn(world).find((actor) => actor !== leaderOf(world)))
   expect(problemsIn(world, leaderOf(world))).toContain('era.full')
   give(world, { verb: 'promote', node: agent.name })
   give(world, { verb: 'demote', node: dead.id })
@@ -83,8 +83,7 @@ test('repeatedly removing and adding the same server does not exhaust the limit 
   const world = await after((voters) =>
     Array.from({ length: VOTER_CHANGES_MAX - 1 }, (_, i) => (i % 2 === 0 ? voters.slice(1) : voters)),
   )
-  const sleeper = world.actors.find(({ id }) => !planIn(leaderOf(world)).plan.voters.includes(id))
-  if (sleeper === undefined) throw new Error('no agent')
+  const sleeper = defined(world.actors.find(({ id }) => !planIn(leaderOf(world)).plan.voters.includes(id)))
   world.switchOff(sleeper)
   give(world, { verb: 'config', settings: { admission: 'approve' }, acceptDowntime: false })
   expect(planIn(leaderOf(world)).chain).toHaveLength(2)

@@ -3,7 +3,7 @@ import { millis } from '../../../src/core/base/ids.ts'
 import { PERMIT_RETRY_MS, PERMIT_ROUND_MS, REBOOT_PERMIT_MS } from '../../../src/core/base/timing.ts'
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
-import { defined } from '../../defined.ts'
+import { atLeast, defined } from '../../defined.ts'
 import { type Actor, amend, createWorld, leaderOf, logged, planIn, sent, type TestWorld } from '../harness.ts'
 import { agentsOf, factsOf, running, serversOf } from '../k3s-harness.ts'
 import { osOrderOf, slotted, upgrade } from '../os-harness.ts'
@@ -20,10 +20,11 @@ async function asking(
   world.drop = (_from, _to, message) => message.kind === 'permit' || message.kind === 'permit.ask'
   for (const actor of world.actors) world.switchOn(actor)
   world.until(() => world.actors.every((actor) => (actor.state.durable.certified?.plan.act ?? null) !== null))
-  const holder = world.actors.find(({ id, state }) => state.durable.certified?.plan.act?.node === id)
-  const [first, second] = world.actors.filter((actor) => actor !== holder)
-  if (holder === undefined || first === undefined || second === undefined)
-    throw new Error('nobody holds the lock')
+  const holder = defined(world.actors.find(({ id, state }) => state.durable.certified?.plan.act?.node === id))
+  const [first, second] = atLeast(
+    2,
+    world.actors.filter((actor) => actor !== holder),
+  )
   world.until(() => sent(holder, 'permit.ask').length > 0)
   return { world, holder, voters: [first, second] }
 }
@@ -192,10 +193,8 @@ describe('a server that is asked to permit a disruptive operation', () => {
 
   test('permits the reboot of a server that the quorum needs only with accepted downtime, and of an agent always', async () => {
     const world = await running({ count: 4, cluster: { servers: 3 } })
-    const [holder, voter, third] = serversOf(world)
-    const [agent] = agentsOf(world)
-    if (holder === undefined || voter === undefined || third === undefined || agent === undefined)
-      throw new Error('other roles')
+    const [holder, voter, third] = atLeast(3, serversOf(world))
+    const [agent] = atLeast(1, agentsOf(world))
     world.drop = () => true
     const permits = ({ id: node }: Actor, acceptDowntime = false): boolean => {
       const before = sent(voter, 'permit').length

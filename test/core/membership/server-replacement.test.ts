@@ -214,9 +214,8 @@ describe('the set of voting servers', () => {
   test('elects a new leader after a leader crash, even if a new voter missed its own promotion', async () => {
     const world = await formed({ count: 4, cluster: { servers: 3 } })
     settle(world)
-    const [promoted] = agentsOf(world)
+    const [promoted] = atLeast(1, agentsOf(world))
     const leader = leaderOf(world)
-    if (promoted === undefined) throw new Error('no agent')
     world.pass(5_000)
     world.drop = (_from, to, message) =>
       message.kind === 'signed' || (message.kind === 'offer' && to === promoted)

@@ -13,6 +13,7 @@ import type { DepartedMember, Plan } from '../../../src/core/plan/plan.ts'
 import type { DatastoreView } from '../../../src/core/protocol.ts'
 import { atLeast, defined } from '../../defined.ts'
 import { amend, followersOf, formed, leaderOf, logged, planIn, sent } from '../harness.ts'
+import { DEPARTED } from '../plan/full-plan.ts'
 
 /** Returns three servers that their leader sees as healthy. */
 async function setUp() {
@@ -44,17 +45,7 @@ async function setUp() {
   return { world, leader, state, server, other, plan, members, nameOf, view, look }
 }
 
-const gone = (changes: Partial<DepartedMember> = {}): DepartedMember => ({
-  id: nodeId('gone'),
-  name: 'host-9',
-  address: '10.86.0.9',
-  why: 'dead',
-  server: true,
-  generation: 0,
-  successor: null,
-  freed: null,
-  ...changes,
-})
+const gone = (changes: Partial<DepartedMember> = {}): DepartedMember => ({ ...DEPARTED, ...changes })
 
 describe('a server', () => {
   test('can be removed only if the voters and the datastore keep a quorum without it', async () => {

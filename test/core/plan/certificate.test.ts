@@ -7,6 +7,7 @@ import {
   planStatement,
   verifyCertifiedPlan,
 } from '../../../src/core/plan/plan.ts'
+import { atLeast } from '../../defined.ts'
 import { type Actor, formed, genesisIn, planIn } from '../harness.ts'
 
 describe('the servers’ signature certificate of a plan', () => {
@@ -39,8 +40,7 @@ describe('the servers’ signature certificate of a plan', () => {
 
   test('is invalid with repeated signatures from one voter', async () => {
     const it = await proven()
-    const [one] = it.certified.signatures
-    if (one === undefined) throw new Error('no signature')
+    const [one] = atLeast(1, it.certified.signatures)
     expect(holds(it, { ...it.certified, signatures: [one, one, one] })).toBe(false)
   })
 
@@ -66,9 +66,7 @@ describe('the servers’ signature certificate of a plan', () => {
   test('for a voter change needs majorities of both the old and the new voters', async () => {
     const world = await formed({ count: 5, cluster: { servers: 5 } })
     const ids = world.actors.map(({ id }) => id).sort()
-    const [a, b, c, d, e] = ids
-    if (a === undefined || b === undefined || c === undefined || d === undefined || e === undefined)
-      throw new Error()
+    const [a, b, c, d, e] = atLeast(5, ids)
     const { crypto } = world.actor(0).keys
     const era = genesisIn(world.actor(0)).id
     const position = { term: 3, index: 7 }

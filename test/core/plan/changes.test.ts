@@ -5,6 +5,7 @@ import type { CommandCause } from '../../../src/core/plan/causes.ts'
 import { change } from '../../../src/core/plan/changes.ts'
 import { COMMAND_WINDOW, type Command } from '../../../src/core/plan/commands.ts'
 import { memberOf, type Plan, planSchema } from '../../../src/core/plan/plan.ts'
+import { defined } from '../../defined.ts'
 import { formed, leaderOf, planIn } from '../harness.ts'
 
 const INDEX = 90
@@ -17,12 +18,10 @@ async function setUp() {
   const waiting = world.actor(4)
   world.switchOn(waiting)
   world.pass(1_000)
-  const record = waiting.state.gossip.records.get(waiting.id)?.signed
-  if (record === undefined) throw new Error('it says nothing of itself')
+  const record = defined(waiting.state.gossip.records.get(waiting.id)?.signed)
   const { plan } = planIn(leaderOf(world))
-  const agent = plan.members.find(({ role }) => role === 'agent')
-  const server = plan.members.find(({ role, id }) => role === 'server' && id !== leaderOf(world).id)
-  if (agent === undefined || server === undefined) throw new Error('other roles than expected')
+  const agent = defined(plan.members.find(({ role }) => role === 'agent'))
+  const server = defined(plan.members.find(({ role, id }) => role === 'server' && id !== leaderOf(world).id))
   const { crypto } = leaderOf(world).keys
   const causeOf = (
     command: Command,

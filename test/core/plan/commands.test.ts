@@ -57,9 +57,8 @@ describe('a cluster command', () => {
 
   test('sent to a follower reaches the leader, and the history records who, where and why', async () => {
     const world = await four()
-    const [follower] = followersOf(world)
+    const [follower] = atLeast(1, followersOf(world))
     const agent = agentOf(world)
-    if (follower === undefined) throw new Error('no follower')
     expect(give(world, follower, { verb: 'remove', node: agent.id })).toMatchObject({ ok: true })
     world.pass(1_000)
     const line = historyOf(follower.state).at(-1)

@@ -7,7 +7,9 @@ import { beginOs } from '../../../src/core/plan/changes/os.ts'
 import { applyCause } from '../../../src/core/plan/changes.ts'
 import { DEFAULT_POLICY, type OsRollout } from '../../../src/core/plan/os.ts'
 import type { DisruptionLock, Plan } from '../../../src/core/plan/plan.ts'
+import { type DepartedMember } from '../../../src/core/plan/plan.ts'
 import type { SettingsRollout } from '../../../src/core/plan/settings-rollout.ts'
+import { atLeast, defined } from '../../defined.ts'
 import { type Actor, formed, leaderOf, planIn } from '../harness.ts'
 import { target } from '../os-harness.ts'
 
@@ -36,10 +38,14 @@ export async function planFixture(): Promise<PlanFixture> {
   const world = await formed({ count: 5, cluster: { servers: 3, distribution: 'k3s', k3s } })
   const { plan } = planIn(leaderOf(world))
   const { id: leader, keys } = leaderOf(world)
-  const [server, other] = plan.voters.filter((id) => id !== leader)
-  const [agent, spare] = plan.members.flatMap(({ id, role }) => (role === 'agent' ? [id] : []))
-  if (server === undefined || other === undefined || agent === undefined || spare === undefined)
-    throw new Error('other roles than expected')
+  const [server, other] = atLeast(
+    2,
+    plan.voters.filter((id) => id !== leader),
+  )
+  const [agent, spare] = atLeast(
+    2,
+    plan.members.flatMap(({ id, role }) => (role === 'agent' ? [id] : [])),
+  )
   const members = [leader, server, other]
   const works: Plan = { ...plan, act: null, datastore: { ...plan.datastore, clusterId: 'ds-1', members } }
   const rollout: SettingsRollout = {
@@ -66,8 +72,7 @@ export async function planFixture(): Promise<PlanFixture> {
     spare,
     keys,
     recordOf: (id) => {
-      const known = leaderOf(world).state.gossip.records.get(id)
-      if (known === undefined) throw new Error('it has no record')
+      const known = defined(leaderOf(world).state.gossip.records.get(id))
       return known.signed
     },
     apply: ([on, what]) => applyCause(keys.crypto, on, { what, by: leader, term: 1, index: 90, at: 3 }),
@@ -78,3 +83,14 @@ export async function planFixture(): Promise<PlanFixture> {
 }
 
 export const holding = (plan: Plan, act: DisruptionLock): Plan => ({ ...plan, act })
+
+export const DEPARTED: DepartedMember = {
+  id: 'gone' as NodeId,
+  name: 'host-9',
+  address: '10.86.0.9',
+  why: 'dead',
+  server: true,
+  generation: 0,
+  successor: null,
+  freed: null,
+}

@@ -57,9 +57,8 @@ describe('an OS upgrade of five machines', () => {
 
   test('skips a machine that already runs the image', async () => {
     const world = await five()
-    const [agent] = agentsIn(world)
-    const slot = agent === undefined ? undefined : world.slots.get(agent)
-    if (agent === undefined || slot === undefined) throw new Error('there is no agent')
+    const [agent] = atLeast(1, agentsIn(world))
+    const slot = defined(agent === undefined ? undefined : world.slots.get(agent))
     slot.facts = { ...slot.facts, booted: { slot: 'active', digest: 'good-1', version: 'good-1' } }
     world.tell(agent, { kind: 'os', facts: slot.facts })
     world.pass(5_000)
@@ -365,9 +364,8 @@ describe('an OS upgrade of five machines', () => {
   test('halts before any reboot if a machine cannot stage the image', async () => {
     const world = await five()
     upgrade(world, leaderOf(world), 'missing-1')
-    const [, other] = world.actors
-    const facts = other === undefined ? undefined : world.slots.get(other)?.facts
-    if (other === undefined || facts === undefined) throw new Error('nobody')
+    const [, other] = atLeast(2, world.actors)
+    const facts = defined(other === undefined ? undefined : world.slots.get(other)?.facts)
     world.tell(other, { kind: 'os', facts: { ...facts, problem: 'no room' } })
     world.pass(90_000)
     expect(osIn(world)).toMatchObject({ state: 'halted', reason: expect.stringMatching(/no room/) })

@@ -5,13 +5,13 @@ import { nodeId } from '../../../src/core/base/ids.ts'
 import type { Member } from '../../../src/core/plan/genesis.ts'
 import { patchBetween, patched, planPatchSchema } from '../../../src/core/plan/patch.ts'
 import { HISTORY_MAX, type Plan, planHashOf } from '../../../src/core/plan/plan.ts'
+import { atLeast, defined } from '../../defined.ts'
 import { formed, planIn } from '../harness.ts'
 
 const world = await formed({ count: 3, expect: 3 })
 const { crypto } = world.actor(0).keys
 const { plan: founded } = planIn(world.actor(0))
-const [first] = founded.members
-if (first === undefined) throw new Error('the plan has no members')
+const [first] = atLeast(1, founded.members)
 
 const named = (number: number): Member => ({
   ...first,
@@ -89,8 +89,7 @@ describe('a plan patch', () => {
   test('produces a different hash when applied to the wrong base', () => {
     const base: Plan = { ...founded, members: [named(1)] }
     const plan: Plan = { ...founded, members: [named(1), named(2)] }
-    const patch = patchBetween(crypto, base, 7, plan)
-    if (patch === null) throw new Error('no patch')
+    const patch = defined(patchBetween(crypto, base, 7, plan))
     const wrong = patched({ ...founded, members: [named(3)] }, patch)
     expect(planHashOf(crypto, wrong)).not.toBe(planHashOf(crypto, plan))
   })

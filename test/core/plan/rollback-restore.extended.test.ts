@@ -3,6 +3,7 @@ import { commandLockError } from '../../../src/core/guarded-commands/queue.ts'
 import { endRemoval } from '../../../src/core/plan/changes/membership.ts'
 import { type NextPlan, nameOf, type Plan } from '../../../src/core/plan/plan.ts'
 import { isDistributionHeldBack } from '../../../src/core/plan/rollback-restore.ts'
+import { atLeast, defined } from '../../defined.ts'
 import { copyOf } from '../detached-node.ts'
 import { type Actor, leaderOf, planIn, statusIn } from '../harness.ts'
 import { orderOf } from '../k3s-harness.ts'
@@ -43,8 +44,7 @@ async function upgraded(
   const world = await slottedK3s(5, null, first, settings)
   expect(upgrade(world, leaderOf(world), NEW, { snapshot: true })).toBe('ok')
   go(world, () => isOver(world), told(world))
-  const holder = world.actors.find(({ id }) => id === osIn(world)?.snapshot?.node)
-  if (holder === undefined) throw new Error('nobody has the snapshot')
+  const holder = defined(world.actors.find(({ id }) => id === osIn(world)?.snapshot?.node))
   return { world, holder }
 }
 
@@ -220,9 +220,11 @@ describe('an OS rollback with a datastore restore', () => {
 
   test('is refused if a server has no previous image', async () => {
     const { world, holder } = await upgraded()
-    const [stuck] = serversIn(world).filter((actor) => actor !== holder)
-    const slot = stuck === undefined ? undefined : world.slots.get(stuck)
-    if (stuck === undefined || slot === undefined) throw new Error('no other server')
+    const [stuck] = atLeast(
+      1,
+      serversIn(world).filter((actor) => actor !== holder),
+    )
+    const slot = defined(stuck === undefined ? undefined : world.slots.get(stuck))
     world.tell(stuck, { kind: 'os', facts: { ...slot.facts, isReversible: false } })
     world.pass(5_000)
     expect(back(world)).toMatch(

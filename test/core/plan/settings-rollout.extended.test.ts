@@ -9,7 +9,7 @@ import type { Command } from '../../../src/core/plan/commands.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
 import { asksForDowntime, kubernetesChangeError, revisionFor } from '../../../src/core/plan/revisions.ts'
 import { withoutNode } from '../../../src/core/plan/rollout.ts'
-import { defined } from '../../defined.ts'
+import { atLeast, defined } from '../../defined.ts'
 import { type Actor, leaderOf, planIn, sendCommand, sent, statusIn, type TestWorld } from '../harness.ts'
 import {
   agentsOf,
@@ -64,10 +64,8 @@ async function setUp(count = 5) {
   }
   const servers = serversOf(world)
   const followers = servers.filter(({ id }) => id !== leaderOf(world).id)
-  const [first, second] = followers
-  const [agent, other] = agentsOf(world)
-  if (first === undefined || second === undefined || agent === undefined || other === undefined)
-    throw new Error('too few machines')
+  const [first, second] = atLeast(2, followers)
+  const [agent, other] = atLeast(2, agentsOf(world))
   return {
     world,
     plan,
@@ -270,9 +268,8 @@ describe('during its step in a settings rollout, a server', () => {
     configure(world, { version: NEW })
     const isHeld = (): boolean => changing(world) !== undefined
     workUntil(world, isHeld, () => ({ snapshot: null }))
-    const holder = changing(world)
-    const failed = serversOf(world).find((server) => server !== holder)
-    if (holder === undefined || failed === undefined) throw new Error('nobody is mid-step')
+    const holder = defined(changing(world))
+    const failed = defined(serversOf(world).find((server) => server !== holder))
     const unhealthy = (actor: Actor) => (actor === failed ? { healthy: false } : {})
     work(world, (actor) => ({ ...unhealthy(actor), snapshot: null }))
     for (let i = 0; i < 20; i++) {
@@ -444,9 +441,11 @@ describe('a k3s settings rollout', () => {
 
   test('is blocked by an unreachable server, but continues past an unreachable agent', async () => {
     const world = await running({ count: 5 })
-    const [away] = serversOf(world).filter((server) => server !== leaderOf(world))
-    const [gone] = agentsOf(world)
-    if (away === undefined || gone === undefined) throw new Error('too few machines')
+    const [away] = atLeast(
+      1,
+      serversOf(world).filter((server) => server !== leaderOf(world)),
+    )
+    const [gone] = atLeast(1, agentsOf(world))
     world.switchOff(away)
     world.switchOff(gone)
     world.pass(5_000)

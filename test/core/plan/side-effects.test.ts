@@ -6,7 +6,7 @@ import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
 import { DEPARTED_MAX, type DepartedMember, type Plan } from '../../../src/core/plan/plan.ts'
 import { defined } from '../../defined.ts'
 import { steered } from '../os-harness.ts'
-import { holding, type PlanFixture, planFixture } from './full-plan.ts'
+import { DEPARTED, holding, type PlanFixture, planFixture } from './full-plan.ts'
 
 let here: PlanFixture
 beforeAll(async () => {
@@ -17,14 +17,12 @@ const applied = (...given: Parameters<PlanFixture['apply']>): Plan => defined(he
 
 describe('removing a machine from the plan', () => {
   const gone = (i: number, why: DepartedMember['why']): DepartedMember => ({
+    ...DEPARTED,
     id: nodeId(`gone ${i}`),
     name: `gone-${i}`,
     address: '10.86.9.9',
     why,
     server: false,
-    generation: 0,
-    successor: null,
-    freed: null,
   })
 
   test('drops the oldest entry if the list of former members is full, but never a revoked member', () => {

@@ -8,21 +8,11 @@ import type { Cause } from '../../../src/core/plan/causes.ts'
 import { SERVERS_MAX } from '../../../src/core/plan/changes/membership.ts'
 import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
 import type { DepartedMember, Plan } from '../../../src/core/plan/plan.ts'
-import { type Case, holding, type PlanFixture, planFixture } from './full-plan.ts'
+import { type Case, DEPARTED, holding, type PlanFixture, planFixture } from './full-plan.ts'
 
 type What = Cause['what']
 
-const gone = (changes: Partial<DepartedMember>): DepartedMember => ({
-  id: 'gone' as NodeId,
-  name: 'host-9',
-  address: '10.86.0.9',
-  why: 'dead',
-  server: true,
-  generation: 0,
-  successor: null,
-  freed: null,
-  ...changes,
-})
+const gone = (changes: Partial<DepartedMember>): DepartedMember => ({ ...DEPARTED, ...changes })
 
 /** For each kind of change: one valid case, and invalid cases keyed by what is wrong with them. */
 const CASES: Readonly<

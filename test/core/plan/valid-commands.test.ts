@@ -10,7 +10,7 @@ import { COMMAND_WINDOW, type Command, commandStatement } from '../../../src/cor
 import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
 import { COMMANDS_MAX, type DepartedMember, type Plan } from '../../../src/core/plan/plan.ts'
 import { target } from '../os-harness.ts'
-import { holding, type PlanFixture, planFixture } from './full-plan.ts'
+import { DEPARTED, holding, type PlanFixture, planFixture } from './full-plan.ts'
 
 const NUMBER = digest('a'.repeat(64))
 const OTHER = digest('b'.repeat(64))
@@ -62,14 +62,10 @@ const executed = (plan: Plan, what: CommandCause): Plan => {
 
 const CLOSE: Command = { verb: 'config', settings: { admission: 'approve' }, acceptDowntime: false }
 const left = (id: NodeId, why: DepartedMember['why']): DepartedMember => ({
+  ...DEPARTED,
   id,
-  name: 'host-9',
-  address: '10.86.0.9',
   why,
   server: false,
-  generation: 0,
-  successor: null,
-  freed: null,
 })
 const outOf = (plan: Plan, id: NodeId): Plan => ({
   ...plan,

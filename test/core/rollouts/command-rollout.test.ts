@@ -6,6 +6,7 @@ import { durableSchema } from '../../../src/core/state.ts'
 import { clusterEventsOf } from '../../../src/core/status/cluster-events.ts'
 import { publicHistory, publicStatus } from '../../../src/core/status/public-view.ts'
 import { historyOf } from '../../../src/core/status/report.ts'
+import { atLeast, defined } from '../../defined.ts'
 import {
   type Actor,
   formed,
@@ -81,8 +82,7 @@ function give(world: TestWorld, actor: Actor, command: Command): Answer {
   const find = () =>
     actor.effects.find((effect): effect is Answer => effect.kind === 'answer' && effect.request === request)
   world.until(() => find() !== undefined)
-  const answer = find()
-  if (answer === undefined) throw new Error('no answer')
+  const answer = defined(find())
   return answer
 }
 
@@ -196,8 +196,7 @@ describe('a command rollout (`muster run --all`)', () => {
     give(world, leaderOf(world), { ...RUN_ALL, reboots: true })
     const { began, until } = hosts(world, () => 'runs')
     until(() => began.length === 1)
-    const [one] = began
-    if (one === undefined) throw new Error('nobody began')
+    const [one] = atLeast(1, began)
     world.switchOff(one)
     until(() => statusIn(world, leaderOf(world)).nodes.some(({ alive }) => !alive))
     world.pass(120_000)
@@ -218,8 +217,7 @@ describe('a command rollout (`muster run --all`)', () => {
     give(world, leaderOf(world), RUN_ALL)
     const { began, until } = hosts(world, () => 'runs')
     until(() => began.length === 1)
-    const [one] = began
-    if (one === undefined) throw new Error('nobody began')
+    const [one] = atLeast(1, began)
     world.switchOff(one)
     world.pass(60_000)
     world.switchOn(one)
@@ -248,8 +246,7 @@ describe('a command rollout (`muster run --all`)', () => {
     give(world, leaderOf(world), { ...RUN_ALL, reboots: true, timeoutMs: 60_000 })
     const { began, until } = hosts(world)
     until(() => guardedCommandIn(world)?.state === 'halted')
-    const [one] = began
-    if (one === undefined) throw new Error('nobody began')
+    const [one] = atLeast(1, began)
     const { name } = one.claim
     for (const actor of world.actors) {
       const { rollout, problems, waitingFor } = statusIn(world, actor)
@@ -334,8 +331,7 @@ describe('a command rollout (`muster run --all`)', () => {
     expect(give(world, leaderOf(world), { verb: 'rollout', to: 'abort' }).ok).toBe(true)
     expect(Object.keys(planIn(leaderOf(world)).plan)).not.toContain('errand')
     isHeld = false
-    const [one] = began
-    if (one === undefined) throw new Error('nobody began')
+    const [one] = atLeast(1, began)
     world.tell(one, { kind: 'errand.over', process: one.disk?.errand?.process ?? '', code: 0 })
     until(() => planIn(leaderOf(world)).plan.act === null)
     expect(causes(world).at(-1)).toBe('ran')

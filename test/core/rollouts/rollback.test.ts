@@ -54,9 +54,11 @@ describe('an OS rollback', () => {
     const world = await slotted({ count: 5 }, null)
     upgrade(world, leaderOf(world), 'good-1')
     world.workUntil(() => isOver(world))
-    const [stuck] = serversIn(world).filter((actor) => actor !== leaderOf(world))
-    const slot = stuck === undefined ? undefined : world.slots.get(stuck)
-    if (stuck === undefined || slot === undefined) throw new Error('no server')
+    const [stuck] = atLeast(
+      1,
+      serversIn(world).filter((actor) => actor !== leaderOf(world)),
+    )
+    const slot = defined(stuck === undefined ? undefined : world.slots.get(stuck))
     slot.facts = { ...slot.facts, isReversible: false }
     world.tell(stuck, { kind: 'os', facts: slot.facts })
     back(world)

@@ -2,6 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import { digest, nodeId } from '../../../src/core/base/ids.ts'
 import { DISCOVERY_MS, LEADERLESS_MS, UNREACHABLE_AFTER_MS } from '../../../src/core/base/timing.ts'
+import { atLeast } from '../../defined.ts'
 import {
   type Actor,
   amend,
@@ -67,9 +68,8 @@ describe('the problem list in the status', () => {
   test('names an unreachable node until it returns', async () => {
     const world = await formed({ count: 3 })
     world.pass(5_000)
-    const [unreachable] = followersOf(world)
+    const [unreachable] = atLeast(1, followersOf(world))
     const leader = leaderOf(world)
-    if (unreachable === undefined) throw new Error()
     world.switchOff(unreachable)
     world.pass(UNREACHABLE_AFTER_MS + 2_000)
     const name = planIn(leader).plan.members.find(({ id }) => id === unreachable.id)?.name
@@ -83,8 +83,7 @@ describe('the problem list in the status', () => {
 
   test('names no unreachable nodes immediately after start-up', async () => {
     const world = await formed({ count: 3 })
-    const [restarted] = followersOf(world)
-    if (restarted === undefined) throw new Error()
+    const [restarted] = atLeast(1, followersOf(world))
     for (const actor of world.actors) world.switchOff(actor)
     world.switchOn(restarted)
     expect(codes(world, restarted).filter((code) => code.startsWith('node.silent'))).toEqual([])
@@ -95,8 +94,7 @@ describe('the problem list in the status', () => {
   test('reports a missing leader with the required quorum and the unreachable servers', async () => {
     const world = await formed({ count: 3 })
     world.pass(5_000)
-    const [a, b, c] = world.actors
-    if (a === undefined || b === undefined || c === undefined) throw new Error()
+    const [a, b, c] = atLeast(3, world.actors)
     world.switchOff(b)
     world.switchOff(c)
     world.pass(LEADERLESS_MS + 10_000)
@@ -130,8 +128,7 @@ describe('the problem list in the status', () => {
 
   test('reports missing machines with a hint after half a minute, until they appear', async () => {
     const world = await createWorld({ count: 3, expect: 3, off: (i) => i > 0 })
-    const [a, b, c] = world.actors
-    if (a === undefined || b === undefined || c === undefined) throw new Error()
+    const [a, b, c] = atLeast(3, world.actors)
     world.pass(DISCOVERY_MS - 1_000)
     expect(codes(world, a)).not.toContain('founding.machines-missing')
     world.pass(2_000)
@@ -196,8 +193,10 @@ describe('the problem list in the status', () => {
   })
 
   test('reports differing operator keys only on machines whose configuration lists operators', async () => {
-    const [added, named] = ['A', 'B'].map((letter) => nodeId(`12D3KooW${letter.repeat(44)}`))
-    if (added === undefined || named === undefined) throw new Error('there are two')
+    const [added, named] = atLeast(
+      2,
+      ['A', 'B'].map((letter) => nodeId(`12D3KooW${letter.repeat(44)}`)),
+    )
     const world = await formed({
       count: 3,
       settings: (i) => (i === 0 ? { cluster: { ...CLUSTER, operators: [named] } } : {}),

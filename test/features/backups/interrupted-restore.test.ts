@@ -13,7 +13,7 @@ import { k3sDistro } from '../../../src/host/distribution/k3s/k3s.ts'
 import { serverPassword } from '../../../src/host/distribution/k3s/tokens.ts'
 import { type Marker, readMarker } from '../../../src/host/distribution/marker.ts'
 import { putFile, testDirectory } from '../../directories.ts'
-import { k3sOrder } from '../../host/distribution/k3s/fixtures.ts'
+import { directoriesIn, k3sOrder } from '../../host/distribution/k3s/fixtures.ts'
 
 const [OWN, OTHER, BACKUP] = ['a1', 'b2', 'ba'].map((byte) => digest(byte.repeat(32))) as [
   Marker['genesis'],
@@ -54,14 +54,7 @@ describe('a k3s server’s data', () => {
 
   it('is not backed up while the server still uses the token from before a rotation', async () => {
     const root = testDirectory()
-    const distro = k3sDistro({
-      directory: join(root, 'state'),
-      runDirectory: join(root, 'run'),
-      root,
-      dataDirectory: join(root, 'data'),
-      binDirectory: null,
-      externalDatastore: null,
-    })
+    const distro = k3sDistro({ ...directoriesIn(root), externalDatastore: null })
     const { paths } = distro
     for (const name of ['server-ca.crt', 'client.crt', 'client.key'])
       putFile(join(paths.server, 'tls/etcd', name), 'a certificate')
@@ -79,13 +72,7 @@ describe('a k3s server’s data', () => {
 describe('a k0s server’s data', () => {
   function setUp() {
     const root = testDirectory()
-    const paths: K0sPaths = k0sPaths({
-      directory: join(root, 'state'),
-      runDirectory: join(root, 'run'),
-      root,
-      dataDirectory: join(root, 'data'),
-      binDirectory: null,
-    })
+    const paths: K0sPaths = k0sPaths(directoriesIn(root))
     putFile(join(paths.etcd, 'member/snap/db'), 'of before')
     putFile(paths.marker, markerText({ genesis: OWN, epoch: 1 }))
     putFile(join(root, 'backups/open', BACKUP, 'snapshot'), 'an archive')

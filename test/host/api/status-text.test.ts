@@ -1,19 +1,10 @@
 import { expect, it } from 'vitest'
 import type { StatusNode, StatusRelay } from '../../../src/core/status/status.ts'
 import { pathText } from '../../../src/host/api/status-text.ts'
+import { node as readyNode } from './fixtures.ts'
 
-const node = (path: StatusNode['path'], relay?: StatusRelay, alive = true): StatusNode => ({
-  id: 'b',
-  name: 'rack-2',
-  address: '10.86.0.2',
-  role: 'server',
-  stage: 'ready',
-  alive,
-  lastSeenMs: 0,
-  path,
-  relay,
-  os: { slot: null, version: null, digest: null },
-})
+const node = (path: StatusNode['path'], relay?: StatusRelay, alive = true): StatusNode =>
+  readyNode(1, { alive, path, relay })
 
 /** Daemons report the latency in both places. */
 const relayed = (relay: StatusRelay): StatusNode => ({

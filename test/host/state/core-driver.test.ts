@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { performance } from 'node:perf_hooks'
 import fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
-import { CLUSTER, NO_DATASTORE } from '../../../sim/engine/defaults.ts'
+import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import { digest, type NodeId, term } from '../../../src/core/base/ids.ts'
 import { ISOLATED_MS } from '../../../src/core/base/timing.ts'
 import type { NodeStart } from '../../../src/core/events.ts'
@@ -22,8 +22,9 @@ import { createCrypto, type Identity } from '../../../src/host/state/identity/cr
 import { loadOrCreateIdentity } from '../../../src/host/state/identity/identity.ts'
 import { openStateStore } from '../../../src/host/state/store.ts'
 import { StoreError } from '../../../src/host/state/store-errors.ts'
-import { leaderOf } from '../../core/harness.ts'
+import { FIRST_START, leaderOf, NODE_SETTINGS } from '../../core/harness.ts'
 import { slotted, upgrade } from '../../core/os-harness.ts'
+import { atLeast, defined } from '../../defined.ts'
 import { eventually } from '../../eventually.ts'
 
 async function makeIdentity(): Promise<Identity> {
@@ -41,18 +42,9 @@ const own = await makeIdentity()
 const peer = (await makeIdentity()).id
 
 const given = (changes: Partial<NodeStart> = {}): NodeStart => ({
+  ...FIRST_START,
   id: own.id,
-  settings: {
-    network: 'lab',
-    networkId: digest('1'.repeat(64)),
-    expect: 3,
-    pin: null,
-    settleMs: 3_000,
-    founders: null,
-    serverPreference: 'neutral',
-    allowEphemeral: false,
-    cluster: CLUSTER,
-  },
+  settings: { ...NODE_SETTINGS, network: 'lab', networkId: digest('1'.repeat(64)), expect: 3 },
   claim: {
     name: 'node-1',
     sealKey: own.sealKey.publicKey,
@@ -62,15 +54,8 @@ const given = (changes: Partial<NodeStart> = {}): NodeStart => ({
     cpus: 2,
     memoryMiB: 1_024,
   },
-  version: 'test',
-  fingerprint: null,
-  ephemeral: null,
-  damaged: null,
-  boot: null,
   entropy: new Uint8Array(32).fill(7),
   wallMs: 1_700_000_000_000,
-  durable: null,
-  distribution: NO_DATASTORE,
   ...changes,
 })
 
@@ -251,9 +236,8 @@ describe('the daemon’s driver of the consensus state machine', () => {
     const world = await slotted({ count: 3 })
     upgrade(world, leaderOf(world), 'good-1')
     world.workUntil(() => world.boots.length === 1)
-    const [server] = world.boots
-    const facts = server === undefined ? undefined : world.slots.get(server)?.facts
-    if (server === undefined || facts === undefined) throw new Error('nobody booted')
+    const [server] = atLeast(1, world.boots)
+    const facts = defined(server === undefined ? undefined : world.slots.get(server)?.facts)
     machine.disk = () => Promise.reject(new Error('no space left'))
     const ordered: OsOrder[] = []
     machine.orderOs = (order) => void ordered.push(order)
@@ -377,8 +361,7 @@ describe('the daemon’s driver of the consensus state machine', () => {
     const node = run()
     await eventually(() => expect(machine.saved).not.toEqual([]))
     await node.stop()
-    const durable = machine.saved.at(-1)
-    if (durable === undefined) throw new Error('nothing saved')
+    const durable = defined(machine.saved.at(-1))
     machine = new Notes()
     run({ durable })
     driver?.handle({ kind: 'connected', peer })

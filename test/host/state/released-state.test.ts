@@ -4,7 +4,6 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { gunzipSync } from 'node:zlib'
 import { beforeEach, describe, expect, it } from 'vitest'
-import { CLUSTER, NO_DATASTORE } from '../../../sim/engine/defaults.ts'
 import { decode } from '../../../src/core/base/codec.ts'
 import { digest, millis } from '../../../src/core/base/ids.ts'
 import { parseToken } from '../../../src/core/base/token.ts'
@@ -28,6 +27,7 @@ import { createCrypto } from '../../../src/host/state/identity/crypto.ts'
 import { loadOrCreateIdentity } from '../../../src/host/state/identity/identity.ts'
 import { STATE_FORMAT } from '../../../src/host/state/state-format.ts'
 import { openStateStore } from '../../../src/host/state/store.ts'
+import { FIRST_START, NODE_SETTINGS } from '../../core/harness.ts'
 import { useEmptyDirectory } from '../../directories.ts'
 
 const FIXTURES = join(import.meta.dirname, '../../fixtures')
@@ -133,17 +133,13 @@ describe.each([
   it('lets the node resume, and is saved again without new keys', async () => {
     const { store, durable, identity, crypto } = await open()
     const { state, effects } = start(crypto, millis(0), {
+      ...FIRST_START,
       id: identity.id,
       settings: {
+        ...NODE_SETTINGS,
         network: 'lab',
         networkId: durable.genesis?.genesis.networkId ?? digest('0'.repeat(64)),
         expect: 3,
-        pin: null,
-        settleMs: 3_000,
-        founders: null,
-        serverPreference: 'neutral',
-        allowEphemeral: false,
-        cluster: CLUSTER,
       },
       claim: {
         name,
@@ -154,15 +150,8 @@ describe.each([
         cpus: 2,
         memoryMiB: 1_024,
       },
-      version: 'test',
       fingerprint: durable.fingerprint,
-      ephemeral: null,
-      damaged: null,
-      boot: null,
-      entropy: new Uint8Array(32),
-      wallMs: 0,
       durable,
-      distribution: NO_DATASTORE,
     })
     expect(state.blocked).toBeNull()
     expect(effects).toContainEqual(expect.objectContaining({ kind: 'log', event: 'node.started' }))

@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { type LoggedEvent, RULES, type Rule, RuleChecker } from '../../../lab/nemesis/rule-checker.ts'
 import type { StatusDocument } from '../../../src/core/status/status.ts'
+import { node, readyStatus } from '../../host/api/fixtures.ts'
 
 type News = readonly { readonly host: string; readonly line: LoggedEvent }[]
 
@@ -17,40 +18,11 @@ function broken(polls: readonly News[]): Rule[] {
   return (Object.keys(RULES) as Rule[]).filter((rule) => checker.faults(rule).length > 0)
 }
 
-function status(nodes: readonly { readonly id: string; readonly address: string }[]): StatusDocument {
-  return {
-    apiVersion: 'muster/v1',
-    self: { id: 'A', name: 'one', stage: 'ready', address: null, role: 'server' },
-    cluster: {
-      id: 'g',
-      network: 'lab',
-      state: 'formed',
-      expect: 2,
-      era: null,
-      term: 1,
-      leader: null,
-      planIndex: 0,
-    },
-    nodes: nodes.map(({ id, address }) => ({
-      id,
-      address,
-      name: id,
-      role: 'server',
-      stage: null,
-      alive: true,
-      lastSeenMs: 0,
-      path: 'direct',
-      os: { slot: null, version: null, digest: null },
-    })),
-    distribution: { kind: 'none', version: null, healthy: true, members: [] },
-    act: null,
-    turns: [],
-    rollout: null,
-    beside: null,
-    waitingFor: [],
-    problems: [],
-  }
-}
+const status = (nodes: readonly { readonly id: string; readonly address: string }[]): StatusDocument => ({
+  ...readyStatus(),
+  cluster: { ...readyStatus().cluster, id: 'g', leader: null },
+  nodes: nodes.map(({ id, address }) => node(1, { id, address, name: id })),
+})
 
 const permitted = (host: string, act: string, attempt: number) => on(host, 'act.permitted', { act, attempt })
 const done = (host: string, attempt: number) => on(host, 'act.done', { act: 'join', attempt })

@@ -6,6 +6,7 @@ import { existsSync, readdirSync, readFileSync, statSync, writeFileSync } from '
 import { join } from 'node:path'
 import { afterAll, describe, expect, it } from 'vitest'
 import { blankLog } from '../../../../lab/machines/etcd-log.ts'
+import { processesNaming } from '../../../../lab/machines/registry.ts'
 import { until } from '../../../../lab/machines/until.ts'
 import { digest } from '../../../../src/core/base/ids.ts'
 import { connectEtcd } from '../../../../src/host/distribution/etcd/client.ts'
@@ -21,7 +22,6 @@ import {
   GENESIS,
   occupy,
   PEER_PORT,
-  processesWith,
   SECRET,
 } from './etcd-lab.ts'
 import { resetContract } from './reset-contract.ts'
@@ -258,7 +258,7 @@ export function formationContract(): void {
     const logs = [a, b, c].map(({ directory }) => readFileSync(join(directory, 'etcd.log'), 'utf8'))
     const reported = JSON.stringify([a, b, c, d].map(({ reports }) => reports))
     const seen = ['cmdline', 'environ'].flatMap((file) =>
-      processesWith(lab.root).map((pid) => readFileSync(`/proc/${pid}/${file}`, 'utf8')),
+      processesNaming(lab.root).map((pid) => readFileSync(`/proc/${pid}/${file}`, 'utf8')),
     )
     const visible = [...logs, reported, ...seen].join('\n')
     for (const expected of ['--data-dir=', 'datastore.started', 'PATH=']) expect(visible).toContain(expected)

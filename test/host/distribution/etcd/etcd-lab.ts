@@ -4,12 +4,13 @@
  */
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { request } from 'node:https'
 import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { execa } from 'execa'
+import { processesNaming } from '../../../../lab/machines/registry.ts'
 import { until } from '../../../../lab/machines/until.ts'
 import { digest, nodeId } from '../../../../src/core/base/ids.ts'
 import type {
@@ -17,6 +18,7 @@ import type {
   DistributionFacts,
   DistributionOrder,
 } from '../../../../src/core/plan/orders.ts'
+import { readTextOrNull } from '../../../../src/host/base/files/read.ts'
 import { startDistribution } from '../../../../src/host/distribution/distribution.ts'
 import { connectEtcd, type EtcdClient } from '../../../../src/host/distribution/etcd/client.ts'
 import { issueCredentials } from '../../../../src/host/distribution/etcd/pki.ts'
@@ -163,7 +165,7 @@ export class EtcdLabMember {
 
   /** The PID of etcd, or null if it is not running. */
   get etcdPid(): number | null {
-    return processesWith(`--data-dir=${this.directory}/data/etcd`)[0] ?? null
+    return processesNaming(`--data-dir=${this.directory}/data/etcd`)[0] ?? null
   }
 
   /** Kills etcd and waits until it has exited. */
@@ -272,14 +274,14 @@ export class EtcdLab {
   async close(): Promise<void> {
     this.#api?.close()
     await Promise.all(this.#members.map((member) => member.leave()))
-    for (const pid of processesWith(this.root)) {
+    for (const pid of processesNaming(this.root)) {
       try {
         process.kill(pid, 'SIGKILL')
       } catch {
         // The process has already exited.
       }
     }
-    await until('nothing runs any more', () => processesWith(this.root).length === 0, { everyMs: 25 })
+    await until('nothing runs any more', () => processesNaming(this.root).length === 0, { everyMs: 25 })
     for (const directory of this.#mounts) execFileSync('umount', ['-l', directory])
     rmSync(this.root, { recursive: true, force: true })
   }
@@ -296,18 +298,6 @@ export async function occupy(address: string, port: number): Promise<() => Promi
   }
 }
 
-/** Lists the other processes whose command line contains the text. */
-export function processesWith(text: string): number[] {
-  return readdirSync('/proc').flatMap((entry) => {
-    if (!/^\d+$/.test(entry) || Number(entry) === process.pid) return []
-    return commandLine(Number(entry)).includes(text) ? [Number(entry)] : []
-  })
-}
-
 export function commandLine(pid: number): string {
-  try {
-    return readFileSync(`/proc/${pid}/cmdline`, 'utf8')
-  } catch {
-    return ''
-  }
+  return readTextOrNull(`/proc/${pid}/cmdline`) ?? ''
 }

@@ -22,20 +22,14 @@ import type { ArtefactStore } from '../../../../src/host/distribution/kubernetes
 import { writeMarker } from '../../../../src/host/distribution/marker.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
 import { eventually } from '../../../eventually.ts'
-import { k3sOrder, MACHINE, member } from '../k3s/fixtures.ts'
+import { directoriesIn, k3sOrder, MACHINE, member } from '../k3s/fixtures.ts'
 
 const root = useEmptyDirectory()
 let options: Parameters<typeof k0sPaths>[0]
 let paths: K0sPaths
 
 beforeEach(() => {
-  options = {
-    directory: join(root, 'state'),
-    runDirectory: join(root, 'run'),
-    root,
-    dataDirectory: join(root, 'data'),
-    binDirectory: null,
-  }
+  options = directoriesIn(root)
   paths = k0sPaths(options)
 })
 

@@ -8,7 +8,6 @@ import type { KubernetesOrder } from '../../../../src/core/plan/orders.ts'
 import {
   configYaml,
   type K3sConfigInput,
-  k3sArguments,
   k3sConfig,
   k3sEnvironment,
   restartFingerprint,
@@ -73,17 +72,6 @@ describe('the k3s config.yaml', () => {
     expect(configFor()).not.toHaveProperty('etcd-arg')
   })
 
-  it('never contains cluster-init, even on the first server', () => {
-    const text = configYaml(
-      k3sConfig(orderOf({ action: 'initialise', members: [] }), { ...runOptions, target: null }),
-    )
-    expect(text).not.toContain('cluster-init')
-    expect(k3sArguments(orderOf({ action: 'initialise' }), paths, ['--cluster-init']).at(-1)).toBe(
-      '--cluster-init',
-    )
-    expect(parse(text).server).toBeUndefined()
-  })
-
   it('omits node-external-ip if k3s would use it to bypass the mesh', () => {
     expect(configFor()).toMatchObject({ 'node-ip': '10.86.0.1', 'node-external-ip': ['192.168.1.11'] })
     const plain = plainKubernetes()
@@ -94,17 +82,7 @@ describe('the k3s config.yaml', () => {
     expect(configFor({ settings }, { machine })).toHaveProperty('node-external-ip')
   })
 
-  it('points to another server, and contains token file paths but no tokens', () => {
-    expect(configFor()).toMatchObject({
-      server: 'https://10.86.0.2:6443',
-      'token-file': paths.serverToken,
-      'agent-token-file': paths.agentToken,
-      'node-ip': '10.86.0.1',
-      'node-external-ip': ['192.168.1.11'],
-      'flannel-iface': 'muster0',
-      'flannel-backend': 'vxlan',
-      'advertise-address': '10.86.0.1',
-    })
+  it('contains no tokens', () => {
     const text = JSON.stringify(configFor())
     for (const secret of [orderOf().secret, orderOf().agentSecret]) {
       expect(text).not.toContain(serverPassword(secret ?? new Uint8Array(), 1))
@@ -124,27 +102,6 @@ describe('the k3s config.yaml', () => {
       ...['10.86.0.1', 'node-1', '10.86.0.2', 'node-2', '10.86.0.3', 'node-3'],
       ...['192.168.1.11', '192.168.1.100', '127.0.0.1'],
     ])
-  })
-
-  it('omits server-only keys on an agent', () => {
-    const keys = Object.keys(configFor({ role: 'agent' }))
-    expect(keys).toEqual(
-      expect.arrayContaining(['server', 'token-file', 'node-name', 'node-ip', 'data-dir', 'flannel-iface']),
-    )
-    for (const key of [
-      'tls-san',
-      'advertise-address',
-      'agent-token-file',
-      'flannel-backend',
-      'embedded-registry',
-    ])
-      expect(keys).not.toContain(key)
-  })
-
-  it('disables flannel and network policies for a custom CNI', () => {
-    const cilium = configFor({ settings: { ...plainKubernetes(), flannel: 'none' } })
-    expect(cilium).toMatchObject({ 'flannel-backend': 'none', 'disable-network-policy': true })
-    expect(cilium['flannel-iface']).toBeUndefined()
   })
 
   it('lets user arguments override defaults, but not the keys that form the cluster', () => {
@@ -188,6 +145,7 @@ describe('k3s', () => {
   it('is not restarted when the join target or the LAN address changes', () => {
     const machine = { ...runOptions.machine, lanAddress: '192.168.1.99' }
     expect(text({ servers: [node(1)], members: [] }, { target: '10.86.0.3', machine })).toBe(text())
+    expect(text({ servers: [node(1)], members: [] }, { target: null })).toBe(text())
   })
 
   it('is restarted when its arguments, environment, version or labels change', () => {

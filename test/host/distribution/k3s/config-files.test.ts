@@ -9,7 +9,6 @@ import {
   k3sArguments,
   k3sConfig,
   k3sEnvironment,
-  restartFingerprint,
 } from '../../../../src/host/distribution/k3s/arguments.ts'
 import { writeFiles } from '../../../../src/host/distribution/k3s/config-files.ts'
 import { readData } from '../../../../src/host/distribution/k3s/data.ts'
@@ -128,18 +127,6 @@ describe('the configuration of k3s', () => {
     expect(configuration).not.toHaveProperty('node-external-ip')
     expect(configuration).toHaveProperty('token-file')
     expect(k3sEnvironment(k3sOrder({ settings: instead }), '/bin')).toEqual({ PATH: '/bin', A: 'b' })
-  })
-
-  it('causes no restart if only the other members change', () => {
-    const text = (order: ReturnType<typeof k3sOrder>, target: string | null): string =>
-      restartFingerprint(order, k3sConfig(order, { ...around, target }), {})
-    const alone = k3sOrder()
-    expect(text(k3sOrder({ members: [bob], servers: [alone.self, bob] }), bob.address)).toBe(
-      text(alone, null),
-    )
-    const plain = plainKubernetes()
-    const settings = { ...plain, server: { ...plain.server, args: ['--disable=traefik'] } }
-    expect(text(k3sOrder({ settings }), null)).not.toBe(text(alone, null))
   })
 })
 

@@ -1,5 +1,4 @@
 /** Desired states, paths and Nodes for tests of the distribution. */
-import { join } from 'node:path'
 import { digest, nodeId } from '../../../../src/core/base/ids.ts'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
 import type { DatastoreMember, KubernetesOrder } from '../../../../src/core/plan/orders.ts'
@@ -71,11 +70,12 @@ export function k3sOrder(more: Partial<KubernetesOrder<'k3s'>> = {}): Kubernetes
   }
 }
 
-export const pathsIn = (root: string): K3sPaths =>
-  k3sPaths({
-    directory: join(root, 'state'),
-    runDirectory: join(root, 'run'),
-    root,
-    dataDirectory: join(root, 'data'),
-    binDirectory: null,
-  })
+export const directoriesIn = (root: string) => ({
+  directory: join(root, 'state'),
+  runDirectory: join(root, 'run'),
+  root,
+  dataDirectory: join(root, 'data'),
+  binDirectory: null,
+})
+
+export const pathsIn = (root: string): K3sPaths => k3sPaths(directoriesIn(root))

@@ -4,11 +4,13 @@
  */
 import { execFile, execFileSync, spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
-import { chmodSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { createInterface } from 'node:readline'
 import { promisify } from 'node:util'
+import { processesNaming } from '../../../../lab/machines/registry.ts'
 import { type NodeId, nodeId } from '../../../../src/core/base/ids.ts'
 import type { MeshFacts, MeshOrder, MeshPeer } from '../../../../src/core/plan/orders.ts'
+import { readTextOrNull } from '../../../../src/host/base/files/read.ts'
 import { keyText, wireguardKeys } from '../../../../src/host/state/identity/wireguard-keys.ts'
 import { encodeMeshCommand, type MeshCommand } from './agent.ts'
 
@@ -119,7 +121,10 @@ function makeHost(
     agent?.child.kill('SIGKILL')
     await agent?.exited
   }
-  const userspace = () => userspaceOf(interfaceName)
+  const userspace = () =>
+    processesNaming(`\0${interfaceName}\0`).find((pid) =>
+      readTextOrNull(`/proc/${pid}/cmdline`)?.split('\0')[0]?.endsWith('wireguard-go'),
+    ) ?? null
   return {
     namespace,
     interfaceName,
@@ -197,18 +202,6 @@ function launch(namespace: string, { wrap = [], path = process.env.PATH ?? '' }:
   })
   const exited = new Promise<void>((resolve) => child.on('exit', () => resolve()))
   return { child, lines, events, exited, facts: () => facts }
-}
-
-function userspaceOf(interfaceName: string): number | null {
-  for (const entry of readdirSync('/proc').filter((name) => /^\d+$/.test(name))) {
-    try {
-      const words = readFileSync(`/proc/${entry}/cmdline`, 'utf8').split('\0')
-      if (words[0]?.endsWith('wireguard-go') && words.includes(interfaceName)) return Number(entry)
-    } catch {
-      // The process has already exited.
-    }
-  }
-  return null
 }
 
 export interface Tools {

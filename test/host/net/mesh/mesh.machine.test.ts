@@ -1,6 +1,7 @@
 import { readdirSync } from 'node:fs'
 import { describe, expect, vi } from 'vitest'
 import { nodeId } from '../../../../src/core/base/ids.ts'
+import { readTextOrNull } from '../../../../src/host/base/files/read.ts'
 import {
   direct,
   fakePeer,
@@ -10,7 +11,6 @@ import {
   pathsOf,
   problem,
   reaches,
-  readOrNothing,
   setsOf,
   start,
   takePort,
@@ -166,9 +166,8 @@ describe.concurrent('in the WireGuard mesh,', () => {
       expect(tools.runs().join('\n')).not.toContain(secret)
       expect(a.output()).not.toContain(secret)
       for (const pid of readdirSync('/proc').filter((entry) => /^\d+$/.test(entry))) {
-        expect(readOrNothing(`/proc/${pid}/cmdline`) + readOrNothing(`/proc/${pid}/environ`)).not.toContain(
-          secret,
-        )
+        for (const file of ['cmdline', 'environ'])
+          expect(readTextOrNull(`/proc/${pid}/${file}`) ?? '').not.toContain(secret)
       }
       const left = (): string[] => readdirSync('/run').filter((name) => name.startsWith('.muster'))
       await vi.waitFor(() => expect(left()).toEqual([]), WAIT)

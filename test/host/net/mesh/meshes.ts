@@ -1,10 +1,10 @@
 /** Helpers for the mesh tests. */
 import { spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
-import { readFileSync } from 'node:fs'
 import { expect, test, vi } from 'vitest'
 import { nodeId } from '../../../../src/core/base/ids.ts'
 import type { MeshPeer } from '../../../../src/core/plan/orders.ts'
+import { defined } from '../../../defined.ts'
 import { type AgentOptions, type MeshHost, type MeshLab, makeMeshLab, makeTools, type Tools } from './lab.ts'
 
 /** A generous timeout. It is not a performance requirement. */
@@ -80,8 +80,7 @@ export const problem = (host: MeshHost, code: string) =>
   vi.waitFor(() => {
     const [found] = host.facts().problems
     expect(found?.code).toBe(code)
-    if (found === undefined) throw new Error('unreachable: its code was just compared')
-    return found
+    return defined(found)
   }, WAIT)
 
 export const fakePeer = (number: number): MeshPeer => ({
@@ -117,12 +116,4 @@ export async function takePort(host: MeshHost): Promise<() => void> {
   const holder = spawn('ip', ['netns', 'exec', host.namespace, process.execPath, '-e', script])
   await vi.waitFor(async () => expect(await host.exec('ss -Huln')).toContain(':51871'), WAIT)
   return () => holder.stdin.end()
-}
-
-export function readOrNothing(path: string): string {
-  try {
-    return readFileSync(path, 'utf8')
-  } catch {
-    return ''
-  }
 }

@@ -4,20 +4,13 @@ import type { ObservedMember } from '../../../../../src/host/distribution/etcd/o
 import type { KubernetesApi, KubernetesNode } from '../../../../../src/host/distribution/kubernetes/api.ts'
 import { DepartedNodes } from '../../../../../src/host/distribution/kubernetes/nodes/departed-nodes.ts'
 import { NOTHING_OBSERVED } from '../../../../../src/host/distribution/reconciler/observation.ts'
-import { k3sOrder } from '../../k3s/fixtures.ts'
+import { k3sOrder, plainNode } from '../../k3s/fixtures.ts'
 
 const NODE: KubernetesNode = {
-  name: 'bob',
+  ...plainNode('bob', true),
   ready: false,
-  isServer: true,
   version: 'v1.33.10+k3s1',
-  resourceVersion: null,
-  isCordoned: false,
   finalizers: ['wrangler.cattle.io/node', 'example.org/own'],
-  addresses: [],
-  labels: {},
-  annotations: {},
-  taints: [],
 }
 
 describe('the Node of a departed machine', () => {

@@ -13,6 +13,7 @@ import {
 import { isDrainable, type PodReference } from '../../../../../src/host/distribution/kubernetes/pods.ts'
 import { type Pod, podSchema } from '../../../../../src/host/distribution/kubernetes/schemas.ts'
 import { DrainError, type NodeDrainer } from '../../../../../src/host/distribution/node-drainer.ts'
+import { plainNode } from '../../k3s/fixtures.ts'
 
 const signal = new AbortController().signal
 
@@ -57,17 +58,10 @@ class Cluster {
         if (this.node === null) return null
         const { version, isCordoned, mark } = this.node
         return {
-          name,
-          ready: true,
-          isServer: false,
-          version: null,
+          ...plainNode(name, false),
           resourceVersion: String(version),
           isCordoned,
-          finalizers: [],
-          addresses: [],
-          labels: {},
           annotations: mark === null ? {} : { [CORDONED]: mark },
-          taints: [],
         }
       },
       patchNode: async (_: string, patch: object) => {
