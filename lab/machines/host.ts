@@ -119,6 +119,10 @@ export class LabHost {
     return { stdout: result.stdout, stderr: result.stderr, exitCode: result.exitCode ?? -1 }
   }
 
+  get program(): MusterProgram {
+    return this.#program
+  }
+
   /** Switches to another muster release for the next daemon and all later commands. */
   install(program: MusterProgram): void {
     this.#program = program

@@ -1,8 +1,7 @@
 /** The muster that a lab runs: the bundle, built now if esbuild is here, else the sources. */
-import { chmodSync, copyFileSync, existsSync, globSync, writeFileSync } from 'node:fs'
+import { chmodSync, copyFileSync, existsSync, globSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { execa } from 'execa'
-import { NODE_OPTIONS } from '../../src/tools/system/node-options.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
 
@@ -21,15 +20,17 @@ export async function findProgram(): Promise<MusterProgram> {
   const wanted = process.env.MUSTER_LAB_PROGRAM ?? ''
   const sources: MusterProgram = { argv: [process.execPath, join(ROOT, 'src/main.ts')], bundle: null }
   if (wanted === 'source') return sources
-  if (wanted !== '') return { argv: argvOf(resolve(wanted)), bundle: resolve(wanted) }
+  if (wanted !== '') return bundledProgram(resolve(wanted))
   if (!existsSync(join(ROOT, 'node_modules/esbuild'))) return sources
   await execa('npm', ['run', '--silent', 'bundle'], { cwd: ROOT })
-  const bundle = join(ROOT, 'dist/muster.mjs')
-  return { argv: argvOf(bundle), bundle }
+  return bundledProgram(join(ROOT, 'dist/muster.mjs'))
 }
 
-/** Returns the command line that the packages use. */
-const argvOf = (bundle: string): string[] => [process.execPath, ...NODE_OPTIONS.split(' '), bundle]
+/** Returns the bundle with the Node options that its release's packages use, which are in its first line. */
+export function bundledProgram(bundle: string): MusterProgram {
+  const options = /^#!.* node (.*)/.exec(readFileSync(bundle, 'utf8'))?.[1]?.split(' ') ?? []
+  return { argv: [process.execPath, ...options, bundle], bundle }
+}
 
 /** Built once for all child processes, so that none finds it incomplete. */
 export async function findProgramForAll(): Promise<void> {
@@ -48,7 +49,7 @@ export function installProgram(program: MusterProgram, directory: string, seenAs
     // The files beside the main one differ between releases.
     const beside = globSync('muster-*.{mjs,cjs,cache}', { cwd: dirname(program.bundle) })
     for (const file of beside) copyFileSync(join(dirname(program.bundle), file), join(directory, file))
-    installed = { argv: argvOf(`${seenAs}/muster.mjs`), bundle: `${seenAs}/muster.mjs` }
+    installed = { argv: program.argv.with(-1, `${seenAs}/muster.mjs`), bundle: `${seenAs}/muster.mjs` }
   }
   const command = join(directory, 'muster')
   writeFileSync(command, `#!/bin/sh\nexec ${installed.argv.map((word) => `'${word}'`).join(' ')} "$@"\n`)

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { execa } from 'execa'
 import type { Lab } from './lab.ts'
 import { SHARED_PATH } from './lab-machine.ts'
-import { installProgram, type MusterProgram } from './program.ts'
+import { bundledProgram, installProgram, type MusterProgram } from './program.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
 
@@ -40,8 +40,7 @@ export async function release(commit: string): Promise<Released> {
     await execa('tar', ['-xf', archive, '-C', source])
     await bringPackages(source)
     await execa(process.execPath, ['scripts/bundle.ts'], { cwd: source })
-    const bundle = join(source, 'dist/muster.mjs')
-    return { program: { argv: [process.execPath, bundle], bundle }, directory }
+    return { program: bundledProgram(join(source, 'dist/muster.mjs')), directory }
   } catch (error) {
     rmSync(directory, { recursive: true })
     throw error
