@@ -78,7 +78,7 @@ export async function runKubectl(
     }
     return fail(`Error from server (${reasonOf(reply.text)}`)
   } catch {
-    const { host } = new URL(cluster.server)
+    const { host } = new URL(server)
     return fail(`The connection to the server ${host} was refused - did you specify the right host or port?`)
   }
 }

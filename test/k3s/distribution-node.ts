@@ -245,7 +245,7 @@ export class DistributionNode<Machine extends Pick<K3sMachine, 'host' | 'read'> 
 
   /** Kills the daemon and leaves k3s or k0s running, as during an update of muster. */
   async killDaemon(): Promise<void> {
-    await this.#end(async (daemon) => {
+    await this.#end(async () => {
       for (const pid of await scriptPids(this.machine.host, 'distribution-daemon.ts')) signal(pid, 'SIGKILL')
     })
   }

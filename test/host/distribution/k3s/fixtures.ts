@@ -1,4 +1,5 @@
 /** Desired states, paths and Nodes for tests of the distribution. */
+import { join } from 'node:path'
 import { digest, nodeId } from '../../../../src/core/base/ids.ts'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
 import type { DatastoreMember, KubernetesOrder } from '../../../../src/core/plan/orders.ts'
