@@ -38,6 +38,19 @@ describe('the readiness check of an app', () => {
     expect(await reasons({ deployments: [TILL, workload('other')] })).toBe('')
   })
 
+  it('reports the steady time since the last restart by the kubelet’s clock, but at most since the plan changed', async () => {
+    const at = (second: number): string => `2001-01-01T00:00:${second}Z`
+    const status = {
+      conditions: [{ type: 'Ready', status: 'True', lastTransitionTime: at(10) }],
+      containerStatuses: [{ state: { running: { startedAt: at(30) } } }],
+    }
+    const leases = [{ metadata: { name: 'rack-1' }, spec: { renewTime: at(50) } }]
+    const api = apiOf({ deployments: [TILL], pods: [pod('till', 'rack-1', { status })], leases })
+    const cluster = await readCluster(api, readyStatus(), Date.now())
+    const till = { group: 'apps', kind: 'Deployment', namespace: 'shop', name: 'till' }
+    expect([60_000, 5_000].map((ms) => readinessOf([till], cluster, ms).steadyMs)).toEqual([20_000, 5_000])
+  })
+
   it('does not pass while only the previous version runs', async () => {
     const unseen = { ...TILL, metadata: { ...TILL.metadata, generation: 2 } }
     expect(await reasons({ deployments: [unseen] })).toContain('updated pods are not ready')

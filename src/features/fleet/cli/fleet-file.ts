@@ -13,7 +13,7 @@ const HINT = 'see the example in docs/fleet.md'
 const text = z.string('must be a single value').min(1, 'must not be empty').max(2_048)
 const texts = z.preprocess(
   (value) => (typeof value === 'string' ? [value] : value),
-  z.array(text, 'must be a value or a list of values'),
+  z.array(text, 'must be a name or path, or a list of them'),
 )
 const duration = text
   .transform(durationMs)
@@ -78,7 +78,12 @@ export function readFleetFile(path: string): { fleet: FleetFile; document: Confi
     throw new ConfigError(
       errors.map((error) => (/muster:|--config/.test(error.hint) ? { ...error, hint: HINT } : error)),
     )
-  const { data: fleet, error } = fleetSchema.safeParse(Object.fromEntries(entries), { reportInput: true })
+  const { data: fleet, error } = fleetSchema.safeParse(
+    Object.fromEntries(
+      entries.filter(([key, value]) => value !== null || (key !== 'sites' && key !== 'apps')),
+    ),
+    { reportInput: true },
+  )
   const issues = fleet === undefined ? issuesOf(error, document) : nameIssues(fleet, document)
   if (fleet === undefined || issues.length > 0) throw new ConfigError(issues.slice(0, REPORTED_KEYS_MAX))
   return { fleet, document }

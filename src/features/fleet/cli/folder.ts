@@ -3,20 +3,14 @@ import { existsSync } from 'node:fs'
 import { basename, dirname, isAbsolute, join, relative } from 'node:path'
 import type { Context } from '../../../cli/framework/context.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
-import {
-  ARCHITECTURE,
-  type FileToSend,
-  filesToSend,
-  parseImage,
-  readSignatures,
-} from '../../../cli/rollout/upgrade.ts'
+import { ARCHITECTURE, type FileToSend, filesToSend, readSignatures } from '../../../cli/rollout/upgrade.ts'
 import type { ClusterContext, ClusterContexts } from '../../../cli/sites/contexts-file.ts'
 import { ConfigError } from '../../../config/config-error.ts'
 import { chartError } from '../../../config/manifest/chart-manifest.ts'
 import { type ClusterFiles, readClusterFiles } from '../../../config.ts'
 import { HintedError } from '../../../core/base/hinted-error.ts'
 import { withoutUndefined } from '../../../core/base/without-undefined.ts'
-import type { OsRelease } from '../../../core/plan/os.ts'
+import { imageOf, type OsRelease } from '../../../core/plan/os.ts'
 import { measure } from '../../../tools/disk-images/image-file.ts'
 import { chartFrom, type GivenChart, valuesFrom } from '../../apps/cli/charts/chart-source.ts'
 import { type GivenManifest, manifestFrom } from '../../apps/cli/manifest-source.ts'
@@ -174,14 +168,8 @@ export class FleetFolder {
     return await this.#load(place, [image, signature], async () => {
       const signatures = readSignatures(this.#paths(place.with(-1, 'signature'), signature), image)
       const name = basename(first.replace(/[?@].*/, ''))
-      if (image.every((word) => /(https?|file):\/\//.test(word)))
-        return {
-          release: releaseOf(
-            name,
-            image.map((word, index) => parseImage(word, signatures[index] ?? null)),
-          ),
-          files: [],
-        }
+      const downloads = image.flatMap((word, index) => imageOf(word, signatures[index] ?? null) ?? [])
+      if (downloads.length === image.length) return { release: releaseOf(name, downloads), files: [] }
       if (image.some((word) => word.includes(':'))) throw unknownDigest()
       const words = image.map(
         (word) =>
@@ -234,8 +222,8 @@ export class FleetFolder {
 
 const unknownDigest = (): UsageError =>
   new UsageError(
-    'the digest of this image is unknown until a site has fetched or converted it, so it cannot be compared',
-    'name either disk or file system images, or downloads as URL@sha256:DIGEST',
+    'the digest of this image is unknown, so it cannot be compared with what a site runs',
+    'name either disk or file system images, or downloads as URL@sha256:DIGEST with all 64 digits',
   )
 
 function settingsFrom(files: readonly string[]): ClusterFiles {

@@ -45,6 +45,8 @@ export async function survey(
       if (!isDaemonAway(error)) throw error
       const isLimited = error.cause instanceof RelayError && error.cause.answer?.kind === 'limit'
       if (status === null && !isLimited) return { offline: error.message }
+      if (status !== null && openRollout(status).state !== 'done')
+        return { lines: [openRollout(status).text] }
       if (attempt === SURVEY_ATTEMPTS) throw error
       await sleep(RETRY_MS * attempt)
     }

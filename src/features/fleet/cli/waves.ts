@@ -15,6 +15,7 @@ const READS_MAX = 48
 const POLL_MS_PER_SITE = 100
 const POLL_MS = 3_000
 const CHANGES_MAX = 16
+const REBOOT_MS = 5 * 60_000
 
 export interface SiteRun extends Site {
   readonly report: SiteReport
@@ -60,13 +61,13 @@ export class WaveRunner {
       if (hasChanges && index > 0) await this.survey(sites)
       const startedAt = performance.now()
       await this.#pass(sites, rules)
-      // An offline site may be rebooting into the release of an interrupted run. Give it one soak time to return.
+      // An offline site may be rebooting into the release of an interrupted run. Give it time to return.
       for (
         let isLast = index >= lastChanged;
         !isLast && !hasFailed() && inState(sites, 'offline').length > 0;
       ) {
         await sleep(pollMsFor(sites, rules))
-        isLast = performance.now() - startedAt > soakMs
+        isLast = performance.now() - startedAt > Math.min(REBOOT_MS, this.#timeoutMs)
         await this.survey(inState(sites, 'offline'))
         await this.#pass(sites, rules)
       }
