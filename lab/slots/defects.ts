@@ -13,18 +13,18 @@ const firewall = (hook: string, rules: string): string =>
 /** What the image `several` does not forward, in the order in which the serving checks report it. */
 export const DROPPED_TRAFFIC = [
   // A wrong MTU often loses large packets in one direction only. CoreDNS sends its metrics from port 9153.
-  { match: 'tcp sport 9153 meta length gt 1000', failure: /the packet-size check fails/ },
-  { match: 'iifname eth0 meta length gt 1000', failure: /the lan check fails/ },
-  { match: 'iifname cni0 oifname cni0', failure: /the same-node check fails/ },
-  { match: 'iifname flannel.1 ct state new', failure: /the inbound check fails/ },
-  { match: 'oifname eth0 tcp dport 53', failure: /the egress check fails: .*\(timeout/ },
-  { match: 'oifname eth0 udp dport 53', failure: /the egress check fails: .*UDP/ },
+  { rule: 'tcp sport 9153 meta length gt 1000 drop', failure: /the packet-size check fails/ },
+  { rule: 'iifname eth0 meta length gt 1000 drop', failure: /the lan check fails/ },
+  { rule: 'iifname cni0 oifname cni0 drop', failure: /the same-node check fails/ },
+  { rule: 'iifname flannel.1 ct state new reject', failure: /the inbound check fails/ },
+  { rule: 'oifname eth0 tcp dport 53 drop', failure: /the egress check fails: .*TCP/ },
+  { rule: 'oifname eth0 meta length gt 1000 drop', failure: /the egress check fails: .*UDP/ },
 ]
 
 const DEFECTS: Readonly<Record<string, string>> = {
   'forward-drop': firewall('forward', 'policy drop'),
   'small-packets': firewall('forward', 'meta length gt 1000 drop'),
-  several: `${firewall('forward', DROPPED_TRAFFIC.map(({ match }) => `${match} drop`).join('; '))}
+  several: `${firewall('forward', DROPPED_TRAFFIC.map(({ rule }) => rule).join('; '))}
 mount --bind /dev/null /etc/ssl/certs/ca-certificates.crt`,
   'no-containers': `cat >${DROP_IN} <<END
 version = 3

@@ -106,8 +106,8 @@ export const compare = (
   })
 
 const PREREQUISITES = {
-  gateway: 'a default gateway',
-  nameServer: 'a name server in /etc/resolv.conf',
+  gateway: 'a default gateway, because of the change or because the router is down',
+  nameServer: 'a name server in /etc/resolv.conf, because of the change or because the DHCP server is down',
   certificates: 'the CA certificates that image pulls need',
   bridgeFilter: 'net.bridge.bridge-nf-call-iptables=1, which Services between its pods need',
   storage: 'a writable directory for new volumes',

@@ -53,8 +53,7 @@ export interface CheckedMachine {
   probeEntryPoint(entryPoint: EntryPoint): Promise<Outcome>
   probeFromLan(port: number): Promise<Outcome>
   probeVolumes(paths: Survey['volumes']): Promise<Outcome>
-  /** Whether another server can reach the test pod. Null if no server has tried. */
-  isTestPodReachable(): Promise<boolean | null>
+  probeInbound(): Promise<Outcome>
   prerequisites(): Promise<Record<string, boolean>>
   uncordon(): Promise<void>
   saveBaseline(baseline: Baseline): Promise<void>
@@ -89,6 +88,8 @@ const IDLE_MS = 3_600_000
  * test pod's network takes time to come up.
  */
 const BASELINE_RETRY_MS = 15_000
+/** The retry time if only checks fail that an owner may block on purpose, which would delay every rollout. */
+const POLICY_RETRY_MS = 5_000
 const NO_CONTAINERD = mapChecks(() => skipped('no built-in containerd'))
 
 const newRun = (order: ServingOrder): Run => ({
@@ -187,7 +188,11 @@ export class RolloutChecks {
       const image = sandboxImage()
       const outcomes = image === null ? NO_CONTAINERD : await this.#round(run, image, [])
       const states = CHECKS.map((check) => outcomes[check].state)
-      const isSettled = performance.now() >= (run.settledAt ?? Infinity) + BASELINE_RETRY_MS
+      const mayBeIntended = CHECKS.every(
+        (check) => outcomes[check].state !== 'failed' || POLICY_CHECKS.includes(check),
+      )
+      const retryMs = mayBeIntended ? POLICY_RETRY_MS : BASELINE_RETRY_MS
+      const isSettled = performance.now() >= (run.settledAt ?? Infinity) + retryMs
       const mayImprove = states.includes('unknown') || (states.includes('failed') && !isSettled)
       if (mayImprove && elapsedMs(run) < baselineMs) return
       const workloads = readyWorkloads(run.pods, deadlineMs)
@@ -307,9 +312,13 @@ export class RolloutChecks {
       workloads:
         awaited === undefined ? PASSED : failed(`${awaited.owner} is not ready again: ${awaited.reason}`),
     }
-    return mapChecks((check) =>
-      isWaived(survey.skipAnnotation, check) ? skipped(`the Node has ${SKIP_ANNOTATION}`) : outcomes[check],
-    )
+    return mapChecks((check) => {
+      if (isWaived(survey.skipAnnotation, check)) return skipped(`the Node has ${SKIP_ANNOTATION}`)
+      const { state, reason } = outcomes[check]
+      if (state !== 'unknown') return outcomes[check]
+      // The machine cannot run this check. If the check passed before, the change may have broken what it needs.
+      return outcomeBefore(this.#baselineOf(run), check).state === 'passed' ? failed(reason) : skipped(reason)
+    })
   }
 
   async #checkPod(
@@ -330,22 +339,13 @@ export class RolloutChecks {
       return { pod, inbound: pod, ...wholePodNetwork(pod) }
     }
     const pid = running.get(container)
-    // A check that worked before the change must not be skipped afterwards.
-    const untested = (check: Check, why: string): Outcome =>
-      ['passed', 'failed'].includes(outcomeBefore(this.#baselineOf(run), check).state)
-        ? failed(why)
-        : skipped(why)
-    const [network, isReachable] = await Promise.all([
+    const [network, inbound] = await Promise.all([
       pid === undefined
-        ? wholePodNetwork(untested('service', 'the process of the test pod is not visible'))
+        ? wholePodNetwork(unknown('the process of the test pod is not visible'))
         : this.#machine.probeFromPod(pid, survey),
-      run.passed.has('inbound') || this.#machine.isTestPodReachable(),
+      run.passed.has('inbound') ? PASSED : this.#machine.probeInbound(),
     ])
-    const unreached =
-      isReachable === null
-        ? untested('inbound', 'no other server can probe pods')
-        : failed('other servers cannot reach a new pod')
-    return { pod: PASSED, inbound: isReachable ? PASSED : unreached, ...network }
+    return { pod: PASSED, inbound, ...network }
   }
 }
 

@@ -15,6 +15,7 @@ import {
   PASSED,
   SKIP_ANNOTATION,
   skipped,
+  unknown,
   workloadPodSchema,
 } from '../../core/serving/verdict.ts'
 import type { StatusNode } from '../../core/status/status.ts'
@@ -68,7 +69,7 @@ const PROBE_CALL = peerCall({
   timeoutMs: 10_000,
   isRoutine: true,
 })
-/** The RPC by which a machine asks a server to connect to the machine's test pod. muster 0.4.0 does not answer it. */
+/** The RPC by which a machine asks a server to connect to the machine's pods. muster 0.4.0 does not answer it. */
 const INBOUND_CALL = peerCall({
   about: 'serving-inbound',
   request: z.object({}),
@@ -119,7 +120,7 @@ export function startServing(options: ServingOptions): Serving {
       probeVolumes,
       probeEntryPoint: probe,
       probeFromLan: (port) => probeFromLan(options, port),
-      isTestPodReachable: () => isTestPodReachable(options),
+      probeInbound: () => probeInbound(options),
       prerequisites: () => readPrerequisites(options.dataDirectory ?? DEFAULT_DATA_DIRECTORY.k3s),
       saveBaseline: (baseline) => writeDurably(path, JSON.stringify(baseline)),
     },
@@ -221,10 +222,11 @@ async function probeFromLan(options: ServingOptions, port: number): Promise<Outc
     : skipped('no other server is on the same LAN')
 }
 
-async function isTestPodReachable(options: ServingOptions): Promise<boolean | null> {
+async function probeInbound(options: ServingOptions): Promise<Outcome> {
   const asking = otherServers(options).map(({ id }) => itemsFrom(options.ask, id, INBOUND_CALL, {}))
   const answers = (await Promise.all(asking)).flatMap((items) => items ?? [])
-  return answers.length === 0 ? null : answers.includes(true)
+  if (answers.length === 0) return unknown('no other server can probe pods')
+  return answers.includes(true) ? PASSED : failed('other servers cannot reach the pods on this machine')
 }
 
 function peerCalls(options: ServingOptions): PeerCallHandler[] {
@@ -241,9 +243,16 @@ function peerCalls(options: ServingOptions): PeerCallHandler[] {
       const name = memberOf(from)?.name
       // A server without a kubelet has no route to pods.
       if (name === undefined || sandboxImage(options) === null) return []
-      const host = await withOwnApi(options, (api) => testPodAddress(api, name))
-      // The test pod listens on no port, so its refusal is the answer.
-      return host === null ? [] : [(await connectionError({ host, port: 80 })) === 'ECONNREFUSED']
+      return await withOwnApi(options, async (api) => {
+        const [host, node] = await Promise.all([testPodAddress(api, name), api.node(name)])
+        if (host === null || node === null) return []
+        // The test pod listens on no port, so its refusal is the answer. A firewall can refuse in the same way, so the
+        // load balancer pod is the better target, if the machine has one.
+        const entryPoint = await findEntryPoint(api, node)
+        if (!entryPoint?.balancer) return [(await connectionError({ host, port: 80 })) === 'ECONNREFUSED']
+        const { balancer, port } = entryPoint
+        return [balancer.host !== null && (await connectionError({ host: balancer.host, port })) === null]
+      })
     }),
     // The Node name comes from the caller's identity, so a member can create a test pod only on its own Node.
     handleCall(SURVEY_CALL, async ({ pod }, _, from) => {

@@ -99,27 +99,33 @@ async function create(
   const securityContext = { allowPrivilegeEscalation: false, capabilities: { drop: ['ALL'] } }
   // A subPath needs a bind mount by the kubelet, as many apps' configuration files do.
   const volumeMounts = VOLUMES.map(({ name }) => ({ name, mountPath: `/${name}`, subPath: name }))
-  // Limits need the kernel's CPU and memory controllers.
-  const resources = { requests: { cpu: '0', memory: '0' }, limits: { cpu: '1', memory: '128Mi' } }
-  const created = await api.request('POST', `${NAMESPACE}/pods`, {
-    metadata: { name, labels },
-    // The test pod sets `nodeName` and requests no resources, so it runs even on a cordoned or fully allocated Node.
-    spec: {
-      nodeName,
-      restartPolicy: 'Never',
-      activeDeadlineSeconds: 3_600,
-      terminationGracePeriodSeconds: 0,
-      serviceAccountName: ACCOUNT,
-      automountServiceAccountToken: false,
-      enableServiceLinks: false,
-      tolerations: [{ operator: 'Exists' }],
-      securityContext: { runAsNonRoot: true, runAsUser: 65_535, seccompProfile: { type: 'RuntimeDefault' } },
-      containers: [
-        { name: 'pause', image, imagePullPolicy: 'IfNotPresent', securityContext, volumeMounts, resources },
-      ],
-      volumes: VOLUMES,
-    },
-  })
+  const createPod = (resources: object): Promise<string> =>
+    api.request('POST', `${NAMESPACE}/pods`, {
+      metadata: { name, labels },
+      // The test pod sets `nodeName` and requests no resources, so it runs even on a cordoned or fully allocated Node.
+      spec: {
+        nodeName,
+        restartPolicy: 'Never',
+        activeDeadlineSeconds: 3_600,
+        terminationGracePeriodSeconds: 0,
+        serviceAccountName: ACCOUNT,
+        automountServiceAccountToken: false,
+        enableServiceLinks: false,
+        tolerations: [{ operator: 'Exists' }],
+        securityContext: {
+          runAsNonRoot: true,
+          runAsUser: 65_535,
+          seccompProfile: { type: 'RuntimeDefault' },
+        },
+        containers: [
+          { name: 'pause', image, imagePullPolicy: 'IfNotPresent', securityContext, volumeMounts, resources },
+        ],
+        volumes: VOLUMES,
+      },
+    })
+  // Limits need the kernel's CPU and memory controllers. A LimitRange may refuse these values, and then sets its own.
+  const limited = { requests: { cpu: '0', memory: '0' }, limits: { cpu: '1', memory: '128Mi' } }
+  const created = (await nullOnStatus(403, createPod(limited))) ?? (await createPod({}))
   if (policies.length === 0) return
   // The namespace has NetworkPolicies, so add one that allows the test pod's traffic. A default-deny policy takes effect
   // shortly after a pod starts, and would otherwise make the pod's network probes fail intermittently.

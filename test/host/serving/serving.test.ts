@@ -1,6 +1,12 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest'
 import type { ServingOrder, ServingResult } from '../../../src/core/serving/types.ts'
-import { type Baseline, failed, PASSED, type WorkloadPod } from '../../../src/core/serving/verdict.ts'
+import {
+  type Baseline,
+  failed,
+  PASSED,
+  unknown,
+  type WorkloadPod,
+} from '../../../src/core/serving/verdict.ts'
 import { watchEntryPoint } from '../../../src/host/serving/entry-point-watch.ts'
 import { wholePodNetwork } from '../../../src/host/serving/pod-probes.ts'
 import { probeVolumes } from '../../../src/host/serving/probes.ts'
@@ -46,7 +52,7 @@ function start(order: Partial<ServingOrder>, state: Partial<Survey> | null, stor
     probeEntryPoint: async () => PASSED,
     probeFromLan: vi.fn(async (_: number) => PASSED),
     probeVolumes,
-    isTestPodReachable: async (): Promise<boolean | null> => true,
+    probeInbound: async () => PASSED,
     prerequisites: async () => ({ gateway: false, nameServer: true }),
     uncordon: vi.fn(async () => undefined),
     saveBaseline: vi.fn(async (_: Baseline) => undefined),
@@ -271,8 +277,8 @@ test.each([
 )
 
 test.each([
-  ['inbound', 'other servers cannot reach its pods', { isTestPodReachable: async () => false }],
-  ['inbound', 'no server probes its pods any more', { isTestPodReachable: async () => null }],
+  ['inbound', 'other servers cannot reach its pods', { probeInbound: async () => failed('') }],
+  ['service', 'the image lacks nsenter', { probeFromPod: async () => wholePodNetwork(unknown('')) }],
   ['system', 'it has lost its name server', { prerequisites: async () => ({ nameServer: false }) }],
 ])('a machine fails the %s check after an OS upgrade if %s', async (check, _, defect) => {
   const before = start({ phase: 'before' }, {})
