@@ -50,6 +50,7 @@ const BENCHES: Readonly<Record<string, Measure>> = {
   faults: inShop((shop, { say }) => shop.open().then(() => shortFaults(shop, say))),
   move: inShop((shop, { say }) => shop.open().then(() => saveAndMove(shop, say))),
   updates,
+  fleet,
   soak: inShop(soak),
 }
 
