@@ -64,6 +64,12 @@ describe('muster sites', () => {
     expect(readFileSync(contexts, 'utf8')).toContain('seen: 20')
   })
 
+  it('does not call a site unreachable if the site has removed the key', async () => {
+    const { type, members } = await knowing(1)
+    members[0]?.lets({})
+    expect((await type(['sites'])).stdout).toMatch(/site-0 +no access .*not authorized/)
+  })
+
   it('warns if it cannot save the members of a cluster that it reached for the first time', async () => {
     const { type, members, contexts } = await knowing(1)
     writeFileSync(contexts, `    site: ${members[0]?.id}\n`, { flag: 'a' })

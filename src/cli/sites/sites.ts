@@ -35,7 +35,8 @@ with the time when it last responded. Apps that are down and overdue backups cou
 \`muster --cluster NAME status\`.
 
 JSON output: {"apiVersion", "sites": [{"name", "answers", "network", "state", "alive", "machines", "rollout", "problem",
-"problems", "seenAt", "fault", "apps": {"up", "all"}, "versions": {"system", "kubernetes", "muster"}, "rollouts"}]}.
+"problems", "seenAt", "fault", "errorCode",
+"apps": {"up", "all"}, "versions": {"system", "kubernetes", "muster"}, "rollouts"}]}.
 Each version is a list, because machines can differ; "kubernetes" is that of the machine that answers. "rollouts" lists
 the latest rollouts as in \`muster rollout status --json\`, with the "digests" of an image. Null means unknown.
 
@@ -72,6 +73,8 @@ export interface SiteSummary {
   readonly problems: number
   readonly seenAt: string | null
   readonly fault: string | null
+  /** The error code for `fault`, if it has one. */
+  readonly errorCode?: string | undefined
   readonly apps: { readonly up: number; readonly all: number } | null
   readonly versions: Readonly<Record<'system' | 'kubernetes' | 'muster', readonly string[]>> | null
   readonly rollouts: readonly StatusRollout[] | null
@@ -104,7 +107,12 @@ export async function summarizeSites(
   const queue = [...all]
   const keyOf = keyReader(outbound)
   const unknown = { network: null, members: {}, seen: null }
-  const seen = [...faulty].map(([name, { message }]) => unreachable(name, unknown, message))
+  const seen = [...faulty].map(
+    ([name, { message }]): SiteSummary => ({
+      ...unreachable(name, unknown, message),
+      errorCode: 'MUSTER_E_CONTEXTS',
+    }),
+  )
   const deadline = (): AbortSignal => AbortSignal.any([leaving, AbortSignal.timeout(ANSWER_MS)])
   const work = async (): Promise<void> => {
     for (let next = queue.shift(); next !== undefined; next = queue.shift()) {
@@ -121,7 +129,7 @@ export async function summarizeSites(
         const fault = signal.aborted
           ? `no answer within ${ANSWER_MS / 1_000} s`
           : (failureOf(error)?.message ?? String(error))
-        seen.push(unreachable(name, site, fault))
+        seen.push({ ...unreachable(name, site, fault), errorCode: failureOf(error)?.code })
       }
     }
   }
@@ -195,6 +203,10 @@ const unreachable = (
   rollouts: null,
 })
 
+/** Describes a cluster that gave no status. The cause may be the key or the context instead of the network. */
+export const noAnswerText = ({ errorCode = '' }: SiteSummary): string =>
+  /^MUSTER_E_(API_KEY|OPERATOR_KEY|CONTEXTS)$/.test(errorCode) ? 'no access' : 'unreachable'
+
 function textOf(seen: readonly SiteSummary[], now: Date, terminal: Terminal): string {
   if (seen.length === 0) return 'no clusters yet: add one with `muster context add NAME ADDRESS --key FILE`'
   const rows = seen.map((site) => row(plainly(site), now, terminal))
@@ -211,7 +223,7 @@ function row(site: SiteSummary, now: Date, terminal: Terminal): string[] {
     const seen = seenAt === null ? 'never' : `${ageText(seenAt, now)} ago`
     return [
       name,
-      terminal.bad('unreachable'),
+      terminal.bad(noAnswerText(site)),
       `? of ${machines ?? '?'}`,
       '',
       '',

@@ -1,4 +1,4 @@
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import {
   awaitsFinalBackup,
   backupsOfFreshVolume,
@@ -11,7 +11,9 @@ import {
   recordSchema,
 } from '../../../src/features/volumes/core/record.ts'
 import type { Snapshot } from '../../../src/features/volumes/core/snapshots.ts'
+import { FinalBackups } from '../../../src/features/volumes/final-backups.ts'
 import { parentsOf, readAncestors, readClaims } from '../../../src/features/volumes/kubernetes/claims.ts'
+import { apiOf, localVolume } from '../../host/observe/health/kubernetes.ts'
 
 const volumeWith = (outcome: { id: string; ok: boolean } | null): LocalVolume => ({
   name: 'new',
@@ -97,4 +99,31 @@ it('a volume restore ignores the backups that a re-created claim got in its firs
   expect(backupsOfFreshVolume(all.slice(1), volumeWith(null))).toEqual([])
   expect(backupsOfFreshVolume([...all, backup('new', 66)], volumeWith(null))).toEqual([])
   expect(backupsOfFreshVolume(all, volumeWith({ id: 'save', ok: true }))).toEqual([])
+})
+
+it('a deleted claim that waits for its pod becomes a problem after two minutes, which names the machine', async () => {
+  vi.useFakeTimers({ fakeNodeBuiltins: true })
+  onTestFinished(() => void vi.useRealTimers())
+  const metadata = { namespace: 'shop', name: 'books', deletionTimestamp: '2026-01-01T00:00:00Z' }
+  const volumes = [{ name: 'data', persistentVolumeClaim: { claimName: 'books' } }]
+  const api = apiOf({
+    persistentvolumes: [localVolume('books', 'rack-2')],
+    persistentvolumeclaims: [{ metadata: { ...metadata, finalizers: ['muster.dev/final-backup'] } }],
+    pods: [{ metadata, spec: { nodeName: 'rack-2', volumes } }],
+  })
+  const server = {
+    api,
+    clock: { monotonic: Date.now },
+    view: () => ({ everyMs: 1, machines: [{ name: 'rack-2' }] }),
+  }
+  const status = () => ({ self: { role: 'server', stage: 'ready' }, distribution: { healthy: true } })
+  const backups = new FinalBackups(
+    { status, distribution: () => ({ kind: 'k3s' }) } as never,
+    { withServer: (use: (given: object) => unknown) => use(server) } as never,
+  )
+  onTestFinished(() => backups.stop())
+  await vi.advanceTimersByTimeAsync(100_000)
+  expect(backups.problems).toEqual([])
+  await vi.advanceTimersByTimeAsync(80_000)
+  expect(backups.problems).toMatchObject([{ message: expect.stringContaining('the pod books on rack-2') }])
 })

@@ -1,6 +1,6 @@
 /** Renders the list of clusters, which is the dashboard's start page when several clusters are configured. */
 import { html } from 'hono/html'
-import type { SiteSummary } from '../../../cli/sites/sites.ts'
+import { noAnswerText, type SiteSummary } from '../../../cli/sites/sites.ts'
 import { ageText } from '../../../host/api/status-text.ts'
 import type { Html } from '../markup.ts'
 import { htmlDocument } from './layout.ts'
@@ -29,7 +29,7 @@ function row(site: SiteSummary, base: string, now: Date): Html {
       ? ''
       : html`<span class="${problem.severity === 'error' ? 'bad' : 'warn'}">${problem.message}</span>${problems > 1 ? ` (and ${problems - 1} more)` : ''}`
   return html`<tr><th scope="row"><a href="${base}/${CLUSTER_PATH}/${name}/">${name}</a></th>
-<td data-name="state"><span class="${tone}">${answers ? state : 'unreachable'}</span></td>
+<td data-name="state"><span class="${tone}">${answers ? state : noAnswerText(site)}</span></td>
 <td data-name="alive">${answers ? `${alive} of ${machines}` : ''}</td>
 <td data-name="rollout">${rollout ?? ''}</td>
 <td data-name="problem">${answers ? worst : unreachableText}</td></tr>`
