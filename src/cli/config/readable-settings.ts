@@ -2,11 +2,12 @@
 import { printablePlan } from '../../config.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { DaemonApiError } from '../../host/api/errors.ts'
-import type { AnswerOf } from '../../host/api/routes.ts'
 import { isUnknownRoute } from '../status/daemon-away.ts'
 
+type ReadableSettings = Awaited<ReturnType<DaemonClient['redactedSettings']>>
+
 /** Prefers the full settings, because redaction can alter the text, and daemons up to 0.4.0 offer nothing else. */
-export async function readableSettings(client: DaemonClient): Promise<AnswerOf<'redactedSettings'>> {
+export async function readableSettings(client: DaemonClient): Promise<ReadableSettings> {
   try {
     const { settings } = await client.settings()
     return { operators: settings.operators, readers: settings.readers ?? [], text: printablePlan(settings) }

@@ -122,7 +122,11 @@ function reasonOf(pod: AppPod, { kind }: Workload, index: WorkloadIndex, wallMs:
     return { cause: pod.isLeaving && kind === 'Deployment' ? 'left-behind' : 'lost', text }
   }
   const place = pod.machine === null ? '' : ` on ${pod.machine}`
-  if (pod.isLeaving) return { cause: 'over', text: `the pod ${pod.name}${place} is terminating` }
+  if (pod.isLeaving)
+    return {
+      cause: wallMs - (pod.graceEndsAt ?? wallMs) < START_MS ? 'over' : 'stuck',
+      text: `the pod ${pod.name}${place} is terminating`,
+    }
   const pressure = pod.machine === null ? pressureText(index.nodes.get(volumeMachine ?? '')) : null
   if (pressure !== null)
     return { cause: 'stuck', text: `its volume is on ${volumeMachine}, which ${pressure}` }

@@ -53,6 +53,8 @@ export interface AppPod {
   /** When the pod's readiness last changed. */
   readonly changedAt: number
   readonly isLeaving: boolean
+  /** When the grace period of a terminating pod ends. */
+  readonly graceEndsAt?: number
   /** Whether the pod can move to another machine: it has no persistent data, and no user-set toleration keeps it. */
   readonly isMovable: boolean
   /** Why muster failed to spread this pod's app across machines. The leader records the reason on the pod. */

@@ -28,6 +28,8 @@ export function startFailoverCleanup(
   let polls = 0
   const isAlive = (name: string): boolean =>
     options.status().nodes.some((node) => node.name === name && node.alive)
+  const logError = (error: unknown): void =>
+    options.log('debug', 'failover.not-ended', { message: errorText(error) })
   return new ControllerLoop({
     async reconcile() {
       if (!isKubernetes(options.distribution()?.kind ?? 'none')) return IDLE_MS
@@ -36,16 +38,17 @@ export function startFailoverCleanup(
       if (options.status().self.role !== 'server') return IDLE_MS
       return await withOwnApi(options, async (api) => {
         const tainted = await untaintReturned(api, isAlive)
-        const waiting = await resolveReleasedPods(api, (node) => isAlive(node) && !tainted.includes(node))
         const { cluster, self } = options.status()
-        if (cluster.leader === self.id) for (const name of tainted) await endHelmPods(api, name)
+        if (cluster.leader === self.id)
+          for (const name of tainted) await endHelmPods(api, name).catch(logError)
+        const waiting = await resolveReleasedPods(api, (node) => isAlive(node) && !tainted.includes(node))
         polls = waiting === 0 ? 0 : polls + 1
         if (waiting > 0 && polls < FAST_POLLS_MAX) return FAST_POLL_MS
         return waiting + tainted.length > 0 ? PENDING_POLL_MS : IDLE_MS
       })
     },
     onError(error, failures) {
-      options.log('debug', 'failover.not-ended', { message: errorText(error) })
+      logError(error)
       return failures === 1 ? FAST_POLL_MS : PENDING_POLL_MS
     },
   })

@@ -86,6 +86,7 @@ export const toAppPod = ({ metadata, spec, status, ...pod }: Pod): AppPod => ({
   isMovable: mayRunElsewhere(spec),
   notSpread: NOT_SPREAD.find((reason) => reason === metadata.annotations[NOT_SPREAD_NOTE]) ?? null,
   isLeaving: pod.isTerminating,
+  ...(metadata.deletionTimestamp != null && { graceEndsAt: Date.parse(metadata.deletionTimestamp) }),
   isOver: pod.isFinished,
   isRunning: status.containerStatuses.some(({ state }) => state.waiting == null),
   restarts: pod.restarts,

@@ -69,6 +69,14 @@ describe('the health of an app', () => {
     ])
   })
 
+  it('names a terminating pod, and counts the app as starting only for ten minutes', async () => {
+    for (const seconds of [5, 700]) {
+      const pods = [pod('till', 'rack-1', { metadata: { deletionTimestamp: ago(seconds) } })]
+      const why = expect.stringContaining('on rack-1 is terminating')
+      expect(await till({ pods })).toMatchObject({ why, isStarting: seconds === 5 })
+    }
+  })
+
   it('derives the reason for unavailability from the pods', async () => {
     expect(await whyOf()).toBe('it has no pods yet')
     expect(await whyOf(on1(waiting('ContainerCreating')))).toBe('it is starting on rack-1')
