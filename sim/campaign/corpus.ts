@@ -5,7 +5,7 @@ import * as z from 'zod'
 import type { Schedule } from '../engine/schedule.ts'
 
 const entrySchema = z.strictObject({
-  /** The bug that the schedule finds, and the rule that it breaks. */
+  /** The bug that the schedule finds. */
   found: z.string().min(1),
   schedule: z.custom<Schedule>((value) => typeof value === 'object' && value !== null && 'seed' in value),
 })

@@ -4,6 +4,7 @@ import { readCorpus } from '../campaign/corpus.ts'
 import { flagsOf, runCommand, wholeNumber } from '../campaign/flags.ts'
 import { drawSchedule, type Schedule } from '../engine/schedule.ts'
 import { drawMixed } from '../seeds/mixed-releases.ts'
+import { mutants } from './list.ts'
 
 const USAGE = `usage: node --import HOOK sim/mutants/detect.ts [--seeds N] [--from N] [--kind KIND]
 
@@ -43,7 +44,8 @@ process.exitCode = await runCommand(USAGE, async (args) => {
   const seeds = wholeNumber('seeds', values.seeds, 1)
   const from = wholeNumber('from', values.from, 0)
   const isMixed = values.kind === 'mixed'
-  const mark = isMixed ? 'level-' : slugOf(process.env.MUSTER_MUTANT ?? '')
+  const mutant = mutants.find(({ name }) => name === process.env.MUSTER_MUTANT)
+  const mark = isMixed ? 'level-' : (mutant?.schedule ?? slugOf(mutant?.name ?? ''))
   const kept = readCorpus().map(({ name, schedule }) => ({ name, schedule, replay: `corpus ${name}` }))
   const isOwn = ({ name }: { readonly name: string }): boolean => mark !== '' && name.startsWith(mark)
   let drawn = 0

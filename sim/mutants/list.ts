@@ -51,6 +51,7 @@ export const mutants: readonly Mutant[] = [
   },
   {
     name: 'bootstrap: acceptors check nothing',
+    schedule: 'bootstrap-a-promise-signature-is-not-checked',
     file: 'bootstrap/bootstrap.ts',
     from: '        : proposalError(step, proposal)\n    if (error',
     to: '        : null\n    if (error',
@@ -81,6 +82,7 @@ export const mutants: readonly Mutant[] = [
   },
   {
     name: 'bootstrap: a promise forgets what was accepted',
+    schedule: 'bootstrap-a-candidate-ignores-what-was-accepted',
     file: 'bootstrap/bootstrap.ts',
     from: '      accepted === null || last === undefined\n',
     to: '      true || accepted === null || last === undefined\n',

@@ -5,6 +5,7 @@ export const manifestMutants: readonly Mutant[] = [
   {
     seedKind: 'manifests',
     name: 'manifests: a new leader renews its lease before its term has an entry',
+    schedule: 'manifests-a-heartbeat-of-another-term-renews-the-lease',
     file: 'datastore/manifest-lease.ts',
     from: 'term === state.replication.leaderTerm ? now : null',
     to: 'now',
@@ -19,6 +20,7 @@ export const manifestMutants: readonly Mutant[] = [
   {
     seedKind: 'manifests',
     name: 'manifests: nobody waits for an unreachable server',
+    schedule: 'manifests-a-new-version-is-due-because-the-former-was',
     file: 'datastore/manifest-lease.ts',
     from: 'renewedAt - manifest.at >= MANIFEST_HANDOVER_MS',
     to: 'renewedAt >= manifest.at',
@@ -26,6 +28,7 @@ export const manifestMutants: readonly Mutant[] = [
   {
     seedKind: 'manifests',
     name: 'manifests: one server with the plan counts for all',
+    schedule: 'manifests-a-new-version-is-due-because-the-former-was',
     file: 'consensus/heartbeats.ts',
     from: 'return Math.min(own, ...others',
     to: 'return Math.max(-1, ...others',
@@ -40,6 +43,7 @@ export const manifestMutants: readonly Mutant[] = [
   {
     seedKind: 'manifests',
     name: 'manifests: the last heartbeat renews the lease for ever',
+    schedule: 'manifests-a-new-version-is-due-because-the-former-was',
     file: 'datastore/manifest-lease.ts',
     from: '? lastLead.at : null',
     to: '? now : null',

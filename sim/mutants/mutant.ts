@@ -9,6 +9,8 @@ interface Also {
 
 export interface Mutant {
   readonly name: string
+  /** The corpus schedule that exposes the bug, if it is not named after the bug. */
+  readonly schedule?: string
   /** Only seeds of this kind reach the changed code, so other seeds are skipped. */
   readonly seedKind?:
     | 'slots'

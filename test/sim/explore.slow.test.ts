@@ -42,7 +42,7 @@ describe('the model checker', () => {
     ['bootstrap: a value is accepted after a higher promise', 'bootstrap', '2'],
     ['replication: less than a majority', 'plan of 3', '1'],
     ['replication: a new leader issues at an index that it signed', 'plan of 3', '2'],
-    ['voters: a change counts by the old majority only', 'goes', '1'],
+    ['voters: a change counts by the old majority only', 'leaves', '1'],
     ['voters: an index that was withdrawn is used again', 'one voter', '1'],
     ['voters: a new one signs in a term that it never entered', 'two voters', '2'],
   ])('finds the planted bug "%s"', (mutant, only, terms) => {
