@@ -26,6 +26,7 @@ import { createLab, type Lab } from '../../lab/machines/lab.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { until } from '../../lab/machines/until.ts'
 import packageJson from '../../package.json' with { type: 'json' }
+import { NODE_OPTIONS } from '../../src/tools/system/node-options.ts'
 import { putFile } from '../directories.ts'
 import { type LabServiceManager, systemdManager } from '../k3s/service-managers.ts'
 import { TIMEOUT_MS } from './cluster.ts'
@@ -244,6 +245,17 @@ describe('the unpacked tarball', () => {
   it('runs through a symlink without Node, npm or PATH', () => {
     symlinkSync('bin/muster', join(prefix, 'linked'))
     expect(run('linked', ['version'])).toContain(packageJson.version)
+  })
+
+  it('prints the same help from its built-in list as from the commands themselves', () => {
+    expect(run('bin/muster', ['help'])).toBe(run('bin/muster', ['--cluster=any', '--help']))
+  })
+
+  it.for(['quick', 'command', 'daemon'])('has a code cache for the %s bundle that V8 accepts', (name) => {
+    const read = (ending: string): string =>
+      `fs.readFileSync('${prefix}/lib/muster/muster-${name}.${ending}')`
+    const script = `new vm.Script(String(${read('cjs')}), { cachedData: ${read('cache')} }).cachedDataRejected`
+    expect(run('lib/muster/node', [...NODE_OPTIONS.split(' '), '-p', script]).trim()).toBe('false')
   })
 
   it('contains a provider that answers kairos-agent', () => {

@@ -5,6 +5,7 @@ import { execFileSync } from 'node:child_process'
 import { copyFileSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, expect, it } from 'vitest'
+import { NODE_OPTIONS } from '../../src/tools/system/node-options.ts'
 import { useEmptyDirectory } from '../directories.ts'
 
 const PACKAGE = 'app/node_modules/muster'
@@ -38,5 +39,5 @@ const run = (): string =>
 it('on musl, the launcher uses the system’s Node.js, or says what to install', () => {
   expect(run()).toMatch(/there is none: install the system's own/)
   writeFileSync(join(root, 'bin/node'), '#!/bin/sh\necho v24.1.0 "$@"\n', { mode: 0o755 })
-  expect(run()).toContain(`/${PACKAGE}/dist/muster.mjs status`)
+  expect(run()).toContain(`v24.1.0 ${NODE_OPTIONS} /${PACKAGE}/dist/muster.mjs status`)
 })

@@ -6,7 +6,7 @@ import type { DaemonClient } from '../../host/api/client.ts'
 import { withClusterOption } from '../framework/cluster-hints.ts'
 import type { Context } from '../framework/context.ts'
 import { plain, plainly } from '../terminal/plain.ts'
-import { CLEAR_SCREEN, redrawn } from '../terminal/terminal.ts'
+import { CLEAR_SCREEN, redrawn } from '../terminal/redraw.ts'
 import { type DaemonAway, statusOrAway } from './daemon-away.ts'
 import { statusText } from './status-text.ts'
 

@@ -3,7 +3,7 @@
  * SIGKILL.
  */
 import { emitKeypressEvents, type Key } from 'node:readline'
-import { CLEAR_SCREEN, redrawn } from './terminal.ts'
+import { CLEAR_SCREEN, redrawn } from './redraw.ts'
 
 export interface FullScreen {
   draw(lines: readonly string[]): void

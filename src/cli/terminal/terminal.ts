@@ -81,17 +81,3 @@ export const reflowed = (text: string, width: number): string =>
 
 /** The line width that fits on a machine's console. */
 export const SCREEN_COLUMNS = 79
-
-export const CLEAR_SCREEN = '\x1b[2J'
-const HOME = '\x1b[H'
-const CLEAR_TO_END_OF_LINE = '\x1b[K'
-const CLEAR_BELOW = '\x1b[J'
-/** The escape sequences that disable and enable line wrapping. */
-const [NO_WRAP, WRAP] = ['\x1b[?7l', '\x1b[?7h']
-
-/**
- * Returns the output that redraws the screen without flicker. Each row is cleared before it is written, because
- * clearing afterwards would erase the last character of a full-width line.
- */
-export const redrawn = (lines: readonly string[]): string =>
-  `${HOME}${NO_WRAP}${lines.map((line) => `${CLEAR_TO_END_OF_LINE}${line}`).join('\n')}${WRAP}${CLEAR_BELOW}`
