@@ -16,6 +16,13 @@ export const toolEnvironment = (): Record<string, string> => ({
 
 const shell = new ResidentShell()
 
+/** Runs a network program without forking the daemon. */
+export const runTool = (
+  program: string,
+  args: readonly string[],
+  timeoutMs: number,
+): Promise<ProgramOutcome> => shell.run(program, args, toolEnvironment(), timeoutMs)
+
 /**
  * Runs `ip` or `wg`. Never log the output, because `wg show … dump` prints the private key.
  * @throws MeshError if the tool is missing, not permitted, or hangs
@@ -33,7 +40,7 @@ export async function runNetworkTool(
   } as const
   const result =
     stdin === undefined
-      ? await shell.run(tool, args, options.env, TOOL_TIMEOUT_MS)
+      ? await runTool(tool, args, TOOL_TIMEOUT_MS)
       : 'secret' in stdin
         ? await runProgram('/bin/sh', ['-c', PIPE_SECRET, tool, ...args], {
             ...options,

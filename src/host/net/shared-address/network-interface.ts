@@ -8,9 +8,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
 import { ipv4FromNumber, ipv4ToNumber } from '../../../core/base/ipv4.ts'
-import { runProgram } from '../../base/run-program.ts'
 import { type StartedProgram, startProgram } from '../../base/start-program.ts'
-import { runNetworkTool, toolEnvironment } from '../mesh/network-tools.ts'
+import { runNetworkTool, runTool, toolEnvironment } from '../mesh/network-tools.ts'
 import { isVirtualOrTunnel } from '../p2p/addresses/interfaces.ts'
 
 /** The port of the discard protocol (RFC 863). */
@@ -219,12 +218,7 @@ const ARPING_MS = 3_000
  * @returns false if the arping of iputils or busybox is missing or fails
  */
 async function sendGratuitousArp(address: string, device: string): Promise<boolean> {
-  const { ok } = await runProgram('arping', ['-U', '-c', '1', '-I', device, address], {
-    env: toolEnvironment(),
-    isEnvWhole: true,
-    timeoutMs: ARPING_MS,
-  })
-  return ok
+  return (await runTool('arping', ['-U', '-c', '1', '-I', device, address], ARPING_MS)).ok
 }
 
 /**

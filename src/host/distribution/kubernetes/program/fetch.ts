@@ -1,5 +1,5 @@
 /** Fetches large files from a URL, another machine or an offline bundle, and caches file checksums. */
-import { stat } from 'node:fs/promises'
+import { type BigIntStats, statSync } from 'node:fs'
 import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { Artefact } from '../../../../core/file-sources.ts'
@@ -27,11 +27,20 @@ export const fetchArtefact = (
     progress: ({ problem }) => onProblem(problem === null ? null : notFetched(kind, problem, key)),
   })
 
+/** Avoids the thread pool, because every manifest is checked every few seconds. */
+function statOrNull(path: string): BigIntStats | null {
+  try {
+    return statSync(path, { bigint: true })
+  } catch {
+    return null
+  }
+}
+
 export class ChecksumCache {
   readonly #seen = new Map<string, { readonly of: string; readonly sha256: string }>()
 
   async sha256(path: string): Promise<string | null> {
-    const found = await stat(path, { bigint: true }).catch(() => null)
+    const found = statOrNull(path)
     if (found === null || !found.isFile()) return null
     const of = [found.dev, found.ino, found.size, found.mtimeNs, found.ctimeNs].join()
     const seen = this.#seen.get(path)

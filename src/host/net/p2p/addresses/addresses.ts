@@ -109,7 +109,8 @@ export function isLoopback(ip: string): boolean {
 export function isInCidr(ip: string, cidr: string): boolean {
   if (!ipaddr.isValid(ip)) return false
   const address = ipaddr.process(ip)
-  const [range, bits] = ipaddr.parseCIDR(cidr)
+  // `ipaddr.parseCIDR` would throw and catch an error for every IPv4 range.
+  const [range, bits] = (cidr.includes(':') ? ipaddr.IPv6 : ipaddr.IPv4).parseCIDR(cidr)
   return address.kind() === range.kind() && address.match(range, bits)
 }
 

@@ -1,7 +1,6 @@
 /** Reads TCP round-trip times from the kernel. Unlike pings, they do not depend on how busy the peer's daemon is. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { runProgram } from '../../../base/run-program.ts'
-import { toolEnvironment } from '../../mesh/network-tools.ts'
+import { runTool } from '../../mesh/network-tools.ts'
 
 const TIMEOUT_MS = 5_000
 /** Requests for round-trip times are batched for this long, so that one run of `ss` serves them all. */
@@ -22,8 +21,7 @@ export function kernelRoundTrips(): Promise<KernelRoundTrips> {
 }
 
 async function readRoundTrips(): Promise<KernelRoundTrips> {
-  const options = { env: toolEnvironment(), isEnvWhole: true, timeoutMs: TIMEOUT_MS } as const
-  return roundTripsIn((await runProgram('ss', ['-Htin'], options)).stdout)
+  return roundTripsIn((await runTool('ss', ['-Htin'], TIMEOUT_MS)).stdout)
 }
 
 export function roundTripsIn(text: string): KernelRoundTrips {
