@@ -1,17 +1,16 @@
 import { readdirSync, readFileSync, statSync } from 'node:fs'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { beforeEach, describe, expect, it } from 'vitest'
 import { recoveryKeyFor } from '../../src/cli/image/recovery-key.ts'
 import type { Io } from '../../src/cli/terminal/io.ts'
 import { readDiskConfig } from '../../src/config/image/disk-config.ts'
 import { newRecoveryKey, recoveryPair } from '../../src/host/os/encrypted-layout/recovery-key.ts'
-import { type Files, makeFiles, TOKEN } from '../config/config-files.ts'
+import { type Files, TOKEN, testFiles } from '../config/config-files.ts'
 import { run, Screen } from './run.ts'
 
 let files: Files
 beforeEach(() => {
-  files = makeFiles()
+  files = testFiles()
 })
-afterEach(() => files.remove())
 
 const saved = (top: string, muster = '') =>
   files.write('shop.yaml', `#cloud-config\nmuster: {token: ${TOKEN}, ${muster}}\n${top}`)

@@ -13,7 +13,7 @@ import {
   readConfig,
 } from '../../src/config.ts'
 import { encodeToken, makeToken } from '../../src/core/base/token.ts'
-import { putFile } from '../directories.ts'
+import { putFile, testDirectory } from '../directories.ts'
 
 const secret = createHash('sha256').update('a secret of the tests').digest()
 
@@ -45,21 +45,23 @@ export interface Files {
   remove(): void
 }
 
-export function makeFiles(): Files {
-  const directory = mkdtempSync(join(tmpdir(), 'muster-config-'))
+export const makeFiles = (): Files => filesIn(mkdtempSync(join(tmpdir(), 'muster-config-')))
+
+function filesIn(directory: string): Files {
   // A private directory would protect world-readable files.
   chmodSync(directory, 0o755)
   const path = (name: string): string => join(directory, name)
   return {
     directory,
     path,
-    write(name, text, mode = 0o600) {
-      return putFile(path(name), text, mode)
-    },
+    write: (name, text, mode = 0o600) => putFile(path(name), text, mode),
     chmod: (name, mode) => chmodSync(path(name), mode),
     remove: () => rmSync(directory, { recursive: true }),
   }
 }
+
+/** Files for the running test. */
+export const testFiles = (): Files => filesIn(testDirectory())
 
 export const read = (files: readonly string[], more: Partial<ConfigInputs> = {}): NodeConfig =>
   readConfig({ files, env: {}, flags: {}, ...more })

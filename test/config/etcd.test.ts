@@ -1,10 +1,9 @@
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it } from 'vitest'
 import { printableConfig } from '../../src/config.ts'
-import { errorsOf, makeFiles, read, short, TOKEN } from './config-files.ts'
+import { errorsOf, read, short, TOKEN, testFiles } from './config-files.ts'
 
 it('an etcd download can use the release’s checksum file, and survives printing and re-reading the configuration', () => {
-  const files = makeFiles()
-  onTestFinished(() => files.remove())
+  const files = testFiles()
   const [name, sha256] = ['etcd-v3.5.21-linux-amd64.tar.gz', 'a'.repeat(64)]
   files.write('SHA256SUMS', `${sha256}  ${name}\n${'b'.repeat(64)}  etcd-v3.5.21-linux-arm64.tar.gz\n`)
   const url = `https://files.test/v3.5.21/${name}`

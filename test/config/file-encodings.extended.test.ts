@@ -1,4 +1,4 @@
-import { afterAll, describe, expect, it, onTestFinished } from 'vitest'
+import { afterAll, describe, expect, it } from 'vitest'
 import { asBootstrapped } from '../../src/config.ts'
 import {
   EDGEVPN,
@@ -9,6 +9,7 @@ import {
   read,
   short,
   TOKEN,
+  testFiles,
   tokenFor,
 } from './config-files.ts'
 
@@ -66,8 +67,7 @@ describe('a configuration file', () => {
 describe('a cloud-config', () => {
   const block = `p2p: {network_token: ${EDGEVPN}, minimum_nodes: 3}\n`
   const inPlaces = (name: string, text: string) => {
-    const machine = makeFiles()
-    onTestFinished(() => machine.remove())
+    const machine = testFiles()
     machine.write(name, text)
     return { machine, root: { root: machine.directory } }
   }
@@ -239,8 +239,7 @@ describe('a pasted token', () => {
   })
 
   it('in MUSTER_TOKEN_FILE is a complete configuration, unless a configuration file was ignored', () => {
-    const machine = makeFiles()
-    onTestFinished(() => machine.remove())
+    const machine = testFiles()
     const more = { root: machine.directory, env: { MUSTER_TOKEN_FILE: machine.write('token', TOKEN) } }
     expect(read([], more)).toMatchObject({ settings: { expect: 3 }, sources: [] })
     machine.write('etc/muster/muster.yaml.txt', 'muster: {servers: 1}\n')

@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util'
-import { describe, expect, it, onTestFinished } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { KAIROS_TABLE } from '../../src/config/kairos/kairos.ts'
 import { ConfigError, type NodeConfig } from '../../src/config.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
@@ -8,18 +8,17 @@ import {
   EDGEVPN_YAML,
   errorAt,
   errorsOf,
-  makeFiles,
   read,
   short,
   TOKEN,
+  testFiles,
   tokenFor,
 } from './config-files.ts'
 
 const KIND = 'muster: {distribution: {kind: k3s}}'
 
 function write(text: string): string {
-  const files = makeFiles()
-  onTestFinished(() => files.remove())
+  const files = testFiles()
   return files.write('90_custom.yaml', `#cloud-config\n${text}\n`)
 }
 
@@ -270,16 +269,14 @@ describe('Kairos’ p2p block', () => {
   })
 
   it('is merged over several files, key by key', () => {
-    const files = makeFiles()
-    onTestFinished(() => files.remove())
+    const files = testFiles()
     files.write('oem/1.yaml', `#cloud-config\np2p: {network_token: ${EDGEVPN}, minimum_nodes: 3}\n`)
     files.write('oem/2.yaml', `#cloud-config\np2p: {minimum_nodes: 4}\n${KIND}\n`)
     expect(read([], { root: files.directory }).settings.expect).toBe(4)
   })
 
   it('joins the lists and maps of several files, as Kairos does', () => {
-    const files = makeFiles()
-    onTestFinished(() => files.remove())
+    const files = testFiles()
     const one = `#cloud-config\np2p: {network_token: ${EDGEVPN}}\nk3s: {args: [--x, --y], env: {A: 1, B: 2}}\n`
     const other = '#cloud-config\nk3s: {args: [--z, --x], env: {B: 3}}\n'
     const { settings } = read([files.write('1.yaml', one), files.write('2.yaml', other)])

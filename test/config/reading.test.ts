@@ -1,28 +1,21 @@
-import { describe, expect, it, onTestFinished } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { ConfigError, printableConfig } from '../../src/config.ts'
 import { encodeToken, parseToken, pinToken } from '../../src/core/base/token.ts'
 import {
   EDGEVPN,
   errorAt,
   errorsOf,
-  type Files,
-  makeFiles,
   muster,
   read,
   short,
   TOKEN,
+  testFiles,
   tokenFor,
 } from './config-files.ts'
 
-function inFiles(): Files {
-  const files = makeFiles()
-  onTestFinished(() => files.remove())
-  return files
-}
-
 describe('a minimal configuration', () => {
   it('derives the cluster size, network name and keys from the token', () => {
-    const config = read([inFiles().write('muster.yaml', muster())])
+    const config = read([testFiles().write('muster.yaml', muster())])
     expect(config.settings).toEqual({
       network: 'shop-12',
       networkId: expect.stringMatching(/^[0-9a-f]{64}$/),
@@ -63,7 +56,7 @@ describe('a minimal configuration', () => {
   })
 
   it('has the remote API disabled until `remote` is set', () => {
-    const of = (...more: string[]) => read([inFiles().write('muster.yaml', muster(...more))]).remote
+    const of = (...more: string[]) => read([testFiles().write('muster.yaml', muster(...more))]).remote
     expect(of()).toMatchObject({ port: 0 })
     expect(of('remote: {}')).toEqual({ port: 7948, listen: ['0.0.0.0', '::'], rendezvous: [] })
     expect(of('remote: {port: 443, listen: [192.0.2.1]}')).toEqual({
@@ -81,19 +74,19 @@ describe('a minimal configuration', () => {
   it('with a pinned token is restricted to that cluster', () => {
     const genesis = 'a'.repeat(64)
     const pinned = encodeToken(pinToken(parseToken(TOKEN), genesis))
-    const file = inFiles().write('muster.yaml', muster().replace(TOKEN, pinned))
+    const file = testFiles().write('muster.yaml', muster().replace(TOKEN, pinned))
     expect(read([file]).settings.pin).toBe(genesis)
   })
 
   it('limits max_nodes to the size of a small mesh CIDR', () => {
-    const file = inFiles().write('muster.yaml', muster('vpn: {cidr: 192.168.77.0/24}'))
+    const file = testFiles().write('muster.yaml', muster('vpn: {cidr: 192.168.77.0/24}'))
     expect(read([file]).settings.cluster.maxNodes).toBe(254)
   })
 })
 
 describe('several configuration files', () => {
   it('are merged key by key, with later values and lists replacing earlier ones', () => {
-    const files = inFiles()
+    const files = testFiles()
     const first = files.write(
       '1.yaml',
       muster('vpn: {mode: none, port: 1}', 'discovery: {peers: [10.0.0.1, 10.0.0.2]}'),
@@ -114,7 +107,7 @@ describe('several configuration files', () => {
     ['expect', 'expect: 4'],
     ['token_file', 'token_file: /other'],
   ])('are rejected if they disagree on %s, which identifies the cluster', (key, line) => {
-    const files = inFiles()
+    const files = testFiles()
     const first = files.write('1.yaml', muster('expect: 3', 'token_file: token'))
     const second = files.write('2.yaml', `muster:\n  ${line}\n`)
     expect(errorsOf([first, second])).toContainEqual(
@@ -128,18 +121,18 @@ describe('several configuration files', () => {
   })
 
   it('may contain the same token', () => {
-    const files = inFiles()
+    const files = testFiles()
     expect(read([files.write('1.yaml', muster()), files.write('2.yaml', muster())]).settings.expect).toBe(3)
   })
 })
 
 describe('the `expect` setting', () => {
   it('may repeat the token’s value', () => {
-    expect(read([inFiles().write('muster.yaml', muster('expect: 3'))]).settings.expect).toBe(3)
+    expect(read([testFiles().write('muster.yaml', muster('expect: 3'))]).settings.expect).toBe(3)
   })
 
   it('of 1 lengthens the default settle time, to avoid forming a second cluster', () => {
-    const files = inFiles()
+    const files = testFiles()
     const token = `muster: {token: ${tokenFor(1)}, distribution: {kind: etcd}}`
     expect(read([files.write('alone.yaml', token)]).settings.settleMs).toBe(30_000)
     const remotely = `/ip4/192.0.2.7/tcp/4001/p2p/12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8`
@@ -151,7 +144,7 @@ describe('the `expect` setting', () => {
   })
 
   it('is rejected if it differs from the token, and the error names both values', () => {
-    const file = inFiles().write('muster.yaml', muster('expect: 5'))
+    const file = testFiles().write('muster.yaml', muster('expect: 5'))
     expect(errorsOf([file]).map(short)).toEqual([
       errorAt('4 muster.expect', '5', `${file}:2: muster.token`, '3 machines'),
     ])
@@ -161,7 +154,7 @@ describe('the `expect` setting', () => {
     ['of muster', tokenFor(null)],
     ['of EdgeVPN', EDGEVPN],
   ])('is required with a token %s that has no cluster size', (_whose, token) => {
-    const files = inFiles()
+    const files = testFiles()
     const without = files.write('without.yaml', muster().replace(TOKEN, token))
     expect(errorsOf([without]).map(short)).toEqual([
       errorAt('- muster.expect', 'missing', `${without}:2: muster.token`),
@@ -175,21 +168,21 @@ describe('a token file', () => {
   const kind = 'distribution: {kind: none}'
 
   it('is resolved relative to the configuration file', () => {
-    const files = inFiles()
+    const files = testFiles()
     files.write('secrets/token', `# the token\n\n${TOKEN}\n`)
     const file = files.write('muster.yaml', `muster: {token_file: secrets/token, ${kind}}`)
     expect(read([file]).settings.network).toBe('shop-12')
   })
 
   it('in MUSTER_TOKEN_FILE overrides token_file', () => {
-    const files = inFiles()
+    const files = testFiles()
     const token = files.write('token', tokenFor(5))
     const file = files.write('muster.yaml', `muster: {token_file: missing, ${kind}}`)
     expect(read([file], { env: { MUSTER_TOKEN_FILE: token } }).settings.expect).toBe(5)
   })
 
   it('is rejected if `token` is also set', () => {
-    const files = inFiles()
+    const files = testFiles()
     const token = files.write('token', TOKEN)
     const both = files.write('both.yaml', muster('token_file: token'))
     expect(errorsOf([both]).map(short)).toEqual([
@@ -207,14 +200,14 @@ describe('a token file', () => {
     ['too long', 'x'.repeat(20_000), /has more than 16384 bytes$/],
     ['from another program', 'hello', /^the value is not a network token: /],
   ])('that is %s is refused', (_what, text, message) => {
-    const files = inFiles()
+    const files = testFiles()
     if (text !== undefined) files.write('token', text)
     const file = files.write('muster.yaml', `muster: {token_file: token, ${kind}}`)
     expect(errorsOf([file]).map((error) => error.message)).toEqual([expect.stringMatching(message)])
   })
 
   it('gets a warning if it is world-readable, as does a configuration file with a token', () => {
-    const files = inFiles()
+    const files = testFiles()
     const token = files.write('token', TOKEN, 0o644)
     const file = files.write('muster.yaml', `muster: {token_file: token, ${kind}}`, 0o644)
     expect(read([file]).warnings).toEqual([
@@ -225,7 +218,7 @@ describe('a token file', () => {
   })
 
   it('gets no permission warning inside a private directory', () => {
-    const files = inFiles()
+    const files = testFiles()
     const file = files.write('private/muster.yaml', muster(), 0o644)
     files.chmod('private', 0o700)
     expect(read([file]).warnings).toEqual([])
@@ -239,7 +232,7 @@ describe('a network token under the wrong configuration key', () => {
     ['state', `state: /${TOKEN}`],
     ['state', `state: ${EDGEVPN}`],
   ])('(%s) is rejected without being printed', (key, line) => {
-    const [error] = errorsOf([inFiles().write('muster.yaml', muster(line))])
+    const [error] = errorsOf([testFiles().write('muster.yaml', muster(line))])
     expect(error).toMatchObject({
       key: `muster.${key}`,
       message: 'is a network token: only `token` may hold it',
@@ -247,7 +240,7 @@ describe('a network token under the wrong configuration key', () => {
   })
 
   it('(MUSTER_TOKEN_FILE) is rejected without being printed', () => {
-    const file = inFiles().write('muster.yaml', 'muster: {distribution: {kind: none}}')
+    const file = testFiles().write('muster.yaml', 'muster: {distribution: {kind: none}}')
     expect(errorsOf([file], { env: { MUSTER_TOKEN_FILE: TOKEN } }).map(short)).toEqual([
       '- MUSTER_TOKEN_FILE: the value is a token, not the name of a file',
     ])
@@ -259,14 +252,14 @@ describe('a questionable setting', () => {
     ['vpn: {cidr: 8.8.0.0/16}', 'config.public-range'],
     ['servers: 5', 'config.servers'],
   ])('such as %s is accepted with a warning', (line, code) => {
-    const { warnings } = read([inFiles().write('muster.yaml', muster(line))])
+    const { warnings } = read([testFiles().write('muster.yaml', muster(line))])
     expect(warnings.map((warning) => warning.code)).toEqual([code])
   })
 })
 
 describe('the default configuration directories', () => {
   it('are read in the order /etc/muster, /oem, /usr/local/cloud-config, by name in each', () => {
-    const files = inFiles()
+    const files = testFiles()
     const cloud = (port: number): string => `#cloud-config\nmuster: {vpn: {port: ${port}}}\n`
     const paths = [
       files.write('etc/muster/10-a.yaml', muster()),
@@ -280,7 +273,7 @@ describe('the default configuration directories', () => {
   })
 
   it('may contain other programs’ files, even invalid ones', () => {
-    const files = inFiles()
+    const files = testFiles()
     files.write('oem/01_stages.yaml', 'name: other\nmuster: [not, ours]\n')
     files.write('oem/02_broken.yaml', '#cloud-config\nstages: {{ .Broken\n')
     files.write('oem/03_other.yaml', '#cloud-config\nhostname: a\n')
@@ -290,7 +283,7 @@ describe('the default configuration directories', () => {
   })
 
   it('cause an error if a file with a muster block is invalid YAML', () => {
-    const files = inFiles()
+    const files = testFiles()
     files.write('oem/90_custom.yaml', '#cloud-config\nmuster: {vpn: [}\n')
     expect(errorsOf([], { root: files.directory }).map(short)).toEqual([
       expect.stringMatching(/^2 -: is not valid YAML/),
@@ -298,7 +291,7 @@ describe('the default configuration directories', () => {
   })
 
   it('are listed with a hint if they contain no configuration', () => {
-    const { directory } = inFiles()
+    const { directory } = testFiles()
     const [error] = errorsOf([], { root: directory })
     expect(error?.message).toBe(
       `no configuration found in ${directory}/etc/muster/*.yaml, ${directory}/oem/*.yaml, ${directory}/usr/local/cloud-config/*.yaml`,
@@ -307,7 +300,7 @@ describe('the default configuration directories', () => {
   })
 
   it('are ignored with --config or MUSTER_CONFIG, and --config takes precedence', () => {
-    const files = inFiles()
+    const files = testFiles()
     files.write('etc/muster/muster.yaml', muster('vpn: {port: 1}'))
     const [a, b, c] = [
       files.write('a.yaml', muster()),
@@ -331,7 +324,7 @@ describe('machine-local settings', () => {
   )
 
   it('prefer flags to the environment, and the environment to files', () => {
-    const file = inFiles().write('muster.yaml', text)
+    const file = testFiles().write('muster.yaml', text)
     const env = { MUSTER_STATE: '/env/state', MUSTER_SOCKET: '/env/socket' }
     const flags = {
       state: 'flag/state',
@@ -355,7 +348,7 @@ describe('machine-local settings', () => {
   })
 
   it('include a CA file and proxies for downloads', () => {
-    const files = inFiles()
+    const files = testFiles()
     const ca = files.write('ca.pem', '-----BEGIN CERTIFICATE-----\n')
     const env = { https_proxy: 'http://user:word@proxy', NO_PROXY: '', HTTP_VERSION: '2' }
     const { origin } = read([files.write('muster.yaml', muster(`origin: {ca_file: ${ca}}`))], { env })
@@ -374,7 +367,7 @@ describe('machine-local settings', () => {
     ['500kB/s', 500_000],
     ['1GB/s', 1_000_000_000],
   ])('accept the transfer rate %s', (text, bytes) => {
-    const files = inFiles()
+    const files = testFiles()
     const given = read([files.write('muster.yaml', muster(`content: {rate: ${text}}`))])
     expect(given.contentRate).toBe(bytes)
     expect(read([files.write('muster.yaml', muster('content:'))]).contentRate).toBeNull()
@@ -383,19 +376,19 @@ describe('machine-local settings', () => {
   it.each(['10MB', '10kB/s', '0MB/s', '5Mbit/s', '7'])(
     'reject the invalid or too low transfer rate %s',
     (text) => {
-      const file = inFiles().write('muster.yaml', muster(`content: {rate: "${text}"}`))
+      const file = testFiles().write('muster.yaml', muster(`content: {rate: "${text}"}`))
       expect(() => read([file])).toThrow(/content\.rate.*64kB\/s/)
     },
   )
 
   it('treat an empty environment variable as unset', () => {
-    const file = inFiles().write('muster.yaml', text)
+    const file = testFiles().write('muster.yaml', text)
     const env = { MUSTER_STATE: '', MUSTER_SOCKET: '', MUSTER_TOKEN_FILE: '', MUSTER_CONFIG: '' }
     expect(read([file], { env }).stateDirectory).toBe('/file/state')
   })
 
   it('reject invalid flag values', () => {
-    const file = inFiles().write('muster.yaml', text)
+    const file = testFiles().write('muster.yaml', text)
     const flags = {
       socket: `/${'s'.repeat(120)}`,
       interfaceName: 'much-too-long-a-name',
@@ -409,7 +402,7 @@ describe('machine-local settings', () => {
   })
 
   it('default to a persistent state directory on Kairos', () => {
-    const files = inFiles()
+    const files = testFiles()
     files.write('etc/kairos-release', '')
     const file = files.write('muster.yaml', muster())
     expect(read([file], { root: files.directory }).stateDirectory).toBe('/usr/local/muster')
@@ -418,7 +411,7 @@ describe('machine-local settings', () => {
 
 describe('the printed configuration', () => {
   it('contains all effective settings except the token, and can be read back', () => {
-    const files = inFiles()
+    const files = testFiles()
     const original = read([
       files.write(
         'muster.yaml',
@@ -439,7 +432,7 @@ describe('the printed configuration', () => {
   })
 
   it('is not valid as it is, because the token is redacted', () => {
-    const files = inFiles()
+    const files = testFiles()
     const printed = printableConfig(read([files.write('muster.yaml', muster())]))
     expect(() => read([files.write('printed.yaml', printed)])).toThrow(ConfigError)
   })
@@ -447,7 +440,7 @@ describe('the printed configuration', () => {
 
 describe('the `os` configuration block', () => {
   const osOf = (...keys: string[]) => {
-    const files = inFiles()
+    const files = testFiles()
     files.write('password', 'hunter2\n')
     files.write('ca.pem', '-----BEGIN CERTIFICATE-----')
     const lines = keys.map((key) => `os: ${key.replaceAll('DIR', files.directory)}`)

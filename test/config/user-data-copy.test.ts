@@ -1,12 +1,11 @@
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { beforeEach, describe, expect, it } from 'vitest'
 import { type NodeConfig, readConfig } from '../../src/config.ts'
-import { type Files, makeFiles, TOKEN, tokenFor } from './config-files.ts'
+import { type Files, TOKEN, testFiles, tokenFor } from './config-files.ts'
 
 let files: Files
 beforeEach(() => {
-  files = makeFiles()
+  files = testFiles()
 })
-afterEach(() => files.remove())
 
 /** Writes the user data in the layout that cloud-init uses. */
 const writeCopy = (yaml = `muster:\n    token: ${TOKEN}\nruncmd:\n- date\n`): string =>

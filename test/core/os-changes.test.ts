@@ -1,17 +1,15 @@
 import { describe, expect, test } from 'vitest'
 import { statement } from '../../src/core/base/codec.ts'
 import type { NodeId } from '../../src/core/base/ids.ts'
-import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { type Cause, type Decline, signDecline, signRebootResult } from '../../src/core/plan/causes.ts'
 import { beginOs, upgradeError } from '../../src/core/plan/changes/os.ts'
-import { changeKubernetes } from '../../src/core/plan/changes/settings-rollout.ts'
 import { applyCause } from '../../src/core/plan/changes.ts'
 import { DEFAULT_POLICY, type RolloutPolicy } from '../../src/core/plan/os.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import { withoutNode } from '../../src/core/plan/rollout.ts'
 import { atLeast, defined } from '../defined.ts'
 import { type Actor, leaderOf, planIn } from './harness.ts'
-import { slotted, slottedK3s, steered, target } from './os-harness.ts'
+import { slotted, steered, target } from './os-harness.ts'
 
 /** Returns a plan with an OS upgrade in progress. */
 async function setUp(policy: Partial<RolloutPolicy> = {}) {
@@ -31,11 +29,6 @@ async function setUp(policy: Partial<RolloutPolicy> = {}) {
     world.actors.filter((actor) => !isServer(actor)),
   )
   return { world, plan, begun, given, apply, leader, first, second, agent, other }
-}
-
-const must = (plan: Plan | null): Plan => {
-  if (plan === null) throw new Error('it does not follow')
-  return plan
 }
 
 describe('in an OS rollout,', () => {
@@ -58,7 +51,7 @@ describe('in an OS rollout,', () => {
     const back = steered(begun, 'rollback', {})
     if (typeof back === 'string') throw new Error(back)
     expect(back).toMatchObject({ number: 2, isBack: true, target: target('good-1'), moved: [] })
-    const held = must(apply({ ...begun, os: back }, { kind: 'reboot', node: first.id }))
+    const held = defined(apply({ ...begun, os: back }, { kind: 'reboot', node: first.id }))
     const land = (digest: string | null): Plan | null => {
       const fields = { node: first.id, attempt: held.acts, number: 2, digest, fault: null }
       return apply(held, { kind: 'landed', landing: signRebootResult(first.keys.crypto, held.era, fields) })
@@ -71,7 +64,7 @@ describe('in an OS rollout,', () => {
 
   test('only one server at a time gets the disruption lock, and never the current leader', async () => {
     const { begun, apply, first, second, leader } = await setUp()
-    const held = must(apply(begun, { kind: 'reboot', node: first.id }))
+    const held = defined(apply(begun, { kind: 'reboot', node: first.id }))
     expect(held.act).toMatchObject({ kind: 'reboot', node: first.id })
     expect(apply(held, { kind: 'reboot', node: second.id })).toBeNull()
     expect(apply(begun, { kind: 'reboot', node: leader.id })).toBeNull()
@@ -80,7 +73,7 @@ describe('in an OS rollout,', () => {
 
   test('a reboot counts as successful only with the target digest, the lock holder’s signature and the current lock number', async () => {
     const { begun, apply, first, second, world } = await setUp()
-    const held = must(apply(begun, { kind: 'reboot', node: first.id }))
+    const held = defined(apply(begun, { kind: 'reboot', node: first.id }))
     const fields = { node: first.id, attempt: held.acts, number: 1, digest: 'good-1', fault: null }
     const land = (changes: Partial<typeof fields>, by: Actor = first): Plan | null =>
       apply(held, {
@@ -98,7 +91,7 @@ describe('in an OS rollout,', () => {
 
   test('only the holder can release the disruption lock, with the matching number and kind', async () => {
     const { begun, apply, first, second } = await setUp()
-    const held = must(apply(begun, { kind: 'reboot', node: first.id }))
+    const held = defined(apply(begun, { kind: 'reboot', node: first.id }))
     const fields = { act: 'reboot', node: first.id, attempt: held.acts } as const
     const giveBack = (changes: Partial<Omit<Decline, 'signature'>>, by: Actor = first): Plan | null =>
       apply(held, {
@@ -116,7 +109,7 @@ describe('in an OS rollout,', () => {
     const { plan, begun, apply, agent, leader } = await setUp({ canary: 4 })
     const others = plan.members.filter(({ id }) => id !== agent.id)
     let next: Plan = { ...begun, members: others }
-    for (const { id } of others) next = must(apply(next, { kind: 'os-moved', node: id, number: 1 }))
+    for (const { id } of others) next = defined(apply(next, { kind: 'os-moved', node: id, number: 1 }))
     expect(next.os).toMatchObject({ state: 'running' })
     expect(
       apply({ ...next, members: plan.members }, { kind: 'os-turn', node: agent.id }, leader.id),
@@ -126,7 +119,7 @@ describe('in an OS rollout,', () => {
   test('a server can be the canary unless an agent already is', async () => {
     const { begun, apply, first, agent } = await setUp({ canary: 1 })
     expect(apply(begun, { kind: 'reboot', node: first.id })).not.toBeNull()
-    const turned = must(apply(begun, { kind: 'os-turn', node: agent.id }))
+    const turned = defined(apply(begun, { kind: 'os-turn', node: agent.id }))
     expect(apply(turned, { kind: 'reboot', node: first.id })).toBeNull()
   })
 
@@ -139,27 +132,13 @@ describe('in an OS rollout,', () => {
     }
   })
 
-  test('no machine starts its step while Kubernetes settings are being rolled out', async () => {
-    const world = await slottedK3s(5)
-    const { plan } = planIn(leaderOf(world))
-    const agent = defined(plan.members.filter(({ role }) => role === 'agent')[0])
-    const os = beginOs(plan, { target: target('good-1'), policy: DEFAULT_POLICY }, null)
-    const change = { settings: { ...plainKubernetes(), version: 'v1.31.0+k3s1' }, acceptDowntime: false }
-    const turn = (to: Plan): Plan | null => {
-      const cause = { what: { kind: 'os-turn', node: agent.id }, by: leaderOf(world).id } as const
-      return applyCause(leaderOf(world).keys.crypto, to, { ...cause, term: 1, index: 90, at: 3 })
-    }
-    expect(turn({ ...plan, os })).not.toBeNull()
-    expect(turn({ ...plan, os, ...changeKubernetes(plan, change) })).toBeNull()
-  })
-
   test('concurrent steps are limited to maxUnavailable agents, and exclude servers', async () => {
     const { begun, apply, first, agent, other } = await setUp()
-    const one = must(apply(begun, { kind: 'os-turn', node: agent.id }))
+    const one = defined(apply(begun, { kind: 'os-turn', node: agent.id }))
     expect(apply(one, { kind: 'os-turn', node: other.id })).toBeNull()
     expect(apply(begun, { kind: 'os-turn', node: first.id })).toBeNull()
     const two = await setUp({ maxUnavailable: 2 })
-    const both = must(two.apply(two.begun, { kind: 'os-turn', node: two.agent.id }))
+    const both = defined(two.apply(two.begun, { kind: 'os-turn', node: two.agent.id }))
     expect(two.apply(both, { kind: 'os-turn', node: two.other.id })).not.toBeNull()
   })
 
@@ -167,7 +146,7 @@ describe('in an OS rollout,', () => {
     const { begun, apply, agent } = await setUp()
     const { os } = begun
     if (os === null) throw new Error('no rollout')
-    const halted = must(
+    const halted = defined(
       apply(begun, { kind: 'os-halt', node: agent.id, number: os.number, reason: 'no space' }),
     )
     expect(halted.os?.reason).toContain('no space')
@@ -177,7 +156,7 @@ describe('in an OS rollout,', () => {
 
   test('changed limits apply immediately without restarting the rollout', async () => {
     const { begun, apply, agent, other } = await setUp()
-    const one = must(apply(begun, { kind: 'os-turn', node: agent.id }))
+    const one = defined(apply(begun, { kind: 'os-turn', node: agent.id }))
     expect(apply(one, { kind: 'os-turn', node: other.id })).toBeNull()
     const os = steered(one, 'limit', { maxUnavailable: 2, window: '02:00-05:00' })
     if (typeof os === 'string') throw new Error(os)
@@ -193,9 +172,9 @@ describe('in an OS rollout,', () => {
 
   test('a removed node is dropped from the rollout’s lists', async () => {
     const { begun, apply, agent, other } = await setUp()
-    const turned = must(apply(begun, { kind: 'os-turn', node: agent.id }))
+    const turned = defined(apply(begun, { kind: 'os-turn', node: agent.id }))
     const failed = { kind: 'os-failed', node: agent.id, attempt: turned.acts, reason: 'died' } as const
-    const after = must(apply(turned, failed))
+    const after = defined(apply(turned, failed))
     const { os } = after
     expect(os?.failed).toMatchObject([{ node: agent.id }])
     expect(withoutNode(after, other.id).os).toEqual(os)
@@ -204,7 +183,7 @@ describe('in an OS rollout,', () => {
 
   test('an agent that is about to reboot cannot be promoted', async () => {
     const { begun, apply, agent } = await setUp()
-    const turned = must(apply(begun, { kind: 'os-turn', node: agent.id }))
+    const turned = defined(apply(begun, { kind: 'os-turn', node: agent.id }))
     const sealed = { node: agent.id, sealed: new Uint8Array(8) }
     const any: Plan = { ...turned, settings: { ...turned.settings, promote: 'any' } }
     expect(apply(any, { kind: 'promote', sealed })).toBeNull()
@@ -213,7 +192,7 @@ describe('in an OS rollout,', () => {
 
   test('an agent’s failure halts the rollout only if it matches the current attempt', async () => {
     const { begun, apply, agent } = await setUp()
-    const turned = must(apply(begun, { kind: 'os-turn', node: agent.id }))
+    const turned = defined(apply(begun, { kind: 'os-turn', node: agent.id }))
     const failed = { kind: 'os-failed', node: agent.id, attempt: turned.acts, reason: 'died' } as const
     expect(apply(turned, failed)?.os).toMatchObject({ state: 'halted', under: [] })
     expect(apply(turned, { ...failed, attempt: turned.acts + 1 })).toBeNull()
@@ -222,7 +201,7 @@ describe('in an OS rollout,', () => {
   test('a new upgrade is refused while a machine is mid-step, or if two images have the same digest', async () => {
     const { begun, apply, first, given, plan } = await setUp()
     expect(upgradeError(plan, given)).toBeNull()
-    expect(upgradeError(must(apply(begun, { kind: 'reboot', node: first.id })), given)).toMatch(
+    expect(upgradeError(defined(apply(begun, { kind: 'reboot', node: first.id })), given)).toMatch(
       /changing to another image/,
     )
     const image = defined(given.target.images[0])

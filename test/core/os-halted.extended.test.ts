@@ -4,9 +4,20 @@ import { DEFAULT_POLICY } from '../../src/core/plan/os.ts'
 import { atLeast, defined } from '../defined.ts'
 import { type Actor, followersOf, leaderOf, planIn, statusIn } from './harness.ts'
 import { configure } from './k3s-harness.ts'
-import { answerTo, command, OLD, type SlotWorld, slotted, slottedK3s, upgrade } from './os-harness.ts'
+import {
+  answerTo,
+  command,
+  OLD,
+  osIn,
+  powerOn,
+  reportSlots,
+  type SlotWorld,
+  slotted,
+  slottedK3s,
+  upgrade,
+  upgrading,
+} from './os-harness.ts'
 
-const osIn = (world: SlotWorld) => planIn(leaderOf(world)).plan.os
 const LOST_MS = OS_ROLLOUT_STEP_MS + DEFAULT_POLICY.healthDeadlineMs + 60_000
 
 const steer = (world: SlotWorld, to: 'pause' | 'resume' | 'rollback'): string =>
@@ -15,16 +26,9 @@ const steer = (world: SlotWorld, to: 'pause' | 'resume' | 'rollback'): string =>
 const actorOf = (world: SlotWorld, id: string | undefined): Actor =>
   defined(world.actors.find((one) => one.id === id))
 
-function back(world: SlotWorld, actor: Actor): void {
-  world.switchOn(actor)
-  const facts = world.slots.get(actor)?.facts
-  if (facts !== undefined) world.tell(actor, { kind: 'os', facts })
-}
-
 describe('an agent that stays down during its OS rollout step', () => {
   test('halts the rollout, and blocks nothing once an operator has ended its step', async () => {
-    const world = await slotted({ count: 5 })
-    upgrade(world, leaderOf(world), 'good-1')
+    const world = await upgrading({ count: 5 })
     world.workUntil(() => (osIn(world)?.under.length ?? 0) > 0)
     const { node, attempt = 0 } = osIn(world)?.under[0] ?? {}
     const agent = actorOf(world, node)
@@ -44,7 +48,7 @@ describe('an agent that stays down during its OS rollout step', () => {
     expect(steer(world, 'rollback')).toBe('ok')
     world.workUntil(() => osIn(world)?.moved.length === 4)
 
-    back(world, agent)
+    powerOn(world, agent)
     world.workUntil(() => osIn(world)?.moved.length === 5)
   })
 })
@@ -69,8 +73,7 @@ describe('a machine that falls back while the OS rollout is paused', () => {
 
 describe.for(['pause', 'abort'] as const)('an agent that is lost mid-step after a rollout %s', (to) => {
   test('is reported on every machine with a hint to run `muster lock break`', async () => {
-    const world = await slotted({ count: 5 })
-    upgrade(world, leaderOf(world), 'good-1', { canary: 1 })
+    const world = await upgrading({ count: 5 }, { canary: 1 })
     world.workUntil(() => world.boots.length === 1)
     const { node, attempt } = osIn(world)?.under[0] ?? {}
     world.switchOff(actorOf(world, node))
@@ -85,8 +88,7 @@ describe.for(['pause', 'abort'] as const)('an agent that is lost mid-step after 
 
 describe('an agent that its new OS image isolates from the cluster', () => {
   test('falls back after the deadline, and reports the reason', async () => {
-    const world = await slotted({ count: 5 })
-    upgrade(world, leaderOf(world), 'good-1', { canary: 1 })
+    const world = await upgrading({ count: 5 }, { canary: 1 })
     world.workUntil(() => world.boots.length === 1)
     const agent = actorOf(world, osIn(world)?.under[0]?.node)
     world.isolate(agent)
@@ -154,14 +156,11 @@ describe('a machine that stays unhealthy in a trial boot after an operator ended
 
 describe('an unhealthy server that never booted the new OS image', () => {
   test('does not block the rollback of agents, and is not shown as blocking it', async () => {
-    const world = await slotted({ count: 5 })
-    upgrade(world, leaderOf(world), 'good-1', { canary: 2 })
+    const world = await upgrading({ count: 5 }, { canary: 2 })
     world.workUntil(() => osIn(world)?.state === 'paused')
     const [agent, next] = atLeast(1, world.boots)
     const server = actorOf(world, leaderOf(world).id)
-    const slot = defined(world.slots.get(server))
-    slot.facts = { ...slot.facts, failedCheck: 'a check fails', isReversible: true }
-    world.tell(server, { kind: 'os', facts: slot.facts })
+    reportSlots(world, server, { failedCheck: 'a check fails', isReversible: true })
     world.pass(3_000)
     expect(steer(world, 'rollback')).toBe('ok')
     world.workUntil(() => osIn(world)?.under.length === 1)
@@ -211,14 +210,13 @@ describe.for(['server', 'agent'] as const)(
 
 describe('a lost canary that returns healthy after the rollout halted', () => {
   test('lets the other machines upgrade after a single resume', async () => {
-    const world = await slotted({ count: 5 })
-    upgrade(world, leaderOf(world), 'good-1', { canary: 1 })
+    const world = await upgrading({ count: 5 }, { canary: 1 })
     world.workUntil(() => world.boots.length === 1)
     const canary = actorOf(world, world.boots[0]?.id)
     world.switchOff(canary)
     world.pass(LOST_MS)
     expect(osIn(world)?.state).toBe('halted')
-    back(world, canary)
+    powerOn(world, canary)
     world.workUntil(() => osIn(world)?.moved.length === 1)
     expect(steer(world, 'resume')).toBe('ok')
     world.workUntil(() => osIn(world)?.moved.length === 5)
@@ -227,14 +225,13 @@ describe('a lost canary that returns healthy after the rollout halted', () => {
 
 describe('the last machine of a halted OS rollout', () => {
   test('completes the rollout without a resume when it returns healthy', async () => {
-    const world = await slotted({ count: 5 })
-    upgrade(world, leaderOf(world), 'good-1')
+    const world = await upgrading({ count: 5 })
     world.workUntil(() => world.boots.length === 5)
     const last = actorOf(world, osIn(world)?.under[0]?.node)
     world.switchOff(last)
     world.pass(LOST_MS)
     expect(osIn(world)?.state).toBe('halted')
-    back(world, last)
+    powerOn(world, last)
     world.workUntil(() => osIn(world)?.moved.length === 5)
     expect(statusIn(world, leaderOf(world))).toMatchObject({ rollout: { state: 'done' }, problems: [] })
   })
@@ -242,8 +239,7 @@ describe('the last machine of a halted OS rollout', () => {
 
 describe('removing the lost last machine of a halted OS rollout', () => {
   test('completes the rollout', async () => {
-    const world = await slotted({ count: 5 })
-    upgrade(world, leaderOf(world), 'good-1')
+    const world = await upgrading({ count: 5 })
     world.workUntil(() => world.boots.length === 5)
     const last = actorOf(world, osIn(world)?.under[0]?.node)
     world.switchOff(last)
@@ -282,8 +278,7 @@ describe('in an OS rollout, a server without A/B slots', () => {
 
 describe('agents that upgrade in parallel', () => {
   test('let a waiting guarded command run before the next agent starts', async () => {
-    const world = await slotted({ count: 9, cluster: { servers: 3 } })
-    upgrade(world, leaderOf(world), 'good-1', { maxUnavailable: 2 })
+    const world = await upgrading({ count: 9, cluster: { servers: 3 } }, { maxUnavailable: 2 })
     world.workUntil(() => osIn(world)?.under.length === 2)
     const server = defined(followersOf(world)[0])
     const guarded = { verb: 'act-run', node: server.id, acceptDowntime: false } as const
@@ -292,8 +287,7 @@ describe('agents that upgrade in parallel', () => {
   })
 
   test('are shown on every machine as waiting for a queued guarded command', async () => {
-    const world = await slotted({ count: 9, cluster: { servers: 3 } })
-    upgrade(world, leaderOf(world), 'good-1', { maxUnavailable: 2 })
+    const world = await upgrading({ count: 9, cluster: { servers: 3 } }, { maxUnavailable: 2 })
     world.workUntil(() => osIn(world)?.under.length === 2)
     const [server] = atLeast(1, followersOf(world))
     const leader = leaderOf(world)
@@ -326,8 +320,7 @@ describe('an agent with a long-running rollout step', () => {
 
 describe.for(['server', 'agent'] as const)('a machine (%s) that is lost during its rollout step', (role) => {
   test('gets its full deadline again after a resume, however long the rollout was halted', async () => {
-    const world = await slotted({ count: 5 })
-    upgrade(world, leaderOf(world), 'good-1')
+    const world = await upgrading({ count: 5 })
     const turn = () => (role === 'server' ? planIn(leaderOf(world)).plan.act : osIn(world)?.under[0])
     world.workUntil(() => turn() != null)
     const lost = actorOf(world, turn()?.node)
@@ -340,15 +333,14 @@ describe.for(['server', 'agent'] as const)('a machine (%s) that is lost during i
     world.pass(2 * 60_000)
     expect(osIn(world)).toMatchObject({ state: 'halted', reason: expect.stringMatching(/silent for 30 min/) })
     expect(steer(world, 'resume')).toBe('ok')
-    back(world, lost)
+    powerOn(world, lost)
     world.workUntil(() => osIn(world)?.moved.length === 5)
   })
 })
 
 describe('a rollout that is left with too few servers', () => {
   test('reports that, and continues once an operator accepts downtime', async () => {
-    const world = await slotted({ count: 3 })
-    upgrade(world, leaderOf(world), 'good-1', { canary: 1 })
+    const world = await upgrading({ count: 3 }, { canary: 1 })
     world.workUntil(() => osIn(world)?.state === 'paused')
     const leader = leaderOf(world)
     const gone = defined(world.actors.find((actor) => actor !== leader && !world.boots.includes(actor)))

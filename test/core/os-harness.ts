@@ -4,7 +4,7 @@ import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { isRefusal } from '../../src/core/plan/changes/refusal.ts'
 import { type SteeringCommand, steer } from '../../src/core/plan/changes/steer.ts'
 import type { CommandAnswer } from '../../src/core/plan/commands.ts'
-import { type Command } from '../../src/core/plan/commands.ts'
+import type { Command } from '../../src/core/plan/commands.ts'
 import {
   DEFAULT_POLICY,
   type OsFacts,
@@ -15,7 +15,15 @@ import {
 } from '../../src/core/plan/os.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import { defined } from '../defined.ts'
-import { type Actor, formed, planIn, sendCommand, type TestWorld, type WorldOptions } from './harness.ts'
+import {
+  type Actor,
+  formed,
+  leaderOf,
+  planIn,
+  sendCommand,
+  type TestWorld,
+  type WorldOptions,
+} from './harness.ts'
 import { work as workK3s } from './k3s-harness.ts'
 
 export const OLD = 'good-0'
@@ -289,4 +297,43 @@ export function reportSlots(world: SlotWorld, actor: Actor, changes: Partial<OsF
   const slot = defined(world.slots.get(actor))
   slot.facts = { ...slot.facts, ...changes }
   world.tell(actor, { kind: 'os', facts: slot.facts })
+}
+
+export const serversIn = (world: TestWorld): Actor[] =>
+  world.actors.filter(({ id }) => planIn(leaderOf(world)).plan.voters.includes(id))
+
+export const agentsIn = (world: TestWorld): Actor[] =>
+  world.actors.filter((actor) => !serversIn(world).includes(actor))
+
+export const osIn = (world: SlotWorld) => planIn(leaderOf(world)).plan.os
+
+export const bootedBy = (world: SlotWorld, actor: Actor): string | null | undefined =>
+  world.slots.get(actor)?.facts.booted.digest
+
+export const isOver = (world: SlotWorld): boolean => {
+  const leader = world.actors.find(({ isOn, state }) => isOn && state.replication.leadership !== null)
+  if (leader === undefined) return false
+  const { plan } = planIn(leader)
+  return plan.os !== null && plan.members.every(({ id }) => plan.os?.moved.includes(id))
+}
+
+/** Forms a cluster, and starts an upgrade to the image good-1. */
+export async function upgrading(options: WorldOptions, policy?: Partial<RolloutPolicy>): Promise<SlotWorld> {
+  const world = await slotted(options)
+  upgrade(world, leaderOf(world), 'good-1', policy)
+  return world
+}
+
+/** Returns three servers, one of which has just started a trial boot. */
+export async function inTrialBoot(
+  policy?: Partial<RolloutPolicy>,
+): Promise<{ world: SlotWorld; server: Actor }> {
+  const world = await upgrading({ count: 3 }, policy)
+  world.workUntil(() => world.boots.length === 1)
+  return { world, server: defined(world.boots[0]) }
+}
+
+export function powerOn(world: SlotWorld, actor: Actor): void {
+  world.switchOn(actor)
+  reportSlots(world, actor, {})
 }

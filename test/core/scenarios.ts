@@ -5,7 +5,7 @@ import { DEFAULT_POLICY } from '../../src/core/plan/os.ts'
 export interface TranscriptScenario {
   readonly name: string
   readonly about: string
-  /** The transcript omits its first lines for as long as they equal those of this scenario, apart from hashes. */
+  /** The transcript omits its first lines if this other scenario has them in the same order, apart from hashes. */
   readonly startsLike?: string
   readonly scenario: Scenario
 }
@@ -35,6 +35,7 @@ export const scenarios: readonly TranscriptScenario[] = [
   },
   {
     name: 'the-leader-dies',
+    startsLike: 'an-upgrade-completes',
     about:
       'Three servers and an agent. The leader loses power; the two that are left elect another of them, and the' +
       '\nold leader comes back as itself and follows.',
@@ -72,7 +73,7 @@ export const scenarios: readonly TranscriptScenario[] = [
   },
   {
     name: 'a-dead-server-is-replaced',
-    startsLike: 'the-leader-dies',
+    startsLike: 'an-upgrade-completes',
     about:
       'Three servers and an agent that may serve. One server dies for good; after its grace it is taken out of the' +
       '\nvoters and of the plan, and the agent takes its place.',
@@ -105,7 +106,7 @@ export const scenarios: readonly TranscriptScenario[] = [
   },
   {
     name: 'a-revoked-node-stays-out',
-    startsLike: 'the-leader-dies',
+    startsLike: 'an-upgrade-completes',
     about:
       'Three servers and an agent. An operator revokes one server on another: it is out at once, then votes no more, and' +
       '\nthe agent takes its place. With a new disk and a new key it comes back, and waits for approval.',

@@ -12,16 +12,20 @@ async function transcriptOf(scenario: Scenario): Promise<string[]> {
   return lines
 }
 
-const withoutHashes = (line = ''): string => line.replace(/\b[\da-f]{8}\b/g, '')
+const withoutHashes = (line: string): string => line.replace(/\b[\da-f]{8}\b/g, '')
 
 describe('the protocol’s messages match the golden transcript', () => {
   test.each(scenarios)('in the scenario $name', async ({ name, about, startsLike, scenario }) => {
     const lines = await transcriptOf(scenario)
     const base = scenarios.find((other) => other.name === startsLike)
     if (base !== undefined) {
-      const known = await transcriptOf(base.scenario)
-      const count = lines.findIndex((line, at) => withoutHashes(line) !== withoutHashes(known[at]))
-      lines.splice(0, count, `(The first ${count} lines are those of ${base.name}.txt.)`)
+      const known = (await transcriptOf(base.scenario)).map(withoutHashes)
+      let next = 0
+      const count = lines.findIndex((line) => {
+        next = known.indexOf(withoutHashes(line), next) + 1
+        return next === 0
+      })
+      lines.splice(0, count, `(The first ${count} lines are also in ${base.name}.txt.)`)
     }
     await expect(`${about}\n\n${lines.join('\n')}\n`).toMatchFileSnapshot(`../transcripts/${name}.txt`)
   })

@@ -1,5 +1,5 @@
 import { mkdirSync, readFileSync, rmSync, statSync } from 'node:fs'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { beforeEach, describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
 import { applyCloudConfig } from '../../../src/config/machine/at-boot.ts'
 import {
@@ -10,7 +10,7 @@ import {
   undoCarried,
 } from '../../../src/config/machine/carried.ts'
 import { cloudInitOf } from '../../../src/config/machine/one-machine.ts'
-import { type Files, makeFiles, TOKEN } from '../config-files.ts'
+import { type Files, TOKEN, testFiles } from '../config-files.ts'
 import { BOND_AND_WIFI, HEAD, SSH_KEY, THREE_MACHINES } from './examples.ts'
 
 const NETPLAN = 'run/netplan/50-cloud-config.yaml'
@@ -19,13 +19,12 @@ const COPY = 'run/muster-cloud-config/cloud-config.yaml'
 
 let files: Files
 beforeEach(() => {
-  files = makeFiles()
+  files = testFiles()
   files.write('etc/machine-id', '3f2a0000000000000000000000000000\n')
   for (const name of ['etc/hostname', 'usr/local/etc/hostname']) files.write(name, 'node-3f2a\n')
   files.write('etc/passwd', 'root:x:0:0::/root:/bin/sh\n')
   mkdirSync(files.path('home'))
 })
-afterEach(() => files.remove())
 
 function boot(text: string | null, address = '52:54:00:00:00:02', isKnown = false, takesLastNetwork = false) {
   if (text === null) rmSync(files.path('oem'), { recursive: true, force: true })

@@ -9,8 +9,8 @@ import {
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
 import { nameOf } from '../../../src/core/plan/plan.ts'
 import { defined } from '../../defined.ts'
-import { type Actor, amend, leaderOf, planIn, sent, statusIn } from '../harness.ts'
-import { osOrderOf, type SlotWorld, slotted, upgrade } from '../os-harness.ts'
+import { type Actor, amend, planIn, sent, statusIn } from '../harness.ts'
+import { inTrialBoot, osOrderOf, type SlotWorld } from '../os-harness.ts'
 
 const DEADLINE_MS = 60_000
 
@@ -39,10 +39,7 @@ function sees(world: SlotWorld, actor: Actor, seen: Seen): void {
 
 /** One of three servers has just started a trial boot of an image that breaks its network. */
 async function cutOff(seen: Seen = {}): Promise<{ world: SlotWorld; server: Actor }> {
-  const world = await slotted({ count: 3 })
-  upgrade(world, leaderOf(world), 'good-1', { healthDeadlineMs: DEADLINE_MS })
-  world.workUntil(() => world.boots.length === 1)
-  const server = defined(world.boots[0])
+  const { world, server } = await inTrialBoot({ healthDeadlineMs: DEADLINE_MS })
   world.isolate(server)
   const { settings, datastore, voters } = planIn(server).plan
   amend(server, {

@@ -4,9 +4,9 @@ import { PERMIT_RETRY_MS, PERMIT_ROUND_MS, REBOOT_PERMIT_MS } from '../../../src
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
 import { atLeast, defined } from '../../defined.ts'
-import { type Actor, amend, createWorld, leaderOf, logged, planIn, sent, type TestWorld } from '../harness.ts'
+import { type Actor, amend, createWorld, logged, planIn, sent, type TestWorld } from '../harness.ts'
 import { agentsOf, factsOf, running, serversOf } from '../k3s-harness.ts'
-import { osOrderOf, slotted, upgrade } from '../os-harness.ts'
+import { osOrderOf, upgrading } from '../os-harness.ts'
 
 /** One server holds the lock to initialise the datastore. Permits are dropped unless the test delivers them. */
 async function asking(
@@ -229,8 +229,7 @@ describe('a server that is asked to permit a disruptive operation', () => {
 })
 
 test('a server that fails to reboot needs the other servers’ renewed permission before it tries again', async () => {
-  const world = await slotted({ count: 3 })
-  upgrade(world, leaderOf(world), 'good-1')
+  const world = await upgrading({ count: 3 })
   for (const actor of world.actors) world.deaf.add(actor)
   const told = () => world.actors.find((actor) => osOrderOf(actor)?.step.kind === 'reboot')
   world.workUntil(() => told() !== undefined)

@@ -3,12 +3,11 @@ import { expect, test } from 'vitest'
 import { millis } from '../../../src/core/base/ids.ts'
 import { LEADER_QUORUM_MS, OS_STEADY_MS } from '../../../src/core/base/timing.ts'
 import { osPhase } from '../../../src/core/os/os-phase.ts'
-import { leaderOf, planIn } from '../harness.ts'
-import { slotted, upgrade } from '../os-harness.ts'
+import { planIn } from '../harness.ts'
+import { upgrading } from '../os-harness.ts'
 
 test('a trial boot is confirmed only after contact with a leader that has had a quorum since the boot', async () => {
-  const world = await slotted({ count: 3 })
-  upgrade(world, leaderOf(world), 'good-1')
+  const world = await upgrading({ count: 3 })
   const onTrial = () =>
     world.actors.find(({ state }) => state.os.facts?.trial != null && state.os.wellSince !== null)
   world.workUntil(() => onTrial() !== undefined)

@@ -6,7 +6,7 @@ import { osOrder } from '../../../src/core/os/os-rollout-step.ts'
 import type { OsFacts } from '../../../src/core/plan/os.ts'
 import { defined } from '../../defined.ts'
 import { type Actor, amend, leaderOf, planIn } from '../harness.ts'
-import { command, osOrderOf, type SlotWorld, slotted, upgrade } from '../os-harness.ts'
+import { command, osOrderOf, type SlotWorld, slotted, upgrade, upgrading } from '../os-harness.ts'
 
 const slotOf = (world: SlotWorld, actor: Actor) => defined(world.slots.get(actor))
 
@@ -14,8 +14,7 @@ const factsOf = (world: SlotWorld, actor: Actor): OsFacts => slotOf(world, actor
 
 /** One of three servers is drained and has armed the trial boot, but gets no permits to reboot. */
 async function armed(): Promise<{ world: SlotWorld; server: Actor }> {
-  const world = await slotted({ count: 3 })
-  upgrade(world, leaderOf(world), 'good-1')
+  const world = await upgrading({ count: 3 })
   const find = () => world.actors.find((actor) => factsOf(world, actor).armed !== null)
   world.workUntil(() => {
     if (find() !== undefined) world.drop = (_from, _to, { kind }) => kind === 'permit'

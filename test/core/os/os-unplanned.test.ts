@@ -2,15 +2,14 @@ import { describe, expect, test } from 'vitest'
 import { OS_STEADY_MS } from '../../../src/core/base/timing.ts'
 import { osProblems } from '../../../src/core/os/os-problems.ts'
 import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
-import { type Actor, leaderOf } from '../harness.ts'
-import { osOrderOf, reportSlots, type SlotWorld, slotted, upgrade } from '../os-harness.ts'
+import type { Actor } from '../harness.ts'
+import { osOrderOf, reportSlots, type SlotWorld, slotted, upgrading } from '../os-harness.ts'
 
 const stepOf = (server: Actor) => osOrderOf(server)?.step
 
 describe('a server that is blocked because its new OS image changed the machine ID', () => {
   async function blocked(): Promise<{ world: SlotWorld; server: Actor }> {
-    const world = await slotted({ count: 3 })
-    upgrade(world, leaderOf(world), 'good-1')
+    const world = await upgrading({ count: 3 })
     world.workUntil(() => world.boots.length === 1)
     const [server] = world.boots
     if (server === undefined) throw new Error('nobody booted')

@@ -3,17 +3,15 @@ import { ISOLATED_MS } from '../../../src/core/base/timing.ts'
 import { rollbackWhileDiskFull } from '../../../src/core/os/rollback-while-disk-full.ts'
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
 import { defined } from '../../defined.ts'
-import { type Actor, amend, leaderOf, planIn } from '../harness.ts'
-import { type SlotWorld, slotted, upgrade } from '../os-harness.ts'
+import { type Actor, amend, planIn } from '../harness.ts'
+import type { SlotWorld } from '../os-harness.ts'
+import { inTrialBoot } from '../os-harness.ts'
 
 const DEADLINE_MS = 60_000
 
 /** One of three servers has just started a trial boot. */
 async function onTrial(): Promise<{ world: SlotWorld; server: Actor }> {
-  const world = await slotted({ count: 3 })
-  upgrade(world, leaderOf(world), 'good-1', { healthDeadlineMs: DEADLINE_MS })
-  world.workUntil(() => world.boots.length === 1)
-  const server = defined(world.boots[0])
+  const { world, server } = await inTrialBoot({ healthDeadlineMs: DEADLINE_MS })
   const { settings, datastore, voters } = planIn(server).plan
   amend(server, {
     settings: { ...settings, distribution: 'etcd' },

@@ -2,41 +2,31 @@ import { describe, expect, test } from 'vitest'
 import { DECLINE_MS, OS_ROLLOUT_STEP_MS, UPGRADE_ERROR_MS } from '../../../src/core/base/timing.ts'
 import { DEFAULT_POLICY, type RolloutPolicy } from '../../../src/core/plan/os.ts'
 import { atLeast, defined } from '../../defined.ts'
-import { type Actor, followersOf, leaderOf, planIn, statusIn, type TestWorld } from '../harness.ts'
+import { type Actor, followersOf, leaderOf, planIn, statusIn } from '../harness.ts'
 import { orderOf } from '../k3s-harness.ts'
 import {
+  agentsIn,
   answerTo,
+  bootedBy,
   command,
   go,
+  isOver,
+  osIn,
   osOrderOf,
+  powerOn,
+  reportSlots,
   type SlotWorld,
+  serversIn,
   slotted,
   slottedK3s,
   target,
   upgrade,
+  upgrading,
 } from '../os-harness.ts'
-
-const serversIn = (world: TestWorld): Actor[] =>
-  world.actors.filter(({ id }) => planIn(leaderOf(world)).plan.voters.includes(id))
-const agentsIn = (world: TestWorld): Actor[] =>
-  world.actors.filter((actor) => !serversIn(world).includes(actor))
-const osIn = (world: SlotWorld) => planIn(leaderOf(world)).plan.os
-const bootedBy = (world: SlotWorld, actor: Actor): string | null | undefined =>
-  world.slots.get(actor)?.facts.booted.digest
-const isOver = (world: SlotWorld): boolean => {
-  const leader = world.actors.find(({ isOn, state }) => isOn && state.replication.leadership !== null)
-  if (leader === undefined) return false
-  const { plan } = planIn(leader)
-  return plan.os !== null && plan.members.every(({ id }) => plan.os?.moved.includes(id))
-}
-
-async function five(): Promise<SlotWorld> {
-  return await slotted({ count: 5 })
-}
 
 describe('an OS upgrade of five machines', () => {
   test('upgrades the servers one at a time with the leader last, and then the agents', async () => {
-    const world = await five()
+    const world = await slotted({ count: 5 })
     const first = leaderOf(world)
     expect(upgrade(world, first, 'good-1')).toBe('ok')
     world.workUntil(() => isOver(world))
@@ -56,11 +46,9 @@ describe('an OS upgrade of five machines', () => {
   })
 
   test('skips a machine that already runs the image', async () => {
-    const world = await five()
+    const world = await slotted({ count: 5 })
     const [agent] = atLeast(1, agentsIn(world))
-    const slot = defined(agent === undefined ? undefined : world.slots.get(agent))
-    slot.facts = { ...slot.facts, booted: { slot: 'active', digest: 'good-1', version: 'good-1' } }
-    world.tell(agent, { kind: 'os', facts: slot.facts })
+    reportSlots(world, agent, { booted: { slot: 'active', digest: 'good-1', version: 'good-1' } })
     world.pass(5_000)
     upgrade(world, leaderOf(world), 'good-1')
     world.workUntil(() => isOver(world))
@@ -69,7 +57,7 @@ describe('an OS upgrade of five machines', () => {
   })
 
   test('is not required for the status to report unreadable slots', async () => {
-    const world = await five()
+    const world = await slotted({ count: 5 })
     const actor = world.actor(0)
     const slot = defined(world.slots.get(actor))
     world.tell(actor, { kind: 'os', facts: { ...slot.facts, problem: 'the disk is not there' } })
@@ -78,8 +66,7 @@ describe('an OS upgrade of five machines', () => {
   })
 
   test('shows each machine’s progress, and what it waits for, in the status', async () => {
-    const world = await five()
-    upgrade(world, leaderOf(world), 'good-1')
+    const world = await upgrading({ count: 5 })
     const agent = defined(agentsIn(world)[0])
     const waits = new Set<string>()
     world.workUntil(() => {
@@ -105,7 +92,7 @@ describe('an OS upgrade of five machines', () => {
   })
 
   test('halts at the first machine that falls back, and says why', async () => {
-    const world = await five()
+    const world = await slotted({ count: 5 })
     world.bad.set('panics-1', 'it died')
     upgrade(world, leaderOf(world), 'panics-1')
     world.workUntil(() => osIn(world)?.state === 'halted')
@@ -125,7 +112,7 @@ describe('an OS upgrade of five machines', () => {
   })
 
   test('halts without a reboot if a drain fails, names the pod, and continues after a resume', async () => {
-    const world = await five()
+    const world = await slotted({ count: 5 })
     for (const actor of world.actors) world.stays.set(actor, 'did not go down: default/web did not leave')
     upgrade(world, leaderOf(world), 'good-1')
     world.workUntil(() => osIn(world)?.state === 'halted')
@@ -142,7 +129,7 @@ describe('an OS upgrade of five machines', () => {
   })
 
   test('reboots a machine into its old image, with a majority’s permission, if it misses the health deadline', async () => {
-    const world = await five()
+    const world = await slotted({ count: 5 })
     upgrade(world, leaderOf(world), 'sick-1', { healthDeadlineMs: 60_000 })
     world.workUntil(() => world.boots.length === 1)
     const unhealthy = defined(world.boots[0])
@@ -163,8 +150,7 @@ describe('an OS upgrade of five machines', () => {
   })
 
   test('picks agents as canaries, and pauses after them until an operator resumes', async () => {
-    const world = await five()
-    upgrade(world, leaderOf(world), 'good-1', { canary: 1 })
+    const world = await upgrading({ count: 5 }, { canary: 1 })
     world.workUntil(() => osIn(world)?.state === 'paused')
     expect(agentsIn(world).map(({ name }) => name)).toContain(world.boots[0]?.name)
     world.pass(60_000)
@@ -176,8 +162,7 @@ describe('an OS upgrade of five machines', () => {
   })
 
   test('picks an agent as the canary even if a server downloads the image first', async () => {
-    const world = await five()
-    upgrade(world, leaderOf(world), 'good-1', { canary: 1 })
+    const world = await upgrading({ count: 5 }, { canary: 1 })
     for (const server of serversIn(world)) {
       const slot = world.slots.get(server)
       if (slot !== undefined) world.tell(server, { kind: 'os', facts: { ...slot.facts, staged: 1 } })
@@ -193,8 +178,7 @@ describe('an OS upgrade of five machines', () => {
   })
 
   test('continues where it left off after the leader crashes', async () => {
-    const world = await five()
-    upgrade(world, leaderOf(world), 'good-1')
+    const world = await upgrading({ count: 5 })
     world.workUntil(() => world.boots.length === 1)
     const dead = leaderOf(world)
     expect(planIn(dead).plan.act).not.toBeNull()
@@ -210,14 +194,12 @@ describe('an OS upgrade of five machines', () => {
     expect(world.boots.filter((actor) => serversIn(world).includes(actor)).map(({ name }) => name)).toEqual([
       server?.name,
     ])
-    world.switchOn(dead)
-    const facts = world.slots.get(dead)?.facts
-    if (facts !== undefined) world.tell(dead, { kind: 'os', facts })
+    powerOn(world, dead)
     world.workUntil(() => isOver(world))
   })
 
   test('has a healthy server release the disruption lock if the others do not permit its reboot, and retries later', async () => {
-    const world = await five()
+    const world = await slotted({ count: 5 })
     world.drop = (_from, _to, message) => message.kind === 'permit'
     upgrade(world, leaderOf(world), 'good-1')
     world.workUntil(() => planIn(leaderOf(world)).plan.act !== null)
@@ -234,7 +216,7 @@ describe('an OS upgrade of five machines', () => {
   })
 
   test('never reboots a server under a disruption lock that it has declined, even after a daemon restart', async () => {
-    const world = await five()
+    const world = await slotted({ count: 5 })
     const isTold = ({ id }: Actor): boolean => planIn(leaderOf(world)).plan.act?.node === id
     world.drop = (from, _to, message) =>
       message.kind === 'permit' || (isTold(from) && message.kind === 'beat')
@@ -245,9 +227,7 @@ describe('an OS upgrade of five machines', () => {
     world.until(() => holder.disk?.declined?.attempt === attempt)
     world.switchOff(holder)
     world.drop = (from, _to, message) => isTold(from) && message.kind === 'beat'
-    world.switchOn(holder)
-    const facts = world.slots.get(holder)?.facts
-    if (facts !== undefined) world.tell(holder, { kind: 'os', facts })
+    powerOn(world, holder)
     const before = holder.outbox.length
     world.pass(DECLINE_MS)
     world.work()
@@ -258,20 +238,18 @@ describe('an OS upgrade of five machines', () => {
   })
 
   test('upgrades a machine that was powered off once it returns', async () => {
-    const world = await five()
+    const world = await slotted({ count: 5 })
     const [, late] = atLeast(2, agentsIn(world))
     world.switchOff(late)
     upgrade(world, leaderOf(world), 'good-1')
     world.workUntil(() => osIn(world)?.moved.length === 4)
-    world.switchOn(late)
-    const facts = world.slots.get(late)?.facts
-    if (facts !== undefined) world.tell(late, { kind: 'os', facts })
+    powerOn(world, late)
     world.workUntil(() => isOver(world))
     expect(bootedBy(world, late)).toBe('good-1')
   })
 
   test('skips a machine without A/B slots, but waits for one that has not reported its slots yet', async () => {
-    const world = await five()
+    const world = await slotted({ count: 5 })
     const [without, agent] = atLeast(2, agentsIn(world))
     world.tell(without, { kind: 'os', facts: null })
     upgrade(world, leaderOf(world), 'good-1')
@@ -305,16 +283,14 @@ describe('an OS upgrade of five machines', () => {
   })
 
   test('starts staging the image on all machines before any reboots', async () => {
-    const world = await five()
-    upgrade(world, leaderOf(world), 'good-1')
+    const world = await upgrading({ count: 5 })
     const first = defined(world.actors[0])
     for (const actor of world.actors) expect(osOrderOf(actor)?.step).toEqual({ kind: 'stage' })
     expect(planIn(first).plan.act).toBeNull()
   })
 
   test('halts if the lock holder is lost, and keeps the disruption lock until an operator breaks it', async () => {
-    const world = await five()
-    upgrade(world, leaderOf(world), 'good-1')
+    const world = await upgrading({ count: 5 })
     world.workUntil(() => planIn(leaderOf(world)).plan.act !== null)
     const { act } = planIn(leaderOf(world)).plan
     const holder = world.actors.find(({ id }) => id === act?.node)
@@ -331,7 +307,7 @@ describe('an OS upgrade of five machines', () => {
   test.for(['server', 'agent'] as const)(
     'halts with the reason if a machine (%s) cannot set up its trial boot, without ending its step',
     async (role) => {
-      const world = await five()
+      const world = await slotted({ count: 5 })
       const reason = 'the trial cannot be armed: no room for grubenv'
       const failing = (role === 'server' ? serversIn : agentsIn)(world)
       for (const actor of failing) world.failing.set(actor, reason)
@@ -362,10 +338,10 @@ describe('an OS upgrade of five machines', () => {
   )
 
   test('halts before any reboot if a machine cannot stage the image', async () => {
-    const world = await five()
+    const world = await slotted({ count: 5 })
     upgrade(world, leaderOf(world), 'missing-1')
     const [, other] = atLeast(2, world.actors)
-    const facts = defined(other === undefined ? undefined : world.slots.get(other)?.facts)
+    const facts = defined(world.slots.get(other)?.facts)
     world.tell(other, { kind: 'os', facts: { ...facts, problem: 'no room' } })
     world.pass(90_000)
     expect(osIn(world)).toMatchObject({ state: 'halted', reason: expect.stringMatching(/no room/) })
@@ -385,7 +361,7 @@ describe('a dry run on the leader', () => {
   }
 
   test('reports what an upgrade would wait for', async () => {
-    const world = await five()
+    const world = await slotted({ count: 5 })
     expect(ask(world)).toMatchObject({ ok: true, message: 'nothing stands in the way of the upgrade' })
     const agent = defined(agentsIn(world)[0])
     world.tell(agent, { kind: 'os', facts: null })
@@ -399,7 +375,7 @@ describe('a dry run on the leader', () => {
   })
 
   test('validates a settings change without applying it', async () => {
-    const world = await five()
+    const world = await slotted({ count: 5 })
     const { index } = planIn(leaderOf(world))
     const change = (maxNodes: number, more = {}) =>
       answerTo(world, leaderOf(world), {
@@ -418,7 +394,7 @@ describe('a dry run on the leader', () => {
     const one = await slotted({ count: 1 })
     expect(ask(one)).toMatchObject({ ok: false, message: expect.stringMatching(/accept the downtime/) })
     expect(ask(one, { acceptDowntime: true }).ok).toBe(true)
-    const world = await five()
+    const world = await slotted({ count: 5 })
     expect(ask(world, { snapshot: true }).message).toMatch(/cannot take a snapshot/)
     upgrade(world, leaderOf(world), 'good-2')
     world.workUntil(() => planIn(leaderOf(world)).plan.act !== null)
@@ -491,7 +467,7 @@ describe('the datastore snapshot before an OS upgrade', () => {
   })
 
   test('is refused if the cluster cannot take snapshots', async () => {
-    const world = await five()
+    const world = await slotted({ count: 5 })
     expect(upgrade(world, leaderOf(world), 'good-1', { snapshot: true })).toMatch(/cannot take a snapshot/)
   })
 })

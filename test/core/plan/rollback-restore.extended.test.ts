@@ -3,16 +3,15 @@ import { commandLockError } from '../../../src/core/guarded-commands/queue.ts'
 import { endRemoval } from '../../../src/core/plan/changes/membership.ts'
 import { type NextPlan, nameOf, type Plan } from '../../../src/core/plan/plan.ts'
 import { isDistributionHeldBack } from '../../../src/core/plan/rollback-restore.ts'
-import { atLeast, defined } from '../../defined.ts'
+import { defined } from '../../defined.ts'
 import { copyOf } from '../detached-node.ts'
 import { type Actor, leaderOf, planIn, statusIn } from '../harness.ts'
 import { orderOf } from '../k3s-harness.ts'
-import { command, go, OLD, type SlotWorld, slottedK3s, steered, upgrade } from '../os-harness.ts'
+import { command, go, OLD, osIn, type SlotWorld, slottedK3s, steered, upgrade } from '../os-harness.ts'
 
 const NEW = 'good-1'
 
 const bootedBy = (world: SlotWorld, actor: Actor) => world.slots.get(actor)?.facts.booted.digest
-const osIn = (world: SlotWorld) => planIn(leaderOf(world)).plan.os
 const datastoreIn = (world: SlotWorld) => planIn(leaderOf(world)).plan.datastore
 const serversIn = (world: SlotWorld): Actor[] =>
   world.actors.filter(({ id }) => planIn(leaderOf(world)).plan.voters.includes(id))
@@ -220,11 +219,8 @@ describe('an OS rollback with a datastore restore', () => {
 
   test('is refused if a server has no previous image', async () => {
     const { world, holder } = await upgraded()
-    const [stuck] = atLeast(
-      1,
-      serversIn(world).filter((actor) => actor !== holder),
-    )
-    const slot = defined(stuck === undefined ? undefined : world.slots.get(stuck))
+    const stuck = defined(serversIn(world).find((actor) => actor !== holder))
+    const slot = defined(world.slots.get(stuck))
     world.tell(stuck, { kind: 'os', facts: { ...slot.facts, isReversible: false } })
     world.pass(5_000)
     expect(back(world)).toMatch(

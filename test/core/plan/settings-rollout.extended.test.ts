@@ -441,10 +441,7 @@ describe('a k3s settings rollout', () => {
 
   test('is blocked by an unreachable server, but continues past an unreachable agent', async () => {
     const world = await running({ count: 5 })
-    const [away] = atLeast(
-      1,
-      serversOf(world).filter((server) => server !== leaderOf(world)),
-    )
+    const away = defined(serversOf(world).find((server) => server !== leaderOf(world)))
     const [gone] = atLeast(1, agentsOf(world))
     world.switchOff(away)
     world.switchOff(gone)

@@ -4,11 +4,7 @@ import { DECLINE_MS, OS_STEADY_MS } from '../../../src/core/base/timing.ts'
 import { osOrder } from '../../../src/core/os/os-rollout-step.ts'
 import { defined } from '../../defined.ts'
 import { type Actor, amend, leaderOf, planIn } from '../harness.ts'
-import { OLD, osOrderOf, reportSlots, type SlotWorld, slotted, upgrade } from '../os-harness.ts'
-
-const reportFromHost = (world: SlotWorld, actor: Actor, changes: object): void => {
-  reportSlots(world, actor, { ...changes })
-}
+import { OLD, osOrderOf, reportSlots, slotted, upgrade, upgrading } from '../os-harness.ts'
 
 test('an unhealthy server keeps the disruption lock while it waits for permission to reboot, because the OS upgrade may repair it', async () => {
   const world = await slotted({ count: 3 })
@@ -17,10 +13,10 @@ test('an unhealthy server keeps the disruption lock while it waits for permissio
   const holderNow = () => world.actors.find(({ id }) => planIn(leaderOf(world)).plan.act?.node === id)
   world.workUntil(() => holderNow() !== undefined)
   const holder = defined(holderNow())
-  reportFromHost(world, holder, { failedCheck: 'its own check fails' })
+  reportSlots(world, holder, { failedCheck: 'its own check fails' })
   world.pass(3 * DECLINE_MS)
   expect(holder.disk?.declined).toBeNull()
-  reportFromHost(world, holder, { failedCheck: null })
+  reportSlots(world, holder, { failedCheck: null })
   world.until(() => holder.disk?.declined !== null)
 })
 
@@ -59,7 +55,7 @@ test('a server rolls back an unhealthy OS image that it booted unplanned, even i
   const { plan } = planIn(server)
   const declined = { era: plan.era, attempt: plan.act?.attempt ?? 0 }
   server.state.durable = { ...server.state.durable, declined }
-  reportFromHost(world, server, { failedCheck: 'its own check fails' })
+  reportSlots(world, server, { failedCheck: 'its own check fails' })
   world.pass(healthDeadlineMs + OS_STEADY_MS)
   expect(osOrderOf(server)?.step.kind).toBe('rollback')
 })
@@ -70,19 +66,18 @@ test('a failing trial boot falls back even outside the maintenance window', asyn
   upgrade(world, leaderOf(world), 'good-1', { window: '02:00-05:00', healthDeadlineMs })
   world.workUntil(() => world.boots.length === 1)
   const server = defined(world.boots[0])
-  reportFromHost(world, server, { failedCheck: 'its own check fails', isOpen: false })
+  reportSlots(world, server, { failedCheck: 'its own check fails', isOpen: false })
   world.pass(healthDeadlineMs + OS_STEADY_MS)
   expect(osOrderOf(server)?.step.kind).toBe('rollback')
 })
 
 test('during an OS rollback, a machine that is recorded as rolled back but runs the rejected image does not mark it as good', async () => {
-  const world = await slotted({ count: 3 })
-  upgrade(world, leaderOf(world), 'good-1')
+  const world = await upgrading({ count: 3 })
   world.workUntil(() => planIn(leaderOf(world)).plan.os?.moved.length === 3)
   const server = world.actor(0)
   const { os } = planIn(server).plan
   if (os === null) throw new Error('no rollout')
-  reportFromHost(world, server, { trial: 99 })
+  reportSlots(world, server, { trial: 99 })
   server.state.os.wellSince = millis(0)
   const stepIn = (changes: Partial<typeof os>) => {
     amend(server, { os: { ...os, ...changes } })

@@ -1,21 +1,18 @@
 import { describe, expect, test } from 'vitest'
 import { atLeast, defined } from '../../defined.ts'
-import { type Actor, leaderOf, planIn, statusIn, type TestWorld } from '../harness.ts'
-import { command, type SlotWorld, slotted, upgrade } from '../os-harness.ts'
-
-const serversIn = (world: TestWorld): Actor[] =>
-  world.actors.filter(({ id }) => planIn(leaderOf(world)).plan.voters.includes(id))
-const agentsIn = (world: TestWorld): Actor[] =>
-  world.actors.filter((actor) => !serversIn(world).includes(actor))
-const osIn = (world: SlotWorld) => planIn(leaderOf(world)).plan.os
-const bootedBy = (world: SlotWorld, actor: Actor): string | null | undefined =>
-  world.slots.get(actor)?.facts.booted.digest
-const isOver = (world: SlotWorld): boolean => {
-  const leader = world.actors.find(({ isOn, state }) => isOn && state.replication.leadership !== null)
-  if (leader === undefined) return false
-  const { plan } = planIn(leader)
-  return plan.os !== null && plan.members.every(({ id }) => plan.os?.moved.includes(id))
-}
+import { leaderOf, statusIn } from '../harness.ts'
+import {
+  agentsIn,
+  bootedBy,
+  command,
+  isOver,
+  osIn,
+  reportSlots,
+  type SlotWorld,
+  serversIn,
+  slotted,
+  upgrade,
+} from '../os-harness.ts'
 
 const back = (world: SlotWorld): string =>
   command(world, leaderOf(world), { verb: 'rollout', to: 'rollback' })
@@ -54,13 +51,8 @@ describe('an OS rollback', () => {
     const world = await slotted({ count: 5 }, null)
     upgrade(world, leaderOf(world), 'good-1')
     world.workUntil(() => isOver(world))
-    const [stuck] = atLeast(
-      1,
-      serversIn(world).filter((actor) => actor !== leaderOf(world)),
-    )
-    const slot = defined(stuck === undefined ? undefined : world.slots.get(stuck))
-    slot.facts = { ...slot.facts, isReversible: false }
-    world.tell(stuck, { kind: 'os', facts: slot.facts })
+    const stuck = defined(serversIn(world).find((actor) => actor !== leaderOf(world)))
+    reportSlots(world, stuck, { isReversible: false })
     back(world)
     world.workUntil(() => osIn(world)?.state === 'halted')
     expect(world.actors.filter((actor) => bootedBy(world, actor) === 'good-1')).toEqual([stuck])

@@ -73,6 +73,18 @@ const rollout = (changes: Partial<StatusRollout>): StatusRollout => ({
   ...changes,
 })
 
+const unreachable = problem({
+  code: 'node.silent.rack-2',
+  severity: 'warning',
+  message: 'rack-2 is unreachable',
+})
+
+function watching(): Watcher {
+  const watcher = new Watcher()
+  watcher.look()
+  return watcher
+}
+
 describe('cluster events', () => {
   it('do not include history from before the first check, and are not repeated', () => {
     const watcher = new Watcher()
@@ -84,8 +96,7 @@ describe('cluster events', () => {
   })
 
   it('report each halt of a rollout with its reason, and the rollout’s completion', () => {
-    const watcher = new Watcher()
-    watcher.look()
+    const watcher = watching()
     watcher.enter('os-halt', 'rack-2 failed in its turn: the rollout is halted')
     watcher.change({ rollout: rollout({ state: 'halted', reason: 'its health check failed' }) })
     const [first, ...others] = watcher.look()
@@ -105,8 +116,7 @@ describe('cluster events', () => {
   })
 
   it('report a quorum loss that outlasts an election, and the quorum’s return', () => {
-    const watcher = new Watcher()
-    watcher.look()
+    const watcher = watching()
     const lost = { ...watcher.status.cluster, leader: null }
     watcher.change({ problems: [problem({})], cluster: lost })
     expect(watcher.events(QUORUM_PATIENCE_MS - 1)).toEqual([])
@@ -173,14 +183,8 @@ describe('cluster events', () => {
   })
 
   it('report a server that is unreachable for a minute, and its return', () => {
-    const watcher = new Watcher()
-    watcher.look()
+    const watcher = watching()
     const nodes = [node(0), node(1, { alive: false }), node(2)]
-    const unreachable = problem({
-      code: 'node.silent.rack-2',
-      severity: 'warning',
-      message: 'rack-2 is unreachable',
-    })
     watcher.change({ nodes, problems: [unreachable] })
     expect(watcher.events(UNREACHABLE_EVENT_DELAY_MS - 1)).toEqual([])
     expect(watcher.look(1)).toMatchObject([{ event: 'server.lost', message: 'rack-2 is unreachable' }])
@@ -195,14 +199,8 @@ describe('cluster events', () => {
   })
 
   it('report an unreachable agent with low urgency, and its return', () => {
-    const watcher = new Watcher()
-    watcher.look()
+    const watcher = watching()
     const agent = { role: 'agent', alive: false } as const
-    const unreachable = problem({
-      code: 'node.silent.rack-2',
-      severity: 'warning',
-      message: 'rack-2 is unreachable',
-    })
     watcher.change({ nodes: [node(0), node(1, agent), node(2)], problems: [unreachable] })
     const [alert, ...others] = watcher.look(UNREACHABLE_EVENT_DELAY_MS)
     expect(others).toEqual([])
@@ -217,15 +215,13 @@ describe('cluster events', () => {
     'backup.not-copied.s3://shop',
     ...['not-copied', 'not-off-site', 'damaged', 'shrunk'].map((kind) => `volume.${kind}.shop/till`),
   ])('report the backup warning %s', (code) => {
-    const watcher = new Watcher()
-    watcher.look()
+    const watcher = watching()
     watcher.change({ problems: [problem({ code, severity: 'warning' })] })
     expect(watcher.look(PROBLEM_PATIENCE_MS)).toMatchObject([{ event: 'problem.appeared' }])
   })
 
   it('combine many unreachable agents into one event, without hiding other events', () => {
-    const watcher = new Watcher()
-    watcher.look()
+    const watcher = watching()
     const agents = Array.from({ length: 200 }, (_, n) => node(n + 3, { role: 'agent', alive: false }))
     const problems = agents.map(({ name }) => problem({ code: `node.silent.${name}`, severity: 'warning' }))
     watcher.change({ nodes: [node(0), node(1), node(2), ...agents], problems })
@@ -242,13 +238,7 @@ describe('cluster events', () => {
   })
 
   it('report a machine that reboots in a rollout only if it stays down too long', () => {
-    const watcher = new Watcher()
-    watcher.look()
-    const unreachable = problem({
-      code: 'node.silent.rack-2',
-      severity: 'warning',
-      message: 'rack-2 is unreachable',
-    })
+    const watcher = watching()
     const act = { kind: 'reboot', node: 'rack-2', attempt: 4, ageMs: 0, by: null }
     for (const turn of [{ act }, { act: null, turns: [act] }]) {
       watcher.change({ nodes: [node(0), node(1, { alive: false })], problems: [unreachable], ...turn })
@@ -259,9 +249,7 @@ describe('cluster events', () => {
   })
 
   it('report that a lost server was replaced and has left, not that it is back', () => {
-    const watcher = new Watcher()
-    watcher.look()
-    const unreachable = problem({ code: 'node.silent.rack-2', severity: 'warning' })
+    const watcher = watching()
     watcher.change({ nodes: [node(0), node(1, { alive: false })], problems: [unreachable] })
     expect(watcher.events(UNREACHABLE_EVENT_DELAY_MS)).toEqual(['server.lost'])
     watcher.enter('replace-dead', 'rack-2 is dead: another node takes its place')
@@ -272,11 +260,9 @@ describe('cluster events', () => {
   })
 
   it('close the outage of a lost server that an operator removed, and report its replacement', () => {
-    const watcher = new Watcher()
-    watcher.look()
+    const watcher = watching()
     watcher.enter('promote', 'rack-3 is a server now')
     expect(watcher.events()).toEqual([])
-    const unreachable = problem({ code: 'node.silent.rack-2', severity: 'warning' })
     watcher.change({ nodes: [node(0), node(1, { alive: false })], problems: [unreachable] })
     const [lost] = watcher.look(UNREACHABLE_EVENT_DELAY_MS)
     watcher.enter('remove', 'rack-2 is leaving the cluster')
@@ -307,8 +293,7 @@ describe('cluster events', () => {
   })
 
   it('do not report a problem as resolved while an internal error hides it', () => {
-    const watcher = new Watcher()
-    watcher.look()
+    const watcher = watching()
     watcher.change({ problems: [problem({ code: 'datastore.no-space' })] })
     expect(watcher.events(PROBLEM_PATIENCE_MS)).toEqual(['problem.appeared'])
     watcher.change({ problems: [problem({ code: 'bug.status.problems.host', severity: 'warning' })] })
@@ -318,8 +303,7 @@ describe('cluster events', () => {
   })
 
   it('about a fatal problem on one machine are emitted only by that machine', () => {
-    const watcher = new Watcher()
-    watcher.look()
+    const watcher = watching()
     const cloned = problem({
       code: 'node.cloned',
       message: 'this disk is a copy',
@@ -351,8 +335,7 @@ it('a newly admitted machine emits no events for what happened before it joined'
 })
 
 it('a problem with a very long message still produces a storable event', () => {
-  const watcher = new Watcher()
-  watcher.look()
+  const watcher = watching()
   watcher.change({ problems: [problem({ message: 'x'.repeat(5_000), hint: 'y'.repeat(5_000) })] })
   expect(watcher.events(QUORUM_PATIENCE_MS)).toEqual(['quorum.lost'])
 })
@@ -407,8 +390,7 @@ it('a cluster-wide problem is one shared event, even if members notice it at sli
 })
 
 it('each outdated copy of a volume that muster moved aside produces exactly one cluster event', () => {
-  const watcher = new Watcher()
-  watcher.look()
+  const watcher = watching()
   watcher.change({
     problems: ['1', '2'].map((time) => problem({ code: `volume.set-aside.${time}`, severity: 'info' })),
   })

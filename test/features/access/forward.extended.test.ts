@@ -5,7 +5,8 @@ import { buffer, text } from 'node:stream/consumers'
 import { expect, it, onTestFinished } from 'vitest'
 import { run, Screen } from '../../cli/run.ts'
 import { eventually } from '../../eventually.ts'
-import { listen, type Site, startSite } from './site.ts'
+import { listen } from '../../host/base/outbound/tinyproxy.ts'
+import { type Site, startSite } from './site.ts'
 
 const serve = (handle: (socket: Socket) => unknown): Promise<number> =>
   listen(createServer({ allowHalfOpen: true }, (socket) => handle(socket.on('error', () => undefined))))

@@ -1,13 +1,12 @@
 /** A server on loopback with the real remote API and access feature, a small Kubernetes API, and a laptop. */
+
 import { createServer } from 'node:https'
-import type { Server } from 'node:net'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import type { TLSSocket } from 'node:tls'
-import { expect, onTestFinished, vi } from 'vitest'
+import { expect, vi } from 'vitest'
 import { kubeconfig, writePrivate } from '../../../lab/k0s/pki.ts'
 import { createAuthority, sign } from '../../../lab/kubernetes/pki.ts'
-import { listenOnLoopback } from '../../../lab/machines/free-port.ts'
 import type { NodeId } from '../../../src/core/base/ids.ts'
 import { accessFeature } from '../../../src/features/access/feature.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
@@ -15,13 +14,7 @@ import type { WriteLog } from '../../../src/host/base/log/log.ts'
 import { laptop, startMember } from '../../cli/remote-member.ts'
 import { testDirectory } from '../../directories.ts'
 import { membersIn, node } from '../../host/api/fixtures.ts'
-
-/** Listens until the test ends, and returns the port. */
-export async function listen(server: Server): Promise<number> {
-  const port = await listenOnLoopback(server)
-  onTestFinished(() => void server.close())
-  return port
-}
+import { listen } from '../../host/base/outbound/tinyproxy.ts'
 
 /** The laptop has the contexts `operator` and `reader`. Only rack-2 has the address on which `listen` listens. */
 export async function startSite(kind: 'k3s' | 'k0s' = 'k3s') {

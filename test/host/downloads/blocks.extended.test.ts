@@ -1,17 +1,11 @@
 import { readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import fc from 'fast-check'
-import { describe, expect, it, onTestFinished } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { BlockIndex } from '../../../src/host/downloads/blocks/block-index.ts'
 import { BLOCK_BYTES, idsOf, lackingIn } from '../../../src/host/downloads/blocks/blocks.ts'
 import { ContentStore } from '../../../src/host/downloads/store.ts'
-import { MEBIBYTE, makeNodes, type Nodes, noise, sha256 } from './nodes.ts'
-
-const setUp = (): Nodes => {
-  const nodes = makeNodes()
-  onTestFinished(() => nodes.end())
-  return nodes
-}
+import { MEBIBYTE, noise, sha256, testNodes } from './nodes.ts'
 
 /** @returns how many bytes the receiver lacked */
 async function exchange(index: BlockIndex, bytes: Uint8Array): Promise<number> {
@@ -25,7 +19,7 @@ async function exchange(index: BlockIndex, bytes: Uint8Array): Promise<number> {
 
 describe('a delta transfer of an image chunk', () => {
   it('sends only blocks that no slot contains, regardless of their order', async () => {
-    const nodes = setUp()
+    const nodes = testNodes()
     const old = Array.from({ length: 6 }, () => noise(BLOCK_BYTES))
     const slots = [old.slice(0, 4), old.slice(3)].map((blocks) => nodes.file(Buffer.concat(blocks)))
     const index = await BlockIndex.of(await Promise.all(slots))
@@ -44,7 +38,7 @@ describe('a delta transfer of an image chunk', () => {
 
   it('is correct even if the slot was corrupted, truncated or deleted after indexing', async () => {
     const bytes = noise(4 * BLOCK_BYTES)
-    const slot = await setUp().file(bytes)
+    const slot = await testNodes().file(bytes)
     const index = await BlockIndex.of([join(slot, 'missing'), slot])
     await writeFile(slot, Buffer.from(bytes).fill(7, 5_000, 5_100))
     expect(await exchange(index, bytes)).toBe(BLOCK_BYTES)
@@ -75,7 +69,7 @@ describe('downloading an image from a peer', () => {
   it.each([0, 10_001])(
     'transfers little more than the changed blocks when resuming at byte %d',
     async (had) => {
-      const nodes = setUp()
+      const nodes = testNodes()
       const artefact = await (await nodes.start()).content.adoptLocal(await nodes.file(image))
       const directory = await nodes.directory()
       const part = await (await ContentStore.open(directory)).partial(artefact.sha256)

@@ -4,16 +4,10 @@ import { promisify } from 'node:util'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import * as timing from '../../../src/core/base/timing.ts'
 import { PartialFile } from '../../../src/host/downloads/partial-file.ts'
-import { artefactOf, type ContentNode, MEBIBYTE, makeNodes, type Nodes, noise, sha256 } from './nodes.ts'
+import { artefactOf, type ContentNode, MEBIBYTE, noise, sha256, testNodes } from './nodes.ts'
 
 /** A generous timeout. It is not a performance requirement. */
 const SOON = { timeout: 120_000, interval: 20 }
-
-const setUp = (): Nodes => {
-  const nodes = makeNodes()
-  onTestFinished(() => nodes.end())
-  return nodes
-}
 
 /**
  * A node asks the origin itself if the node before it stalls for a few seconds, as it can on a busy disk. Tests that
@@ -39,7 +33,7 @@ const fetched = (all: readonly ContentNode[]): Record<string, unknown>[] =>
 describe('a download that the machines share', { timeout: 120_000 }, () => {
   it('is downloaded from its origin once, and reaches all nodes that want it at the same moment', async () => {
     disableOriginFallback()
-    const nodes = setUp()
+    const nodes = testNodes()
     const bytes = noise(8 * MEBIBYTE)
     const origin = await nodes.origin(bytes)
     const all: ContentNode[] = []
@@ -53,7 +47,7 @@ describe('a download that the machines share', { timeout: 120_000 }, () => {
   })
 
   it('that is a manifest is shared with servers, while an agent must download it from the origin', async () => {
-    const nodes = setUp()
+    const nodes = testNodes()
     const text = 'kind: Secret'
     const origin = await nodes.origin(Buffer.from(text))
     const [first, second, agent] = [await nodes.start(), await nodes.start(), await nodes.start()]
@@ -66,7 +60,7 @@ describe('a download that the machines share', { timeout: 120_000 }, () => {
   })
 
   it('is resumed where a stopped node left off', async () => {
-    const nodes = setUp()
+    const nodes = testNodes()
     const bytes = noise(12 * MEBIBYTE)
     const origin = await nodes.origin(bytes)
     origin.perSecond = 8 * MEBIBYTE
@@ -86,7 +80,7 @@ describe('a download that the machines share', { timeout: 120_000 }, () => {
   })
 
   it('is resumed at the byte where the origin’s connection broke', async () => {
-    const nodes = setUp()
+    const nodes = testNodes()
     const bytes = noise(12 * MEBIBYTE)
     const origin = await nodes.origin(bytes)
     origin.behaviour = (_, response) => {
@@ -103,7 +97,7 @@ describe('a download that the machines share', { timeout: 120_000 }, () => {
   })
 
   it('is downloaded correctly even if a peer sends wrong data', async () => {
-    const nodes = setUp()
+    const nodes = testNodes()
     const bytes = noise(6 * MEBIBYTE)
     const origin = await nodes.origin(bytes)
     const artefact = artefactOf(bytes, origin.url)
@@ -117,7 +111,7 @@ describe('a download that the machines share', { timeout: 120_000 }, () => {
   it('respects the rate limits for receiving and for sending', async () => {
     const bytes = noise(2 * MEBIBYTE)
     for (const side of ['giver', 'taker'] as const) {
-      const nodes = setUp()
+      const nodes = testNodes()
       const limit = { bytesPerSecond: MEBIBYTE }
       const provider = await nodes.start(side === 'giver' ? limit : {})
       const receiver = await nodes.start(side === 'taker' ? limit : {})
@@ -131,7 +125,7 @@ describe('a download that the machines share', { timeout: 120_000 }, () => {
 
   it('is served to members only', async () => {
     disableOriginFallback()
-    const nodes = setUp()
+    const nodes = testNodes()
     const bytes = noise(3 * MEBIBYTE)
     const origin = await nodes.origin(bytes)
     const owner = await nodes.start()
@@ -150,7 +144,7 @@ describe('a download that the machines share', { timeout: 120_000 }, () => {
   })
 
   it('is stored only if its checksum matches, and a mismatch at the origin is reported', async () => {
-    const nodes = setUp()
+    const nodes = testNodes()
     const origin = await nodes.origin(noise(MEBIBYTE))
     const { content, directory } = await nodes.start()
     const artefact = artefactOf(noise(MEBIBYTE), origin.url)
@@ -164,7 +158,7 @@ describe('a download that the machines share', { timeout: 120_000 }, () => {
 
   it('with a wrong checksum at its origin is downloaded by one node, and reported by all', async () => {
     disableOriginFallback()
-    const nodes = setUp()
+    const nodes = testNodes()
     const wrong = noise(6 * MEBIBYTE)
     const origin = await nodes.origin(wrong)
     const all: ContentNode[] = []
@@ -201,7 +195,7 @@ describe('a download that the machines share', { timeout: 120_000 }, () => {
   })
 
   it('is downloaded again if the disk corrupted it', async () => {
-    const nodes = setUp()
+    const nodes = testNodes()
     const bytes = noise(MEBIBYTE)
     const origin = await nodes.origin(bytes)
     const artefact = artefactOf(bytes, origin.url)
@@ -216,7 +210,7 @@ describe('a download that the machines share', { timeout: 120_000 }, () => {
   })
 
   it('can be executed, and is removed when no component needs it', async () => {
-    const nodes = setUp()
+    const nodes = testNodes()
     const bytes = new TextEncoder().encode('#!/bin/sh\necho started\n')
     const origin = await nodes.origin(bytes)
     const { content, directory } = await nodes.start()
@@ -233,7 +227,7 @@ describe('a download that the machines share', { timeout: 120_000 }, () => {
   })
 
   it('that one machine has locally reaches the others, without any URL', async () => {
-    const nodes = setUp()
+    const nodes = testNodes()
     const bytes = noise(3 * MEBIBYTE)
     const artefact = artefactOf(bytes, null)
     const [has, wants] = [await nodes.start(), await nodes.start()]

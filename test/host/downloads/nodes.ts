@@ -5,6 +5,7 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { onTestFinished } from 'vitest'
 import { listenOnLoopback } from '../../../lab/machines/free-port.ts'
 import type { NodeId } from '../../../src/core/base/ids.ts'
 import type { Artefact } from '../../../src/core/file-sources.ts'
@@ -211,3 +212,10 @@ async function streamBody(origin: TestOrigin, response: ServerResponse, body: Ui
 }
 
 export const noise = (length: number): Uint8Array => new Uint8Array(randomBytes(length))
+
+/** Nodes that stop with the running test. */
+export function testNodes(): Nodes {
+  const nodes = makeNodes()
+  onTestFinished(() => nodes.end())
+  return nodes
+}

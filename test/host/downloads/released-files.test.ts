@@ -1,8 +1,8 @@
 import { createHash } from 'node:crypto'
 import { cp, readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { expect, it, onTestFinished } from 'vitest'
-import { artefactOf, type ContentNode, makeNodes, type Nodes, sha256 } from './nodes.ts'
+import { expect, it } from 'vitest'
+import { artefactOf, type ContentNode, type Nodes, sha256, testNodes } from './nodes.ts'
 
 const LEFT = join(import.meta.dirname, '../../fixtures/b34da5e0/content')
 const bytesOf = (seed: string): Buffer =>
@@ -12,8 +12,7 @@ const PART = bytesOf('part')
 
 /** Starts a node on the files that an earlier release left. */
 async function updated(): Promise<{ readonly nodes: Nodes; readonly node: ContentNode }> {
-  const nodes = makeNodes()
-  onTestFinished(() => nodes.end())
+  const nodes = testNodes()
   const directory = await nodes.directory()
   await cp(LEFT, directory, { recursive: true })
   await writeFile(join(directory, sha256(WHOLE)), WHOLE)

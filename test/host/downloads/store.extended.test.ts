@@ -1,4 +1,4 @@
-import { appendFile, copyFile, readdir, readFile, stat, truncate, writeFile } from 'node:fs/promises'
+import { appendFile, copyFile, readFile, stat, truncate, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { ContentStore } from '../../../src/host/downloads/store.ts'
@@ -56,17 +56,6 @@ describe('a partial download', () => {
 })
 
 describe('the content store', () => {
-  it('reuses complete files from release b34da5e0, and discards its partial files', async () => {
-    const other = sha256(noise(1))
-    await writeFile(join(root, SUM), BYTES)
-    await writeFile(join(root, `${SUM}.list`), 'its chunks')
-    await writeFile(join(root, `${other}.part`), noise(MEBIBYTE))
-    await writeFile(join(root, `${other}.journal`), 'where they are')
-    const store = await ContentStore.open(root)
-    expect((await readdir(root)).sort()).toEqual([SUM, 'boot'].sort())
-    expect(await store.whole(SUM)).toMatchObject({ bytes: BYTES.length, isWhole: true })
-  })
-
   it('removes corrupt files', async () => {
     await writeFile(join(root, SUM), BYTES.subarray(1))
     const store = await ContentStore.open(root)

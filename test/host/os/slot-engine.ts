@@ -3,7 +3,7 @@
  * documentation, a set of files with a simulated boot loader, or the real system.
  */
 import { mkdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
-import { describe, expect, it, onTestFinished } from 'vitest'
+import { beforeEach, describe, expect, it } from 'vitest'
 import {
   type Fallback,
   type SlotEngine,
@@ -37,17 +37,17 @@ export interface EngineUnderTest {
 
 export function slotContract({ name, machine: make, death }: EngineUnderTest): void {
   describe(`the OS upgrade backend for ${name}`, () => {
-    const machineOn = async (): Promise<TestMachine> => {
-      const machine = await make()
-      onTestFinished(() => machine.remove?.())
-      return machine
-    }
+    let machine: TestMachine
+    beforeEach(async () => {
+      machine = await make()
+      return () => machine.remove?.()
+    })
 
-    async function status(machine: TestMachine): Promise<SlotStatus> {
+    async function status(): Promise<SlotStatus> {
       return slotStatusSchema.parse(await (await machine.engine()).status())
     }
 
-    async function upgrade(machine: TestMachine, version: Version, attempt: number): Promise<string> {
+    async function upgrade(version: Version, attempt: number): Promise<string> {
       const { digest } = machine.target(version)
       await (await machine.engine()).stage(machine.target(version))
       await (await machine.engine()).arm({ attempt, digest })
@@ -55,39 +55,37 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
     }
 
     /** Runs the operation twice to check idempotence, unless the machine is already shutting down. */
-    async function twice(machine: TestMachine, operation: () => Promise<void>): Promise<void> {
+    async function twice(operation: () => Promise<void>): Promise<void> {
       await operation()
       if (machine.isSilent !== true) await operation()
     }
 
     it('reports no trial boot and no fallback on a fresh machine', async () => {
-      const machine = await machineOn()
-      expect(await status(machine)).toMatchObject({ staged: null, trial: null, fallback: null })
-      expect((await status(machine)).booted.slot).not.toBeNull()
+      expect(await status()).toMatchObject({ staged: null, trial: null, fallback: null })
+      expect((await status()).booted.slot).not.toBeNull()
     })
 
     it('stages, trial-boots and confirms a new image, which then persists', async () => {
-      const machine = await machineOn()
       const target = machine.target('v2')
       const engine = await machine.engine()
-      const before = (await status(machine)).next.slot
+      const before = (await status()).next.slot
       await engine.stage(target)
-      const staged = await status(machine)
+      const staged = await status()
       expect(staged).toMatchObject({ staged: { digest: target.digest }, trial: null, fallback: null })
       if (!engine.declares.stageArms) expect(staged.next.slot).toBe(before)
       await engine.arm({ attempt: 7, digest: target.digest })
       if (machine.isSilent !== true) {
-        const { trial } = await status(machine)
+        const { trial } = await status()
         expect(trial).toMatchObject({ attempt: 7, digest: target.digest, isBooted: false })
       }
       expect(await machine.boot()).toBe('v2')
-      expect(await status(machine)).toMatchObject({
+      expect(await status()).toMatchObject({
         booted: { digest: target.digest },
         trial: { attempt: 7, isBooted: true },
         fallback: null,
       })
       await (await machine.engine()).confirm(7)
-      expect(await status(machine)).toMatchObject({
+      expect(await status()).toMatchObject({
         trial: null,
         fallback: null,
         booted: { digest: target.digest },
@@ -96,27 +94,23 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
     })
 
     it('performs two consecutive upgrades', async () => {
-      const machine = await machineOn()
       for (const [attempt, version] of (['v2', 'v3'] as const).entries()) {
-        expect(await upgrade(machine, version, attempt)).toBe(version)
+        expect(await upgrade(version, attempt)).toBe(version)
         await (await machine.engine()).confirm(attempt)
       }
-      expect(await status(machine)).toMatchObject({
+      expect(await status()).toMatchObject({
         booted: { digest: machine.target('v3').digest },
         fallback: null,
       })
     })
 
     it('stages an image from another slot without the image file', async (test) => {
-      const machine = await machineOn()
       const { declares } = await machine.engine()
       for (const [attempt, version] of (['v2', 'v3'] as const).entries()) {
-        expect(await upgrade(machine, version, attempt)).toBe(version)
+        expect(await upgrade(version, attempt)).toBe(version)
         await (await machine.engine()).confirm(attempt)
       }
-      const former = (await status(machine)).slots.find(
-        ({ digest }) => digest === machine.target('v2').digest,
-      )
+      const former = (await status()).slots.find(({ digest }) => digest === machine.target('v2').digest)
       const { digest } = machine.target('v2')
       if (declares.stageArms || former === undefined)
         notApplicable(test, 'an engine that can stage from another slot')
@@ -127,10 +121,10 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
         code: 'MUSTER_E_SLOT_NOT_STAGED',
       })
       await (await machine.engine()).stage(slotted)
-      expect((await status(machine)).booted.digest).toBe(machine.target('v3').digest)
+      expect((await status()).booted.digest).toBe(machine.target('v3').digest)
       await (await machine.engine()).arm({ attempt: 7, digest })
       expect(await machine.boot()).toBe('v2')
-      expect(await status(machine)).toMatchObject({
+      expect(await status()).toMatchObject({
         booted: { digest },
         trial: { attempt: 7, isBooted: true },
         fallback: null,
@@ -140,114 +134,105 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
     })
 
     it('can roll back to the previous image after the upgrade was confirmed', async () => {
-      const machine = await machineOn()
-      expect((await status(machine)).reversible).toBeNull()
-      expect(await upgrade(machine, 'v2', 5)).toBe('v2')
-      expect((await status(machine)).reversible).toBeNull()
+      expect((await status()).reversible).toBeNull()
+      expect(await upgrade('v2', 5)).toBe('v2')
+      expect((await status()).reversible).toBeNull()
       await (await machine.engine()).confirm(5)
-      expect((await status(machine)).reversible).toBe(5)
+      expect((await status()).reversible).toBe(5)
       await (await machine.engine()).rollback(5, 'all machines went back')
       // Until the reboot it can be undone.
       const { declares } = await machine.engine()
-      if (!declares.rollbackReboots) expect((await status(machine)).reversible).toBe(5)
+      if (!declares.rollbackReboots) expect((await status()).reversible).toBe(5)
       for (let i = 0; i < 2; i++) expect(await machine.boot()).toBe('v1')
-      const after = await status(machine)
+      const after = await status()
       expect(after.reversible).toBeNull()
       expect(after.booted.slot).not.toBeNull()
       expect(after.booted.digest).not.toBe(machine.target('v2').digest)
-      expect(await upgrade(machine, 'v2', 6)).toBe('v2')
+      expect(await upgrade('v2', 6)).toBe('v2')
     })
 
     it('offers no rollback once another image has been staged', async () => {
-      const machine = await machineOn()
-      await upgrade(machine, 'v2', 5)
+      await upgrade('v2', 5)
       await (await machine.engine()).confirm(5)
       await (await machine.engine()).stage(machine.target('v3'))
-      expect((await status(machine)).reversible).toBeNull()
+      expect((await status()).reversible).toBeNull()
     })
 
     it('does not boot an image that is only staged, unless its tool always boots staged images', async () => {
-      const machine = await machineOn()
       const engine = await machine.engine()
       await engine.stage(machine.target('v2'))
       expect(await machine.boot()).toBe(engine.declares.stageArms ? 'v2' : 'v1')
-      expect((await status(machine)).fallback).toBeNull()
+      expect((await status()).fallback).toBeNull()
     })
 
     if (death !== null) {
       it('falls back from an unbootable image, reports it, and allows another upgrade', async () => {
-        const machine = await machineOn()
-        expect(await upgrade(machine, 'dies', 1)).toBe('v1')
+        expect(await upgrade('dies', 1)).toBe('v1')
         const { digest } = machine.target('dies')
-        const after = await status(machine)
+        const after = await status()
         expect(after.fallback).toMatchObject({ from: digest, attempt: 1, reason: death })
         expect(after.trial).toBeNull()
         await expect((await machine.engine()).confirm(1)).rejects.toMatchObject({
           code: 'MUSTER_E_SLOT_NOT_BOOTED',
         })
-        expect(await upgrade(machine, 'v2', 2)).toBe('v2')
-        expect((await status(machine)).fallback).toBeNull()
+        expect(await upgrade('v2', 2)).toBe('v2')
+        expect((await status()).fallback).toBeNull()
       })
 
       it('never falls back to an image that was rolled back', async () => {
-        const machine = await machineOn()
-        expect(await upgrade(machine, 'v2', 1)).toBe('v2')
+        expect(await upgrade('v2', 1)).toBe('v2')
         await (await machine.engine()).rollback(1, 'the till does not answer')
         expect(await machine.boot()).toBe('v1')
-        expect(await upgrade(machine, 'dies', 2)).toBe('v1')
+        expect(await upgrade('dies', 2)).toBe('v1')
       })
     }
 
     it('keeps a rollback and its reason across reboots, and allows another upgrade', async () => {
-      const machine = await machineOn()
-      await upgrade(machine, 'v2', 1)
+      await upgrade('v2', 1)
       await (await machine.engine()).rollback(1, 'the till does not answer')
       for (let i = 0; i < 3; i++) expect(await machine.boot()).toBe('v1')
-      const { fallback } = await status(machine)
+      const { fallback } = await status()
       expect(fallback).toMatchObject({ reason: 'unhealthy', evidence: 'the till does not answer' })
-      expect(await upgrade(machine, 'v3', 2)).toBe('v3')
+      expect(await upgrade('v3', 2)).toBe('v3')
     })
 
     it('can cancel a pending trial boot, and allows another upgrade', async (test) => {
-      const machine = await machineOn()
       const engine = await machine.engine()
       if (engine.declares.rollbackReboots) notApplicable(test, 'an engine that rolls back without a reboot')
       // Upgrade first, so that an older version exists too.
-      await upgrade(machine, 'v2', 1)
+      await upgrade('v2', 1)
       await (await machine.engine()).confirm(1)
       for (const attempt of [2, 3]) {
         await (await machine.engine()).stage(machine.target('v3'))
         await (await machine.engine()).arm({ attempt, digest: machine.target('v3').digest })
         await (await machine.engine()).rollback(attempt, 'it may not go down')
-        expect(await status(machine)).toMatchObject({ trial: null, fallback: { attempt } })
+        expect(await status()).toMatchObject({ trial: null, fallback: { attempt } })
       }
       expect(await machine.boot()).toBe('v2')
-      expect(await upgrade(machine, 'v3', 4)).toBe('v3')
+      expect(await upgrade('v3', 4)).toBe('v3')
     })
 
     it('can discard a staged image if staging also sets it to boot next', async (test) => {
-      const machine = await machineOn()
       const engine = await machine.engine()
       if (!engine.declares.stageArms || engine.declares.rollbackReboots)
         notApplicable(test, 'an engine that arms when it stages, and rolls back without a reboot')
-      await upgrade(machine, 'v2', 1)
+      await upgrade('v2', 1)
       await (await machine.engine()).confirm(1)
       await (await machine.engine()).stage(machine.target('v3'))
       await (await machine.engine()).unstage?.()
-      expect(await status(machine)).toMatchObject({ staged: null, trial: null })
+      expect(await status()).toMatchObject({ staged: null, trial: null })
       expect(await machine.boot()).toBe('v2')
-      expect(await upgrade(machine, 'v3', 2)).toBe('v3')
+      expect(await upgrade('v3', 2)).toBe('v3')
     })
 
     it('can schedule the trial boot of a not yet booted image again for a new attempt', async (test) => {
-      const machine = await machineOn()
       const target = machine.target('v2')
       const engine = await machine.engine()
       for (const attempt of [1, 2]) {
         if (attempt === 1 || engine.declares.stageArms) await engine.stage(target)
         await engine.arm({ attempt, digest: target.digest })
         if (machine.isSilent === true) notApplicable(test, 'an engine that arms without a reboot')
-        expect((await status(machine)).trial).toMatchObject({ attempt, isBooted: false })
+        expect((await status()).trial).toMatchObject({ attempt, isBooted: false })
       }
       expect(await machine.boot()).toBe('v2')
       await (await machine.engine()).confirm(2)
@@ -255,48 +240,44 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
     })
 
     it('makes every operation idempotent', async () => {
-      const machine = await machineOn()
       const target = machine.target('v2')
       for (let i = 0; i < 2; i++) await (await machine.engine()).stage(target)
-      await twice(machine, async () => (await machine.engine()).arm({ attempt: 1, digest: target.digest }))
+      await twice(async () => (await machine.engine()).arm({ attempt: 1, digest: target.digest }))
       expect(await machine.boot()).toBe('v2')
       for (let i = 0; i < 2; i++) await (await machine.engine()).confirm(1)
-      await twice(machine, async () => (await machine.engine()).rollback(1, 'the cluster goes back'))
+      await twice(async () => (await machine.engine()).rollback(1, 'the cluster goes back'))
       expect(await machine.boot()).toBe('v1')
     })
 
     it('can repeat a rollback that the tool completed but muster did not record', async (test) => {
-      const machine = await machineOn()
       const engine = await machine.engine()
       if (machine.record === undefined || engine.declares.rollbackReboots)
         notApplicable(test, 'an engine that has a state file, and rolls back without a reboot')
-      await upgrade(machine, 'v2', 1)
+      await upgrade('v2', 1)
       const before = readFileSync(machine.record)
       await (await machine.engine()).rollback(1, 'sick')
       writeFileSync(machine.record, before)
       await (await machine.engine()).rollback(1, 'sick')
       expect(await machine.boot()).toBe('v1')
-      expect((await status(machine)).fallback).toMatchObject({ attempt: 1, reason: 'unhealthy' })
+      expect((await status()).fallback).toMatchObject({ attempt: 1, reason: 'unhealthy' })
     })
 
     it('rolls back even if it cannot write its state file, and reports the fallback after the reboot', async (test) => {
-      const machine = await machineOn()
       if (machine.record === undefined) notApplicable(test, 'an engine that has a state file')
-      await upgrade(machine, 'v2', 1)
+      await upgrade('v2', 1)
       // Blocks the temporary file's path.
       const full = `${machine.record}.new`
       mkdirSync(full)
       const engine = await machine.engine()
-      await twice(machine, () => engine.rollback(1, 'it fills the disk'))
+      await twice(() => engine.rollback(1, 'it fills the disk'))
       if (machine.isSilent !== true) expect((await engine.status()).trial).toBeNull()
       expect(await machine.boot()).toBe('v1')
-      expect((await status(machine)).fallback).toMatchObject({ attempt: 1 })
+      expect((await status()).fallback).toMatchObject({ attempt: 1 })
       rmdirSync(full)
-      expect(await upgrade(machine, 'v3', 2)).toBe('v3')
+      expect(await upgrade('v3', 2)).toBe('v3')
     })
 
     it('refuses to boot an unstaged image, to end a trial boot that is not running, or to stage during one', async () => {
-      const machine = await machineOn()
       const { digest } = machine.target('v2')
       const arm = (await machine.engine()).arm({ attempt: 1, digest })
       await expect(arm).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_NOT_STAGED' })
@@ -306,7 +287,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       await expect((await machine.engine()).rollback(1, 'x')).rejects.toMatchObject({
         code: 'MUSTER_E_SLOT_NOT_BOOTED',
       })
-      await upgrade(machine, 'v2', 1)
+      await upgrade('v2', 1)
       const stage = (await machine.engine()).stage(machine.target('v3'))
       await expect(stage).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_TRIAL' })
     })

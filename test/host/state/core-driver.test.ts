@@ -23,7 +23,7 @@ import { loadOrCreateIdentity } from '../../../src/host/state/identity/identity.
 import { openStateStore } from '../../../src/host/state/store.ts'
 import { StoreError } from '../../../src/host/state/store-errors.ts'
 import { FIRST_START, leaderOf, NODE_SETTINGS } from '../../core/harness.ts'
-import { slotted, upgrade } from '../../core/os-harness.ts'
+import { slotted, upgrading } from '../../core/os-harness.ts'
 import { atLeast, defined } from '../../defined.ts'
 import { eventually } from '../../eventually.ts'
 
@@ -233,11 +233,10 @@ describe('the daemon’s driver of the consensus state machine', () => {
   })
 
   it('rolls back a trial boot even while the state cannot be saved, without sending messages', async () => {
-    const world = await slotted({ count: 3 })
-    upgrade(world, leaderOf(world), 'good-1')
+    const world = await upgrading({ count: 3 })
     world.workUntil(() => world.boots.length === 1)
     const [server] = atLeast(1, world.boots)
-    const facts = defined(server === undefined ? undefined : world.slots.get(server)?.facts)
+    const facts = defined(world.slots.get(server)?.facts)
     machine.disk = () => Promise.reject(new Error('no space left'))
     const ordered: OsOrder[] = []
     machine.orderOs = (order) => void ordered.push(order)
