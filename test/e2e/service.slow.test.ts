@@ -22,7 +22,7 @@ async function written(): Promise<string> {
 
 /** Directives that restrict files, devices, mounts or system calls: systemd.exec(5), systemd.resource-control(5). */
 const SANDBOX =
-  /^(Protect|Private|Restrict|ReadOnly|Inaccessible|NoExec|Exec\w*Paths|Device|SystemCall|Root|Bind|Temporary|Dynamic|User|Group|Lock|Memory)/
+  /^(Protect|Private|Restrict|ReadOnly|Inaccessible|NoExec|Exec\w*Paths|Device|SystemCall|Root|Bind|Temporary|Dynamic|User|Group|Lock|Memory(?!Min))/
 
 /** Translates the unit's restrictions into setpriv(1) arguments. Throws on an unknown restriction. */
 function limitsOf(unit: string): string[] {

@@ -217,6 +217,9 @@ RestartSec=2
 KillMode=process
 TimeoutStopSec=30
 LimitNOFILE=65536
+MemoryMin=192M
+OOMScoreAdjust=-900
+OOMPolicy=continue
 `
 
 function install(data: unknown, { version }: ProviderMachine): PluginResponse {

@@ -29,8 +29,8 @@ export interface InitSystem {
   unitPath(role: NodeRole): string
   environmentPath(role: NodeRole): string
   unitText(launch: Launch): string
-  /** Returns a drop-in that enforces muster's command line over other drop-ins, or null if none is needed. */
-  dropIn(launch: Launch): { readonly path: string; readonly text: string } | null
+  /** Returns the drop-ins that are written with the unit. */
+  dropIns(launch: Launch): readonly { readonly path: string; readonly text: string }[]
   readonly unitMode: number
   reload(): Promise<void>
   status(role: NodeRole): Promise<ServiceStatus>
@@ -67,11 +67,11 @@ export function managedService(manager: InitSystem, run: string, owner: ServiceO
   }
 
   const writeUnit = async (launch: Launch): Promise<void> => {
-    const { unitMode } = manager
-    const last = manager.dropIn(launch)
-    const isOther = last !== null && (await writeIfChanged(last.path, last.text, unitMode))
-    const isNew = await writeIfChanged(manager.unitPath(launch.role), manager.unitText(launch), unitMode)
-    if (isNew || isOther) await manager.reload()
+    const unit = { path: manager.unitPath(launch.role), text: manager.unitText(launch) }
+    let isChanged = false
+    for (const { path, text } of [...manager.dropIns(launch), unit])
+      if (await writeIfChanged(path, text, manager.unitMode)) isChanged = true
+    if (isChanged) await manager.reload()
   }
 
   /** Disables and deletes a unit and its environment file, which contains secrets. The next start rewrites both. */

@@ -29,7 +29,7 @@ export function openrc(paths: KubernetesPaths, root: string): InitSystem {
     unitPath: (role) => join(root, 'etc/init.d', services[role]),
     environmentPath,
     unitMode: 0o755,
-    dropIn: () => null,
+    dropIns: () => [],
     unitText: (launch) => openrcScript(unitSettings(paths, launch, environmentPath(launch.role))),
     reload: async () => undefined,
     async status(role) {

@@ -1,5 +1,6 @@
 /** Manages the k3s or k0s service under systemd, using `systemctl` and `journalctl`. */
 import { rm } from 'node:fs/promises'
+import { totalmem } from 'node:os'
 import { join } from 'node:path'
 import type { KubernetesKind } from '../../../core/base/settings.ts'
 import { ResidentShell } from '../../base/resident-shell.ts'
@@ -9,7 +10,7 @@ import { serviceFailed } from '../kubernetes/problems/kubernetes-problems.ts'
 import type { NodeRole } from '../kubernetes/program/program-info.ts'
 import { type EndedRun, environmentFilePath, type InitSystem, type ServiceStatus } from './managed-service.ts'
 import type { Launch } from './service.ts'
-import { systemdCommand, systemdUnit, type UnitSettings, unitSettings } from './unit.ts'
+import { systemdCommand, systemdSlice, systemdUnit, type UnitSettings, unitSettings } from './unit.ts'
 
 /**
  * The directory for the systemd drop-in that enforces muster's command line for k3s or k0s. It is under /run, so that a
@@ -18,6 +19,8 @@ import { systemdCommand, systemdUnit, type UnitSettings, unitSettings } from './
  */
 const DROP_INS = 'run/systemd/system'
 const LAST_NAME = 'zz-muster.conf'
+/** This name sorts first, so that the user's drop-ins override it. */
+const SLICE_DROP_IN = 'system.slice.d/00-muster.conf'
 
 const shell = new ResidentShell()
 
@@ -32,6 +35,7 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
   // not reported as current.
   let sinceS = nowS()
   const dropIn = (role: NodeRole): string => join(root, DROP_INS, `${unit(role)}.d`, LAST_NAME)
+  const sliceDropIn = join(root, DROP_INS, SLICE_DROP_IN)
   const placed = (launch: Launch): UnitSettings => unitSettings(paths, launch, environmentPath(launch.role))
   const journal = async (role: NodeRole, lines: number): Promise<string> => {
     const which = ['--unit', unit(role), '--since', `@${sinceS}`, '--lines', `${lines}`]
@@ -46,7 +50,10 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
     environmentPath,
     unitMode: 0o644,
     unitText: (launch) => systemdUnit(placed(launch)),
-    dropIn: (launch) => ({ path: dropIn(launch.role), text: systemdCommand(placed(launch)) }),
+    dropIns: (launch) => [
+      { path: dropIn(launch.role), text: systemdCommand(placed(launch)) },
+      { path: sliceDropIn, text: systemdSlice(placed(launch), totalmem()) },
+    ],
     reload: () => systemctl(kind, 'daemon-reload'),
     async status(role) {
       const args = ['show', unit(role), `--property=${PROPERTIES.join()}`]
@@ -61,7 +68,7 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
     stop: (role) => systemctl(kind, 'stop', unit(role)),
     enable: (role) => systemctl(kind, 'enable', unit(role)),
     async disable(role) {
-      await rm(dropIn(role), { force: true })
+      for (const path of [dropIn(role), sliceDropIn]) await rm(path, { force: true })
       await systemctl(kind, 'disable', unit(role))
     },
     output: (role) => journal(role, LINES),

@@ -46,6 +46,24 @@ const execStart = ({ program, binary, args }: UnitSettings): string => {
   return `ExecStart=${command.map(systemdWord).join(' ')} $${startVariable(program)}`
 }
 
+/**
+ * The memory that the kernel does not reclaim from each service. Without it, a leaking pod makes the kernel drop the
+ * services' code from the page cache, which stalls them long before the OOM killer acts. `muster` is the value in
+ * config/muster.service.
+ */
+const MEMORY_MIN_MIB = { server: 1_024, agent: 256, muster: 192 } as const
+
+/**
+ * Generates the drop-in for system.slice. The pods' cgroup competes with that slice, so settings of the services alone
+ * would have no effect on pods. The kubelet gives the pods a CPU weight of 39 per core, or 100 with cgroup v1. Unlike
+ * the kubelet's reservations, these settings do not reduce a Node's allocatable resources.
+ */
+export function systemdSlice({ program, role }: UnitSettings, machineBytes: number): string {
+  const mebibytes = Math.min(MEMORY_MIN_MIB[role] + MEMORY_MIN_MIB.muster, machineBytes / 2 / 2 ** 20)
+  return `${fileHeader(program)}\n[Slice]\nCPUWeight=400\nMemoryMin=${Math.floor(mebibytes)}M\n`
+}
+
+/** The kubelet lowers only its own OOM score. `OOMScoreAdjust` also covers containerd; pods get their own scores. */
 export function systemdUnit(settings: UnitSettings): string {
   const { program, role, environmentFile, run } = settings
   const other = role === 'server' ? 'agent' : 'server'
@@ -67,6 +85,8 @@ LimitNOFILE=1048576
 LimitNPROC=infinity
 LimitCORE=infinity
 TasksMax=infinity
+MemoryMin=${MEMORY_MIN_MIB[role]}M
+OOMScoreAdjust=-999
 TimeoutStartSec=0
 Restart=always
 RestartSec=5s

@@ -13,6 +13,7 @@ import {
   openrcScript,
   permitPath,
   startPath,
+  systemdSlice,
   systemdUnit,
 } from '../../../../src/host/distribution/service/unit.ts'
 import { useEmptyDirectory } from '../../../directories.ts'
@@ -58,7 +59,7 @@ beforeEach(() => {
         run,
         log: join(root, 'log'),
       }),
-    dropIn: ({ role }) => ({ path: `${unitPath(role)}.d/last.conf`, text: 'ExecStart=\n' }),
+    dropIns: ({ role }) => [{ path: `${unitPath(role)}.d/last.conf`, text: 'ExecStart=\n' }],
     reload: async () => void asked.push('reload'),
     status: async (role) => seen.get(role) ?? IDLE,
     start: ask('start'),
@@ -107,6 +108,17 @@ describe('the k3s system service', () => {
     await service.start(LAUNCH)
     expect(asked).toContain('stop agent')
     expect(asked).toContain('disable agent')
+  })
+
+  it('gets the unit of a new muster release without a restart', async () => {
+    await service.start(LAUNCH)
+    const current = readFileSync(unitPath('server'), 'utf8')
+    writeFileSync(unitPath('server'), current.replace(/^MemoryMin.*/m, ''))
+    asked = []
+    await service.adopt()
+    await service.enable(LAUNCH)
+    expect(readFileSync(unitPath('server'), 'utf8')).toBe(current)
+    expect(asked).toEqual(['reload', 'enable server'])
   })
 
   it('does not count as running while it waits for the permit file after a boot', async () => {
@@ -170,6 +182,13 @@ describe('the k3s service definition', () => {
     )
     expect(text).toContain('until [ -e /run/muster.run/k3s/may-run ]')
     expect(text).toContain('Conflicts=k3s-agent.service')
+  })
+
+  it('for systemd protects the memory of k3s and muster, but at most half of the machine’s', () => {
+    const minOf = (text: string): number => Number(/^MemoryMin=(\d+)M$/m.exec(text)?.[1] ?? expect.fail(text))
+    const both = minOf(systemdUnit(place)) + minOf(readFileSync('config/muster.service', 'utf8'))
+    expect(minOf(systemdSlice(place, 8 * 2 ** 30))).toBe(both)
+    expect(minOf(systemdSlice(place, 2 ** 30))).toBe(512)
   })
 
   it('for OpenRC waits for muster’s permit file', () => {
