@@ -38,6 +38,11 @@ export function hierarchiesIn(mounts: string, groups: string): readonly Hierarch
   return first.length > 0 ? first : all.slice(0, 1)
 }
 
+export interface Limits {
+  readonly cores: number
+  readonly memoryBytes: number
+}
+
 export interface Groups {
   /** Mount commands for the machine's init, to run once it has a private /sys. It then sees only its own cgroups. */
   readonly mounts: string
@@ -47,6 +52,8 @@ export interface Groups {
   enter(argv: readonly string[]): [string, ...string[]]
   /** Gives the machine CPU priority over other machines. */
   boostCpu(): void
+  /** @throws if the machine has no cgroup with the CPU or the memory controller */
+  limit(limits: Limits): void
   /** Lists the machine's processes, including containers, by their PIDs on the test host. */
   processes(): number[]
 }
@@ -62,6 +69,15 @@ export function newGroups(): Groups {
     run: (argv) => ['bash', '-c', IN_NEW_GROUPS, 'lab', ...groups, '--', ...argv],
     enter: (argv) => ['sh', '-c', INTO_GROUPS, 'sh', ...entered, '--', ...argv],
     processes: () => groups.slice(0, 1).flatMap(processesIn),
+    limit: ({ cores, memoryBytes }) => {
+      const set = (value: number, ...files: string[]): void => {
+        const path = groups.flatMap((group) => files.map((file) => join(group, file))).find(existsSync)
+        if (path === undefined) throw new Error(`the machine has no cgroup with ${files.join(' or ')}`)
+        writeFileSync(path, String(Math.round(value)))
+      }
+      set(cores * CPU_PERIOD_US, 'cpu.cfs_quota_us', 'cpu.max')
+      set(memoryBytes, 'memory.limit_in_bytes', 'memory.max')
+    },
     boostCpu: () => {
       for (const group of groups)
         for (const [file, most] of SHARES)
@@ -80,6 +96,9 @@ function processesIn(group: string): number[] {
     return []
   }
 }
+
+/** The kernel's default period for CPU quotas. */
+const CPU_PERIOD_US = 100_000
 
 /** CPU shares in v1 and v2, and their maximum. */
 const SHARES = [

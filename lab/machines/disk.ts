@@ -40,10 +40,10 @@ export class Disk {
   }
 
   /** Mounts a new disk on an empty directory. Returns null, with a warning, if loop devices are unavailable. */
-  static async create(directory: string): Promise<Disk | null> {
+  static async create(directory: string, size = SIZE): Promise<Disk | null> {
     const disk = new Disk(directory)
     try {
-      await execa('mkfs.ext4', [...FORMAT, disk.#image, SIZE])
+      await execa('mkfs.ext4', [...FORMAT, disk.#image, size])
       await disk.#mount()
       return disk
     } catch (error) {

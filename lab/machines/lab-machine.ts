@@ -7,7 +7,7 @@ import { randomUUID } from 'node:crypto'
 import { existsSync, mkdirSync, readdirSync, readFileSync, readlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { errorCode } from '../../src/core/base/error-text.ts'
-import { type Groups, newGroups } from './cgroups.ts'
+import { type Groups, type Limits, newGroups } from './cgroups.ts'
 import { until } from './until.ts'
 
 export interface MachineOptions {
@@ -38,6 +38,7 @@ export interface LabMachine {
   /** Wraps a command line to run on the machine. */
   inside(argv: readonly string[]): [string, ...string[]]
   boostCpu(): void
+  limit(limits: Limits): void
   /** The path on the real host. */
   outside(path: string): string
   /** The machine outlives the lab's process. */
@@ -170,6 +171,7 @@ export async function bootMachine(options: MachineOptions): Promise<LabMachine> 
       return groups.enter(['nsenter', ...target, '--no-fork', '--', ...within])
     },
     boostCpu: groups.boostCpu,
+    limit: groups.limit,
     outside: (path) => `/proc/${pid}/root${path}`,
     keep: () => {
       parent.stdin.write('keep\n')

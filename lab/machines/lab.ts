@@ -4,6 +4,7 @@
  */
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import type { Limits } from './cgroups.ts'
 import { Disk } from './disk.ts'
 import { type HostAccess, type InterfaceBytes, LabHost } from './host.ts'
 import { bootMachine, DISK_PATH, ENTERED, type LabMachine, outerPids, SHARED_PATH } from './lab-machine.ts'
@@ -22,6 +23,8 @@ export interface LabOptions {
   /** `node-<index>` by default. */
   readonly hostName?: (index: number) => string
   readonly ownDirectories?: readonly string[]
+  /** The size of each machine's disk, such as `8G`. */
+  readonly diskSize?: string
   /** Runs on each machine after its first boot, and again after the boot that follows a wipe. */
   readonly provision?: ((host: LabHost) => Promise<void>) | undefined
   /** The network, which is destroyed with the lab. The default is a single switch. */
@@ -44,6 +47,8 @@ export interface Lab {
   heal(): Promise<void>
   /** Gives the host CPU priority until it is powered off. */
   boostCpu(host: LabHost): void
+  /** Limits the host's CPU time and memory until it is powered off. */
+  limit(host: LabHost, limits: Limits): void
   /** Whether a power cut loses unsynced data. Without loop devices, it only kills the processes. */
   readonly losesUnsynced: boolean
   /** Power cut: memory and /run are gone, and so is all that was not synced to the disk. */
@@ -150,7 +155,7 @@ export async function createLab(options: LabOptions): Promise<Lab> {
     const name = options.hostName?.(index) ?? `node-${index}`
     const home = join(directory, `host-${index}`)
     mkdirSync(home)
-    disks.set(index, await Disk.create(home))
+    disks.set(index, await Disk.create(home, options.diskSize))
     const place: HostAccess = {
       name,
       index,
@@ -225,6 +230,7 @@ export async function createLab(options: LabOptions): Promise<Lab> {
       if (wiped.delete(host)) await options.provision?.(host)
     },
     boostCpu: (host) => machineOf(host).boostCpu(),
+    limit: (host, limits) => machineOf(host).limit(limits),
     wipe: (host) => {
       if (machines.has(host.index)) throw new Error(`${host.name} is powered on`)
       wiped.add(host)
