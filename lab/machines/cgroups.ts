@@ -70,11 +70,12 @@ export function newGroups(): Groups {
     enter: (argv) => ['sh', '-c', INTO_GROUPS, 'sh', ...entered, '--', ...argv],
     processes: () => groups.slice(0, 1).flatMap(processesIn),
     limit: ({ cores, memoryBytes }) => {
-      const set = (value: number, ...files: string[]): void => {
+      const set = (value: number | string, ...files: string[]): void => {
         const path = groups.flatMap((group) => files.map((file) => join(group, file))).find(existsSync)
         if (path === undefined) throw new Error(`the machine has no cgroup with ${files.join(' or ')}`)
-        writeFileSync(path, String(Math.round(value)))
+        writeFileSync(path, String(value))
       }
+      set(all[0]?.options === null ? `max ${CPU_PERIOD_US}` : CPU_PERIOD_US, 'cpu.cfs_period_us', 'cpu.max')
       set(cores * CPU_PERIOD_US, 'cpu.cfs_quota_us', 'cpu.max')
       set(memoryBytes, 'memory.limit_in_bytes', 'memory.max')
     },
@@ -97,8 +98,8 @@ function processesIn(group: string): number[] {
   }
 }
 
-/** The kernel's default period for CPU quotas. */
-const CPU_PERIOD_US = 100_000
+/** A machine that has used its CPU quota stops for the rest of this period, whatever the weights inside it. */
+const CPU_PERIOD_US = 20_000
 
 /** CPU shares in v1 and v2, and their maximum. */
 const SHARES = [

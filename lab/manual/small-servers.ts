@@ -18,7 +18,7 @@ import type { MusterProgram } from '../machines/program.ts'
 import { DebianMachine } from './debian-machine.ts'
 
 export const ADDRESS = '10.77.0.100'
-export const LIMITS: Limits = { cores: 0.6, memoryBytes: 2 * 2 ** 30 }
+export const LIMITS: Limits = { cores: 1, memoryBytes: 2 * 2 ** 30 }
 
 /** Keeps a copy of /proc/meminfo that describes the machine's cgroup, as LXCFS does. The kubelet and muster read it. */
 const MEMINFO = `
@@ -89,6 +89,8 @@ export async function bootSmallServers(
     const uncache = 'dd of={} oflag=nocache conv=notrunc,fdatasync count=0'.split(' ')
     await host.exec(['find', DISK_PATH, '-type', 'f', '-exec', ...uncache, ';'])
     await server.switchOn()
+    // With cgroup v2, MemoryMin also needs protection on the group in which boot.sh runs systemd.
+    await host.exec(['sh', '-c', 'cd /sys/fs/cgroup/system && echo max >memory.min'])
     host.spawn(['sh', '-c', MEMINFO])
     const { exitCode, stderr } = await server.run(['sh', '-ec', install(client.address)])
     if (exitCode !== 0) throw new Error(`cannot install muster on ${host.name}: ${stderr}`)

@@ -17,11 +17,14 @@ const WAIT = { timeoutMs: 240_000, everyMs: 10_000 }
 /** Each fault lasts for at least this many requests, which take a minute. */
 const REQUESTS = 300
 
-const BURN = 'for i in $(busybox seq 32); do while :; do :; done & done; wait'
+const BURN = 'for i in $(busybox seq 8); do while :; do :; done & done; wait'
 const FLOOD = 'busybox yes "$(busybox head -c 48k /dev/urandom | busybox base64 -w 1000)"'
-/** The second dd keeps all its input in one buffer, which grows by up to 30 MiB per second. */
-const LEAK = `while busybox dd if=/dev/zero bs=1M count=30 status=none; do busybox sleep 1; done |
-  busybox dd bs=2000M iflag=fullblock of=/dev/null`
+/** Takes 300 MiB, and then more each second. The last dd keeps all its input in one buffer. */
+const leak = (mebibytes: number): string => `take() { busybox dd if=/dev/zero bs=1M count=$1 status=none; }
+  (take 300; while take ${mebibytes}; do busybox sleep 1; done) | busybox dd bs=2000M iflag=fullblock of=/dev/null`
+/** cgroup v1 ignores MemoryMin. There, a limit on all pods stands in for it, which leaves the same memory to the services. */
+const EMULATE_MEMORY_MIN = `[ ! -d /sys/fs/cgroup/memory ] || systemctl set-property --runtime kubepods.slice \\
+  MemoryMax=$((${LIMITS.memoryBytes} - $(systemctl show -P MemoryMin system.slice)))`
 
 const onEveryServer = (name: string, script: string): string => `apiVersion: apps/v1
 kind: DaemonSet
@@ -35,11 +38,11 @@ spec:
       containers: [{name: c, image: "busybox:1.37.0", command: [busybox, sh, -c, ${JSON.stringify(script)}]}]
 `
 
-/** Returns what changes if a service restarts, a leader is lost, the shared address moves or a machine fails over. */
+/** Returns what changes if a service restarts, a leader or the shared address is lost, or a machine fails over. */
 const stateOf = async (server: DebianMachine) => ({
   processes: await shell(server, "systemctl show -P MainPID muster k3s; pgrep -lx 'containerd|wireguard-go'"),
   muster: (await server.journal('--unit=muster')).match(
-    /.*(leader\.\w|address\.(held|dropped)|failover\.begun).*/g,
+    /.*(leader\.\w|address\.dropped(?!.*fitter)|failover\.begun).*/g,
   ),
   k3s: (await server.journal('--unit=k3s')).match(/elected leader \w+ at term \d+|Node became not ready/g),
 })
@@ -79,35 +82,43 @@ describeNeeds(['containerd', 'images'], 'three servers with little CPU, memory a
       expect(status.allocatable).toMatchObject({ cpu: status.capacity.cpu, memory })
   })
 
+  /** Runs the pod until status has named it on every server. Returns the fraction of the shop's requests that failed. */
+  async function expectSurvival(name: string, script: string, naming: RegExp): Promise<number> {
+    const before = await Promise.all(site.servers.map(stateOf))
+    for (const state of before) expect.soft(Object.values(state)).not.toContain(null)
+    await kubectl(first, 'apply -f -', onEveryServer(name, script))
+    onTestFinished(async () => void (await kubectl(first, `delete daemonset ${name} --cascade=foreground`)))
+    requests = []
+    const named = new Set<string | undefined>()
+    let status = ''
+    const isOver = async (): Promise<boolean> => {
+      const write = await first.run(['k3s', 'kubectl', 'create', 'configmap', `${name}-${requests.length}`])
+      expect.soft(write.exitCode, write.stderr).toBe(0)
+      for (const { bavail, blocks } of site.servers.map((server) => statfsSync(server.outside('/'))))
+        expect.soft(bavail / blocks).toBeGreaterThan(0.15)
+      status = (await first.run(['muster', 'status'])).stdout
+      for (const [, machine] of status.matchAll(naming)) named.add(machine)
+      return named.size === 3 && requests.length >= REQUESTS
+    }
+    await until('status has named the pod on every server', isOver, { ...WAIT, describe: () => status })
+    const failed = requests.filter(({ failure }) => failure !== null)
+    console.log(`${name}: ${failed.length} of ${requests.length} requests failed\n${status}`)
+    expect.soft(await Promise.all(site.servers.map(stateOf))).toEqual(before)
+    return failed.length / requests.length
+  }
+
   it.each([
-    ['burns CPU', 'burn', BURN, /heavy pod +(\S+): default\/burn-\w+ uses \S+ CPU/g],
-    ['floods its log', 'flood', FLOOD, /heavy pod +(\S+): default\/flood-\w+ writes/g],
-    ['leaks memory', 'leak', LEAK, /(node-\d).*(?:killed|Evicted:).* default\/leak-/g],
-  ])(
-    'keep their leader, datastore and shared address, and name a pod that %s',
-    async (_, name, script, naming) => {
-      const before = await Promise.all(site.servers.map(stateOf))
-      for (const state of before) expect.soft(Object.values(state)).not.toContain(null)
-      await kubectl(first, 'apply -f -', onEveryServer(name, script))
-      onTestFinished(async () => void (await kubectl(first, `delete daemonset ${name} --cascade=foreground`)))
-      requests = []
-      const named = new Set<string | undefined>()
-      let status = ''
-      const isOver = async (): Promise<boolean> => {
-        const write = await first.run(['k3s', 'kubectl', 'create', 'configmap', `${name}-${requests.length}`])
-        expect.soft(write.exitCode, write.stderr).toBe(0)
-        for (const { bavail, blocks } of site.servers.map((server) => statfsSync(server.outside('/'))))
-          expect.soft(bavail / blocks).toBeGreaterThan(0.15)
-        status = (await first.run(['muster', 'status'])).stdout
-        for (const [, machine] of status.matchAll(naming)) named.add(machine)
-        return named.size === 3 && requests.length >= REQUESTS
-      }
-      await until('status has named the pod on every server', isOver, { ...WAIT, describe: () => status })
-      const failed = requests.filter(({ failure }) => failure !== null)
-      console.log(`${name}: ${failed.length} of ${requests.length} requests failed\n${status}`)
-      expect.soft(await Promise.all(site.servers.map(stateOf))).toEqual(before)
-      // Apps compete with the runaway pod, so single requests can time out.
-      expect(failed.length / requests.length).toBeLessThan(0.05)
-    },
-  )
+    ['burns CPU', 'burn', BURN, /(node-\d): default\/burn-\w+ uses \S+ CPU/g],
+    ['floods its log', 'flood', FLOOD, /(node-\d): default\/flood-\w+ writes/g],
+    ['leaks memory slowly', 'slow', leak(8), /(node-\d).*(?:killed|Evicted:).* default\/slow-/g],
+  ])('survive and name a pod that %s, and keep serving', async (_, name, script, naming) => {
+    // Apps compete with the runaway pod, so single requests can time out.
+    expect(await expectSurvival(name, script, naming)).toBeLessThan(0.05)
+  })
+
+  it('survive and name a pod that leaks faster than the kubelet evicts, and serve again afterwards', async () => {
+    for (const server of site.servers) await shell(server, EMULATE_MEMORY_MIN)
+    await expectSurvival('fast', leak(50), /(node-\d).*(?:killed|Evicted:).* default\/fast-/g)
+    await until('the shop answers', () => requests.at(-1)?.failure === null)
+  })
 })

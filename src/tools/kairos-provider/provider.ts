@@ -217,7 +217,7 @@ RestartSec=2
 KillMode=process
 TimeoutStopSec=30
 LimitNOFILE=65536
-MemoryMin=192M
+MemoryMin=384M
 OOMScoreAdjust=-900
 OOMPolicy=continue
 `

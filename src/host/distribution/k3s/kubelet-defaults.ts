@@ -1,4 +1,5 @@
 /** Writes the kubelet settings that keep one pod from exhausting a machine's memory or filling its disk with logs. */
+import { totalmem } from 'node:os'
 import { join } from 'node:path'
 import { stringify } from 'yaml'
 import { writeIfChanged } from '../kubernetes/managed-files.ts'
@@ -8,8 +9,9 @@ import type { K3sPaths } from './paths.ts'
 const DEFAULTS = {
   apiVersion: 'kubelet.config.k8s.io/v1beta1',
   kind: 'KubeletConfiguration',
-  // k3s drops Kubernetes' hard threshold of the same size. A soft threshold does not reduce allocatable memory.
-  evictionSoft: { 'memory.available': '100Mi' },
+  // k3s sets no memory threshold. At Kubernetes' usual 100 MiB, the kernel is already paging out the kubelet. Unlike a
+  // hard threshold, a soft one does not reduce allocatable memory.
+  evictionSoft: { 'memory.available': `${Math.min(256, Math.round(totalmem() / 10 / 2 ** 20))}Mi` },
   evictionSoftGracePeriod: { 'memory.available': '1s' },
   // With more files, the kubelet compresses an old log before it rotates the current one. If a pod writes faster than
   // gzip compresses, each log is then larger than the one before.

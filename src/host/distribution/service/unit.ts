@@ -47,11 +47,11 @@ const execStart = ({ program, binary, args }: UnitSettings): string => {
 }
 
 /**
- * The memory that the kernel does not reclaim from each service. Without it, a leaking pod makes the kernel drop the
- * services' code from the page cache, which stalls them long before the OOM killer acts. `muster` is the value in
- * config/muster.service.
+ * The memory that the kernel does not reclaim from system services. Without it, a leaking pod makes the kernel drop the
+ * services' code from the page cache, which stalls them long before the OOM killer acts. A small server uses 700 to
+ * 1,000 MB for the data of k3s and muster, and 250 MB for their code.
  */
-const MEMORY_MIN_MIB = { server: 1_024, agent: 256, muster: 192 } as const
+const MEMORY_MIN_MIB = { server: 1_280, agent: 512 } as const
 
 /**
  * Generates the drop-in for system.slice. The pods' cgroup competes with that slice, so settings of the services alone
@@ -59,8 +59,8 @@ const MEMORY_MIN_MIB = { server: 1_024, agent: 256, muster: 192 } as const
  * the kubelet's reservations, these settings do not reduce a Node's allocatable resources.
  */
 export function systemdSlice({ program, role }: UnitSettings, machineBytes: number): string {
-  const mebibytes = Math.min(MEMORY_MIN_MIB[role] + MEMORY_MIN_MIB.muster, machineBytes / 2 / 2 ** 20)
-  return `${fileHeader(program)}\n[Slice]\nCPUWeight=400\nMemoryMin=${Math.floor(mebibytes)}M\n`
+  const mebibytes = Math.min(MEMORY_MIN_MIB[role], (machineBytes / 2 ** 20) * (2 / 3))
+  return `${fileHeader(program)}\n[Slice]\nCPUWeight=1000\nMemoryMin=${Math.floor(mebibytes)}M\n`
 }
 
 /** The kubelet lowers only its own OOM score. `OOMScoreAdjust` also covers containerd; pods get their own scores. */

@@ -184,11 +184,10 @@ describe('the k3s service definition', () => {
     expect(text).toContain('Conflicts=k3s-agent.service')
   })
 
-  it('for systemd protects the memory of k3s and muster, but at most half of the machine’s', () => {
-    const minOf = (text: string): number => Number(/^MemoryMin=(\d+)M$/m.exec(text)?.[1] ?? expect.fail(text))
-    const both = minOf(systemdUnit(place)) + minOf(readFileSync('config/muster.service', 'utf8'))
-    expect(minOf(systemdSlice(place, 8 * 2 ** 30))).toBe(both)
-    expect(minOf(systemdSlice(place, 2 ** 30))).toBe(512)
+  it('for systemd protects the memory of k3s in its unit and its slice, up to two thirds of the machine’s', () => {
+    expect(systemdUnit(place)).toContain('MemoryMin=1280M')
+    expect(systemdSlice(place, 8 * 2 ** 30)).toContain('MemoryMin=1280M')
+    expect(systemdSlice(place, 2 ** 30)).toContain('MemoryMin=682M')
   })
 
   it('for OpenRC waits for muster’s permit file', () => {
