@@ -68,13 +68,12 @@ export class ResidentShell {
     }
   }
 
-  /** Returns null if the shell has died. */
   async #send(
     shell: ChildProcessWithoutNullStreams,
     lines: string,
     timeoutMs: number,
-  ): Promise<ProgramOutcome | null> {
-    const ended = Promise.withResolvers<ProgramOutcome | null>()
+  ): Promise<ProgramOutcome> {
+    const ended = Promise.withResolvers<ProgramOutcome>()
     const output = { stdout: '', stderr: '' }
     for (const name of ['stdout', 'stderr'] as const)
       shell[name].on('data', (text: string) => {
@@ -83,11 +82,12 @@ export class ResidentShell {
         if (code?.endsWith('\n') && output.stderr.endsWith('\0'))
           ended.resolve(outcomeOf(Number(code), stdout, output.stderr.slice(0, -1)))
       })
-    const onClose = (): void => ended.resolve(null)
+    const onClose = (): void =>
+      ended.resolve(outcomeOf(null, '', 'the shell that ran the program was killed'))
     const timer = setTimeout(() => {
       this.#running = null
       if (shell.pid !== undefined) signalIfThere(-shell.pid, 'SIGKILL')
-      ended.resolve(outcomeOf(null, '', 'no answer in time'))
+      ended.resolve({ ...outcomeOf(null, '', 'no answer in time'), isTimedOut: true })
     }, timeoutMs)
     this.#isBusy = true
     shell.once('close', onClose).stdin.write(lines)
@@ -105,7 +105,7 @@ const outcomeOf = (exitCode: number | null, stdout: string, stderr: string): Pro
   exitCode,
   stdout: stdout.replace(/\n$/, ''),
   stderr: stderr.replace(/\n$/, ''),
-  isTimedOut: exitCode === null,
+  isTimedOut: false,
   errno: null,
   why: exitCode === 0 ? '' : stderr.trim() || `exit code ${exitCode}`,
 })

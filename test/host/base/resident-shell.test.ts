@@ -26,9 +26,10 @@ it('the resident shell reports missing and forbidden programs as runProgram does
   expect((await run(import.meta.filename, [])).errno).toBe('EACCES')
 })
 
-it('a hanging program or a killed resident shell does not fail other calls', async () => {
+it('a hanging program delays no other call, and a killed resident shell is replaced', async () => {
   const [hung, other] = await Promise.all([run('sleep', ['60'], 100), run('true', [])])
   expect([hung.isTimedOut, other.ok]).toEqual([true, true])
-  process.kill(await parent(), 'SIGKILL')
+  const killed = await run('sh', ['-c', `kill -KILL ${await parent()}`])
+  expect(killed).toMatchObject({ exitCode: null, isTimedOut: false })
   expect((await run('echo', ['again'])).stdout).toBe('again')
 })

@@ -1,7 +1,7 @@
 /** Reads and writes the files that muster manages for k3s and k0s. A header line marks the files as generated. */
 
-import { readFileSync } from 'node:fs'
-import { rename, rm } from 'node:fs/promises'
+import { statSync } from 'node:fs'
+import { readFile, rename, rm } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { errorCode } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
@@ -36,10 +36,25 @@ export async function removeManagedFile(path: string, isOurs: (text: string) => 
   return true
 }
 
+/** A file that changed this recently could change again without getting a new timestamp. */
+const SETTLED_MS = 3_000
+const texts = new Map<string, { readonly identity: string; readonly text: string }>()
+
+/** Reads a small file. Each poll needs dozens of them, so the text is kept until the file changes. */
 export async function readIfExists(path: string): Promise<string | null> {
   try {
-    // Each poll reads dozens of small, cached files. An asynchronous read would wake another thread four times.
-    return readFileSync(path, 'utf8')
+    const found = statSync(path, { throwIfNoEntry: false })
+    const identity = [found?.dev, found?.ino, found?.size, found?.ctimeMs].join()
+    const kept = texts.get(path)
+    if (kept?.identity === identity) return kept.text
+    texts.delete(path)
+    if (found === undefined) return null
+    const isSettled = Math.abs(Date.now() - found.ctimeMs) > SETTLED_MS
+    const text = await readFile(path, 'utf8')
+    // Files in /proc and /sys change without a new timestamp, and report a false size.
+    if (isSettled && text !== '' && Buffer.byteLength(text) === found.size)
+      texts.set(path, { identity, text })
+    return text
   } catch (error) {
     if (['ENOENT', 'ENOTDIR'].includes(errorCode(error) ?? '')) return null
     throw error

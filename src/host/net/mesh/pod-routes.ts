@@ -4,12 +4,15 @@
  */
 import { readFileSync } from 'node:fs'
 import ipaddr from 'ipaddr.js'
+import { readTextOrNull } from '../../base/files/read.ts'
 
 /** Maps a peer's mesh address to its sorted pod ranges. */
 export type PodRoutes = ReadonlyMap<string, readonly string[]>
 
+const ROUTES = '/proc/self/net/route'
+
 /** Reads the main routing table from /proc, which is cheaper than running `ip`. */
-export const readKernelRoutes = (): string => readFileSync('/proc/self/net/route', 'utf8')
+export const readKernelRoutes = (): string => readFileSync(ROUTES, 'utf8')
 
 interface KernelRoute {
   readonly device: string
@@ -73,7 +76,7 @@ export const uplinksIn = (table: string): Uplink[] =>
     }))
 
 export const defaultRoutes = (): Uplink[] =>
-  uplinksIn(readKernelRoutes()).filter(({ isDefault }) => isDefault)
+  uplinksIn(readTextOrNull(ROUTES) ?? '').filter(({ isDefault }) => isDefault)
 
 /** Returns the IPv4 address of the default route's gateway, or null if there is none. */
 export const defaultGateway = (): string | null =>
