@@ -60,7 +60,7 @@ const USAGE = `usage: npm run bench -- [--only NAME] [--runs R] [--idle-seconds 
   --only NAME        one of ${NAMES};
                      may be repeated (default: all but soak)
   --runs R           runs of each, 1 to 100 (default 3; ready takes at least 5, and k3s a third)
-  --idle-seconds S   the length of each idle measurement (default 90)
+  --idle-seconds S   the length of each idle measurement (default 60)
   --soak-minutes M   the length of the soak (default 120)
   --json             one JSON document on standard output
 
@@ -76,7 +76,7 @@ function parseOptions(args: readonly string[]): Options {
   const values = flagsOf(args, {
     only: { type: 'string', multiple: true },
     runs: { type: 'string', default: '3' },
-    'idle-seconds': { type: 'string', default: '90' },
+    'idle-seconds': { type: 'string', default: '60' },
     'soak-minutes': { type: 'string', default: '120' },
     json: { type: 'boolean', default: false },
   })

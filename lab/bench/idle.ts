@@ -10,6 +10,9 @@ import { type Figure, figureOf } from './figure.ts'
 import { cpuSeconds, daemonProcesses, k3sProcess, residentMiB } from './process-cost.ts'
 import { type Bench, withPreviousRelease } from './setting.ts'
 
+/** Lets the daemon and k3s finish the work that the last change has caused. */
+const SETTLE_MS = 15_000
+
 /** The CPU use in per cent of one core, and the daemon's resident memory in MiB. */
 type Cost = Readonly<Record<'muster' | 'k3s' | 'wireguard' | 'memory', number>>
 
@@ -21,7 +24,8 @@ export const idle = (bench: Bench, parts: RealParts): Promise<Figure[]> =>
       await shop.untilWell()
       const before = await measure(shop, bench, 'previous release')
       await shop.restartDaemons(bringRelease(shop.lab, bench))
-      const now = await measure(shop, bench, 'this release')
+      // In its first minutes, a daemon spends a fifth of its CPU time on compiling and on shrinking its heap.
+      const now = await measure(shop, bench, 'this release', SETTLE_MS + 2_000 * bench.idleSeconds)
       await addApps(shop, 2, 10)
       const ten = await measure(shop, bench, '10 apps')
       await addApps(shop, 10, 100)
@@ -51,10 +55,14 @@ function figuresOf(
   ]
 }
 
-const measure = (shop: Shop, { idleSeconds, say }: Bench, name: string): Promise<Cost[]> =>
+const measure = (
+  shop: Shop,
+  { idleSeconds, say }: Bench,
+  name: string,
+  settleMs = SETTLE_MS,
+): Promise<Cost[]> =>
   shop.withoutPolling(async () => {
-    // Let the daemon and k3s finish the work that the last change has caused.
-    await sleep(idleSeconds * 500)
+    await sleep(settleMs)
     const costs = await Promise.all(shop.servers.map((host) => costOf(host, idleSeconds)))
     say(`idle, ${name}: ${JSON.stringify(costs).replaceAll(/(\.\d\d)\d+/g, '$1')}`)
     return costs
