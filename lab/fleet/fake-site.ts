@@ -22,6 +22,7 @@ export class FakeSite {
   readonly key = generateKeyPairSync('ed25519').privateKey
   readonly id = peerIdOf(this.key) as NodeId
   readonly commands: Command[] = []
+  readonly unblocked: string[] = []
   readonly #apps = new Map<string, AppReport>()
   readonly #texts = new Map<string, string>()
   statusRequests = 0
@@ -103,9 +104,19 @@ export class FakeSite {
       },
       featureRoutes: () =>
         bindRoutes(
-          { apps, appImages, hasLeftovers, readiness: WORKLOAD_ROUTES.readiness },
+          {
+            apps,
+            appImages,
+            hasLeftovers,
+            readiness: WORKLOAD_ROUTES.readiness,
+            finishRollback: WORKLOAD_ROUTES.finishRollback,
+          },
           {
             apps: () => ({ apiVersion, apps: [...this.#apps.values()] }),
+            finishRollback: ({ name }) => {
+              this.unblocked.push(name)
+              return { isRestarted: false, pods: [`${name}-0`] }
+            },
             appImages: () => ({ archives: [], machines: [] }),
             hasLeftovers: () => ({ apiVersion, hasLeftovers: false }),
             readiness: () => ({

@@ -64,7 +64,7 @@ describe('the source tree', () => {
   it('refers only to files and protocol rules that exist', () => {
     const known = readKnown(ROOT, sources)
     const pages = readPages(ROOT)
-    expect(known.rules.size).toBe(25)
+    expect(known.rules.size).toBe(26)
     expect(pages.length).toBeGreaterThan(5)
     expect(sources.flatMap((source) => mentionErrors(known, source))).toEqual([])
     expect(pages.flatMap((page) => pageErrors(known, page))).toEqual([])

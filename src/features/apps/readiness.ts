@@ -25,10 +25,10 @@ import {
 } from '../../host/distribution/kubernetes/schemas.ts'
 import { readWorkloads } from '../../host/observe/health/read-workloads.ts'
 import { toAppPod } from '../../host/observe/health/workload-schemas.ts'
-import type { Readiness } from './api.ts'
+import { type Readiness, workloadKindSchema } from './api.ts'
 import { type AppObject, isCustomResource, objectText } from './app-report.ts'
 import { placeOf } from './charts/helm-job.ts'
-import { CONFIG_HASH, revisionsOf } from './charts/release.ts'
+import { CONFIG_HASH, releaseObjects, revisionsOf } from './charts/release.ts'
 
 type Blocker = Readiness['blockers'][number]
 
@@ -90,6 +90,7 @@ export async function readCluster(server: Requests, { nodes, cluster }: StatusDo
   return {
     index,
     objects,
+    uncheckable: await uncheckableCharts(api, objects),
     undeployed: await undeployedCharts(api, objects),
     events: events.sort((a, b) => (a.lastTimestamp ?? 0) - (b.lastTimestamp ?? 0)),
     pods: Map.groupBy(
@@ -122,6 +123,21 @@ async function undeployedCharts(api: Requests, all: readonly LiveObject[]): Prom
     // hash that k3s records on both. The check passes if the revision has no hash, as with older k3s versions.
     const isCurrent = job?.spec.template.metadata.annotations[CONFIG_HASH]?.includes(newest?.hash ?? '')
     if (newest?.status !== 'deployed' || !isCurrent) found.add(key)
+  }
+  return found
+}
+
+/** Finds the chart apps whose release has custom resources, but no workload. */
+async function uncheckableCharts(api: Requests, all: readonly LiveObject[]): Promise<Set<string>> {
+  const found = new Set<string>()
+  for (const { kind, key, metadata, spec } of all) {
+    if (kind !== 'HelmChart' || !(CHART_DIGEST in metadata.annotations)) continue
+    const own = objectsOf([{ ...metadata, kind, group: 'helm.cattle.io' }], all)
+    if (own.some((each) => workloadKindSchema.safeParse(each.kind).success)) continue
+    const release = { name: metadata.name, namespace: spec.targetNamespace || metadata.namespace }
+    // A release that cannot be read must not hide the readiness of the other apps.
+    const objects = await releaseObjects(api, release).catch(() => null)
+    if (objects?.some(isCustomResource) ?? true) found.add(key)
   }
   return found
 }
@@ -162,7 +178,9 @@ export function readinessOf(
     )
     .map((each) => ({ reason: `${objectText(each)}: it does not exist` }))
   return {
-    isUnknown: pods.length === 0 && manifest.some(isCustomResource),
+    isUnknown:
+      (pods.length === 0 && manifest.some(isCustomResource)) ||
+      own.some(({ key }) => cluster.uncheckable.has(key)),
     blockers: [...missing, ...blockers],
     steadyMs: Math.min(
       planAgeMs,
@@ -177,7 +195,8 @@ export function readinessOf(
 function steadyMsOf(pod: Pod, { index }: ClusterState): number {
   const { machine, changedAt } = toAppPod(pod)
   const now = index.nodes.get(machine ?? '')?.renewedAt ?? 0
-  const starts = pod.status.containerStatuses.map(
+  const sidecars = pod.status.initContainerStatuses.filter(({ state }) => state.running != null)
+  const starts = [...pod.status.containerStatuses, ...sidecars].map(
     ({ state }) => Date.parse(state.running?.startedAt ?? '') || now,
   )
   return pod.isReady ? Math.max(0, now - Math.max(changedAt, ...starts)) : 0

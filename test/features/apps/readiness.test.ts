@@ -1,3 +1,4 @@
+import { gzipSync } from 'node:zlib'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { Context } from '../../../src/cli/framework/context.ts'
 import type { Readiness } from '../../../src/features/apps/api.ts'
@@ -73,6 +74,22 @@ describe('the readiness check of an app', () => {
     ['Ingress', { ingresses: [ingress('till', 'nginx')] }, 'no Ingress controller for the class nginx'],
   ] as const)('waits until the app’s %s is ready', async ([kind, lists, reason]) => {
     expect(await reasons(lists, kind)).toContain(reason)
+  })
+
+  it.for([
+    ['v1', false],
+    ['postgresql.cnpg.io/v1', true],
+  ] as const)('of a chart with only an object of %s is unknown: %s', async ([apiVersion, isUnknown]) => {
+    const manifest = JSON.stringify({ apiVersion, kind: 'Cluster', metadata: { name: 'db' } })
+    const release = btoa(gzipSync(JSON.stringify({ manifest })).toString('base64'))
+    const metadata = { ...named('till'), annotations: { 'muster.dev/chart-digest': 'a' } }
+    const lists = apiOf({ helmcharts: [{ metadata }], secrets: [{ metadata, data: { release } }] })
+    const request: typeof lists.request = async (method, path) =>
+      path.endsWith('/v1') ? '{"resources": []}' : lists.request(method, path)
+    const chart = { group: 'helm.cattle.io', kind: 'HelmChart', namespace: 'shop', name: 'till' }
+    expect(readinessOf([chart], await readCluster({ request }, readyStatus(), 0))).toMatchObject({
+      isUnknown,
+    })
   })
 
   it('includes the workloads of its Helm release', async () => {

@@ -24,7 +24,7 @@ apps:
   till: {source: till.yaml}
 `
 
-/** Starts the sites a and b, which match the folder. */
+/** Starts the sites a and b, which match the folder, and the spare site c. */
 async function setUp() {
   const folder = testDirectory()
   const write = (name: string, text: string | Buffer): void =>
@@ -47,11 +47,11 @@ async function setUp() {
     const context = { addresses: [`127.0.0.1:${options.port}`], key: key.file, members }
     return Object.assign(site, { digest: V1, context, listen, api: listen() })
   }
-  const [a, b] = [await start('a'), await start('b')]
-  write('contexts.yaml', JSON.stringify({ contexts: { a: a.context, b: b.context } }))
+  const [a, b, c] = [await start('a'), await start('b'), await start('c')]
+  write('contexts.yaml', JSON.stringify({ contexts: { a: a.context, b: b.context, c: c.context } }))
   const apply = (flags = '--yes', stderr = new Screen()) =>
     type(['sites', 'apply', folder, ...flags.split(' ')], { stderr })
-  return { a, b, write, apply, type }
+  return { a, b, c, write, apply }
 }
 const exits = (code: number, text = '') => ({
   code,
@@ -102,6 +102,25 @@ it('halts if another run replaces the release during the soak', async () => {
   expect([await apply(), verbs(b)]).toEqual([exits(1, 'a: no longer matches the folder'), ''])
 })
 
+it('spreads no release that was reverted in the first wave meanwhile', async () => {
+  const { a, b, c, write, apply } = await setUp()
+  write('fleet.yaml', FLEET.replace('soak:', '  - {name: last, sites: [c]}\nsoak:'))
+  write('till.yaml', `${APP}data: {}\n`)
+  b.readiness = () => {
+    a.setApp('till', APP)
+    return {}
+  }
+  expect([await apply(), verbs(c)]).toEqual([exits(1, 'a: no longer matches the folder'), ''])
+})
+
+it('replaces the stuck pod of a StatefulSet whose revert was interrupted', async () => {
+  const { a, apply } = await setUp()
+  a.readiness = () => ({
+    blockers: a.unblocked.includes('db') ? [] : [{ reason: 'StatefulSet shop/db: it crashes' }],
+  })
+  expect(await apply()).toEqual(exits(0, 'replacing the outdated pod db-0'))
+})
+
 it('repeats a failed image only with --retry, and replaces its rollout after a revert', async () => {
   const { a, b, write, apply } = await setUp()
   a.nextRollout = { state: 'halted', reason: 'no disk' }
@@ -134,7 +153,7 @@ it('skips an offline site and catches it up, but does not pass an offline first 
   expect(await apply()).toMatchObject({ code: 0, stdout: expect.stringContaining('again later for b') })
   b.listen()
   await a.api.close()
-  expect([await apply('--yes --timeout 1ms'), verbs(b)]).toEqual([exits(1, 'no site of the first wave'), ''])
+  expect([await apply('--yes --timeout 1ms'), verbs(b)]).toEqual([exits(3, 'no site of the first wave'), ''])
   const stderr = new Screen()
   const running = apply('--yes', stderr)
   await eventually(() => expect(stderr.text).toContain('starts'))

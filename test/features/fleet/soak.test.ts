@@ -24,6 +24,7 @@ it.for<[string, Observation[], string, boolean?]>([
   ['fails if the readiness stays unknown', Array(6).fill(UNKNOWN), 'failed'],
   ['starts again after one interruption', [READY, UNREADY, READY, READY, READY, READY], 'passed'],
   ['fails at the second restart', [READY, seen({ restarts: 1 }), UNKNOWN, seen({ restarts: 2 })], 'failed'],
+  ['does not pass while pods are replaced unseen', Array(10).fill(seen({ steadyMs: 1 })), 'failed'],
   ['fails for an app that has no readiness', [seen({ isUnknown: true })], 'failed'],
   ['ignores an unchecked app', [seen({ isUnknown: true }, ['till'])], 'passed', false],
 ])('a soak %s', ([, observations, verdict, hasChanges = true]) => {

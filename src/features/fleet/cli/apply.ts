@@ -1,4 +1,5 @@
 /** Implements `muster sites apply`. */
+
 import type { Command } from 'commander'
 import { withDowngradeOption } from '../../../cli/config/change-settings.ts'
 import { validateReason, withYesOption } from '../../../cli/framework/cluster-command.ts'
@@ -20,6 +21,7 @@ import {
 import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
+import { NoDaemonError } from '../../../host/api/errors.ts'
 import { shown } from '../../apps/cli/change-app.ts'
 import type { FleetOptions } from './differences.ts'
 import { FleetFolder, type Wave } from './folder.ts'
@@ -33,11 +35,11 @@ later waves. To go back, revert the folder and apply it again. Offline sites are
 
 The command keeps no state. After an interruption, run it again from any computer.
 
-JSON output: {"ok", "changed", "sites": [{"name", "wave", "state", "differences", "changed", "reason", "hint"}]}. An
-error also has "sites".
+JSON output: {"ok", "changed", "sites": [{"name", "wave", "state", "differences", "changed", "reason", "hint"}]}. The
+error of a failed wave also has "sites".
 
-Exit codes: 0 success, even if sites were skipped, 1 a site failed or the first wave is offline, 2 usage error or a
-mistake in the folder, 4 --dry-run found differences.
+Exit codes: 0 success, even if sites were skipped, 1 a site failed, 2 usage error or a
+mistake in the folder, 3 the first wave is offline, 4 --dry-run found differences.
 
 Examples:
   muster sites apply fleet/ --dry-run
@@ -153,22 +155,20 @@ const previewLines = ({ name, sites }: Wave<SiteRun>): string[] => [
   ),
 ]
 
-function haltError({ name, sites }: Wave<SiteRun>, all: readonly SiteRun[]): CliError {
+function haltError({ name, sites }: Wave<SiteRun>, all: readonly SiteRun[]): Error {
   const failures = inState(sites, 'failed').map(
     ({ report }) => `${report.name}: ${report.reason} (${report.hint})`,
   )
   const data = { sites: all.map(({ report }) => report) }
   return failures.length === 0
-    ? new CliError(
-        'MUSTER_E_NOT_REACHED',
+    ? new NoDaemonError(
         `no site of the first wave (${name}) is reachable, so nothing was changed`,
         'try again later, or move a reachable site into that wave',
-        data,
       )
     : new CliError(
         'MUSTER_E_REFUSED',
-        [`the wave ${name} does not pass, so later waves were not changed`, ...failures].join('\n'),
-        'to go back, revert the folder and run `muster sites apply` again. To continue, fix the cause and run it again',
+        [`the wave ${name} does not pass, so the run halts`, ...failures].join('\n'),
+        'to go back, revert the folder and run `muster sites apply` again. A site that keeps failing blocks its wave: fix it, or move it to a last wave of its own',
         data,
       )
 }

@@ -146,7 +146,9 @@ export const compareApp =
       throw new CliError(
         'MUSTER_E_REFUSED',
         `the app ${name} may lose ${objectsText(owners)}, and the data of its volumes`,
-        'keep these objects in the app, or add --delete-volumes',
+        change.deleted === null
+          ? `${change.warnings[0]}. Fix that so that muster can tell, or add --delete-volumes`
+          : 'keep these objects in the app, or add --delete-volumes',
       )
     const claims = await claimsToBackUp(change.atRisk, options, context)
     return {

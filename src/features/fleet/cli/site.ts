@@ -1,4 +1,5 @@
 /** Surveys, changes and observes one site. Each step reads the site again, so any run can continue the work of another. */
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { isOutdated } from '../../../cli/framework/outdated.ts'
@@ -8,6 +9,7 @@ import { errorText } from '../../../core/base/error-text.ts'
 import { hasKubernetes, type StatusDocument } from '../../../core/status/status.ts'
 import { RelayError } from '../../../host/api/remote/relay-client.ts'
 import { APP_ROUTES, WORKLOAD_ROUTES } from '../../apps/api.ts'
+import { nullFromOlderDaemon } from '../../apps/cli/manifest-warnings.ts'
 import { isBusy, openRollout } from '../core/guards.ts'
 import { type Observation, observationOf } from '../core/soak.ts'
 import {
@@ -65,12 +67,12 @@ async function differencesOf(site: Site, status: StatusDocument): Promise<string
     return difference?.lines ?? []
   }
   const lines = [...(await linesOf(compareSettings)), ...(await linesOf(compareImage))]
-  // Kubernetes can be down during a rollout. That must not block the settings or the image that repair it.
+  // A Kubernetes that is down must not block the settings or the image that repair it.
   for (const app of await appsToCompare(site, status))
     lines.push(
-      ...(state === 'done' || status.distribution.healthy
+      ...(status.distribution.healthy || !hasKubernetes(status)
         ? await linesOf(compareApp(app))
-        : [`app ${app.name} is compared after the rollout`]),
+        : [`app ${app.name} is compared once Kubernetes is healthy`]),
     )
   return lines.length > 0 || state === 'done' ? lines : [text]
 }
@@ -134,6 +136,7 @@ async function whenPossible<T>(
   }
 }
 
+/** Returns the state of the site's apps, and unblocks the StatefulSets of the folder's apps. */
 export async function observe(site: Site): Promise<Observation> {
   const client = site.context.connect({})
   try {
@@ -143,9 +146,29 @@ export async function observe(site: Site): Promise<Observation> {
     const apps = hasKubernetes(status) ? await client.routes(APP_ROUTES).apps({}) : []
     const readiness =
       apps.length === 0 ? [] : (await client.routes(WORKLOAD_ROUTES).readiness({ app: '*' })).apps
+    for (const { name, sha256, blockers } of readiness)
+      if (
+        site.apps.some((app) => app.name === name) &&
+        apps.some((app) => app.sha256 === sha256 && app.state === 'applied')
+      )
+        for (const { reason } of blockers) await replaceStuckPods(site, reason)
     return observationOf(apps, readiness, site.unchecked)
   } catch (error) {
     if (isDaemonAway(error)) return { kind: 'unknown', why: 'the cluster does not answer' }
     throw error
   }
+}
+
+/** A StatefulSet never replaces an unready pod of its previous version, which would defeat a revert. */
+async function replaceStuckPods({ context }: Site, blocker: string): Promise<void> {
+  const [, namespace, name] = /^StatefulSet ([\w.-]+)\/([\w.-]+):/.exec(blocker) ?? []
+  if (namespace === undefined || name === undefined) return
+  // 0.4.0 lacks the route. After any failure the app stays unready, which the soak reports.
+  const answer = await context
+    .connect({})
+    .routes(WORKLOAD_ROUTES)
+    .finishRollback({ kind: 'StatefulSet', namespace, name, images: [] })
+    .catch(nullFromOlderDaemon)
+  for (const pod of answer?.pods ?? [])
+    context.printNote(`replacing the outdated pod ${pod}, which is not ready`)
 }

@@ -53,6 +53,10 @@ export class WaveRunner {
       const { name, sites, soakMs } = wave
       const rules = { soakMs, hasChanges, timeoutMs: this.#timeoutMs }
       const hasFailed = (): boolean => inState(sites, 'failed').length > 0
+      const [first = wave] = this.#waves
+      if (index > 1 && index <= lastChanged)
+        await this.#each(inState(first.sites, 'passed'), requireStillGood)
+      if (index > 1 && inState(first.sites, 'failed').length > 0) return first
       this.#progress.begin(
         `wave ${index + 1} of ${this.#waves.length} (${name})`,
         sites.map(({ report }) => report),
@@ -160,6 +164,14 @@ export class WaveRunner {
 const pollMsFor = (sites: readonly SiteRun[], { soakMs }: SoakRules): number =>
   Math.max(Math.min(POLL_MS, soakMs / 4 || POLL_MS), sites.length * POLL_MS_PER_SITE)
 
+/** The first wave has run the release for longest, and is the first that a revert reaches. */
+async function requireStillGood(site: SiteRun): Promise<void> {
+  await requireCurrent(site)
+  const seen = await observe(site)
+  if (seen.kind === 'unready' || seen.kind === 'broken')
+    throw new CliError('MUSTER_E_NOT_REACHED', seen.why, 'see `muster app list`')
+}
+
 /** A soak proves nothing about this folder if another run has replaced the release meanwhile. */
 async function requireCurrent(site: SiteRun): Promise<void> {
   const first = await survey(site)
@@ -167,7 +179,7 @@ async function requireCurrent(site: SiteRun): Promise<void> {
   if ('offline' in found)
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
-      `went offline during its wave: ${found.offline}`,
+      `went offline during the run: ${found.offline}`,
       'check that the release is not the cause, because the next run skips an offline site',
     )
   if (found.lines.length > 0)

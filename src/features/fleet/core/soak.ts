@@ -26,7 +26,7 @@ export function observationOf(
 ): Observation {
   const all = apps.flatMap(({ name, sha256, state, reason }): Observation | [] => {
     const app = `the app ${name}`
-    if (state === 'refused') return { kind: 'broken', why: `Kubernetes refuses ${app}: ${reason}` }
+    if (state === 'refused') return { kind: 'broken', why: `Kubernetes cannot apply ${app}: ${reason}` }
     if (state === 'pending') return { kind: 'unknown', why: `${app} is not applied yet` }
     if (unchecked.includes(name)) return []
     const found = readiness.find((each) => each.name === name && each.sha256 === sha256)
@@ -54,6 +54,8 @@ export interface Soak {
   readonly steadyMs: number
   /** The total time during which the apps were not known to be ready. */
   readonly waitedMs: number
+  /** The total soak time that was discarded, because the site reported a shorter steady time. */
+  readonly lostMs: number
   readonly interruptions: number
   /** The apps when they were last ready, or null if they have been unready since. */
   readonly apps: readonly ObservedReadiness[] | null
@@ -64,6 +66,7 @@ export const NEW_SOAK: Soak = {
   why: '',
   steadyMs: 0,
   waitedMs: 0,
+  lostMs: 0,
   interruptions: 0,
   apps: null,
 }
@@ -81,16 +84,27 @@ export function soakAfter(soak: Soak, seen: Observation, elapsedMs: number, rule
   const isSteady = interruption === null && seen.kind === 'ready' && soak.verdict !== 'waiting'
   const waitedMs = soak.waitedMs + (isSteady ? 0 : elapsedMs)
   const watchedMs = interruption === null ? soak.steadyMs + (isSteady ? elapsedMs : 0) : 0
-  const next = { interruptions, waitedMs, steadyMs: watchedMs }
+  const next = { ...soak, interruptions, waitedMs, steadyMs: watchedMs }
   if (seen.kind !== 'ready') {
     const apps = seen.kind === 'unknown' ? soak.apps : null
     return waitedMs > rules.timeoutMs
       ? { ...next, apps, verdict: 'failed', why: `timed out: ${seen.why}` }
       : { ...next, apps, verdict: 'waiting', why: seen.why }
   }
-  const steadyMs = soak === NEW_SOAK ? steadyBefore(seen.apps, rules) : watchedMs
+  // The site's report also covers pods that were replaced or unready between two observations.
+  const steadyMs =
+    soak === NEW_SOAK
+      ? steadyBefore(seen.apps, rules)
+      : Math.min(watchedMs, ...seen.apps.flatMap((app) => app.steadyMs ?? []))
+  const lostMs = soak.lostMs + Math.max(0, Math.min(watchedMs, rules.soakMs) - steadyMs)
+  if (lostMs > rules.soakMs + rules.timeoutMs)
+    return {
+      ...next,
+      verdict: 'failed',
+      why: 'timed out: the apps’ pods or the cluster’s plan keep changing',
+    }
   const verdict = steadyMs >= rules.soakMs ? 'passed' : 'soaking'
-  return { ...next, steadyMs, apps: seen.apps, verdict, why: interruption ?? '' }
+  return { ...next, steadyMs, lostMs, apps: seen.apps, verdict, why: interruption ?? '' }
 }
 
 function interruptionOf({ apps }: Soak, seen: Observation): string | null {
