@@ -46,6 +46,7 @@ const unit: Project = {
   // One worker per core, because tests with sockets run against the product's real deadlines.
   maxWorkers: availableParallelism(),
   testTimeout: 300_000,
+  hookTimeout: 300_000,
   // Long enough that a busy computer does not fail a test.
   expect: { poll: { timeout: 120_000 } },
   // A fresh process for each file would spend half of its time on loading the same modules again.
