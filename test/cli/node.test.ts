@@ -228,7 +228,7 @@ describe('muster config apply', () => {
     lab().daemon.planSettings = { index: 4, settings: { ...settings, operators: keys } }
     const changes = async (more: string) =>
       documentOf(await run(at('config', 'apply', '--dry-run', '--json', file(more))))
-    expect(await changes('')).toEqual({ changes: [], settings: [] })
+    expect(await changes('')).toEqual({ changed: false, changes: [], settings: [] })
     expect(await changes('  operators: []\n')).toMatchObject({ changes: [{ key: 'operators', to: [] }] })
   })
 

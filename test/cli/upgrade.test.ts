@@ -255,7 +255,6 @@ describe('muster upgrade in a script', () => {
     'with the running image after a rollout that is %s reports changed: %s',
     async ([state, changed]) => {
       report(1, state, SUM)
-      await lab().start()
       expect(documentOf(await upgrade(IMAGE, '--yes', '--json'))).toMatchObject({ changed })
       expect(ordered()).toHaveLength(Number(changed))
     },
@@ -269,7 +268,6 @@ describe('muster upgrade in a script', () => {
     'with --wait, a rollout that is %s on the image %s exits with %i',
     async ([state, digest, code, text]) => {
       lab().daemon.onOrder = () => report(1, state, digest)
-      await lab().start()
       expect(await upgrade(IMAGE, '--yes', '--wait', '--json')).toMatchObject({
         code,
         stdout: expect.stringContaining(text),
