@@ -37,18 +37,18 @@ const idleFor = (ms: number): Partial<SourceView> => ({ idleSince: millis(NOW - 
 const from = (place: number, others = 0): FileSource => ({ kind: 'member', id: at(place), others })
 
 describe('when choosing a peer to download a file from, a node', () => {
-  it('picks a peer with more bytes, preferring one that serves no other node', () => {
+  it('picks a peer that has more of the file than itself, preferring a peer that uploads to no other node', () => {
     expect(choose(0, [holder(1, { bytes: 10 }), holder(2)])).toEqual(from(1))
     expect(choose(0, [holder(1, { bytes: 10, followers: 1 }), holder(2, { bytes: 9 })])).toEqual(from(2))
     expect(choose(0, [whole(1), holder(2, { bytes: 2_000 })])).toEqual(from(1))
   })
 
-  it('never picks a peer with the same or fewer bytes, which prevents cycles', () => {
+  it('never picks a peer that has no more of the file than itself, so that nodes cannot wait for each other', () => {
     const behind = [holder(1, { bytes: 50 }), holder(2, { bytes: 49 })]
     expect(choose(0, behind, { bytes: 50, originAt: null }).kind).toBe('none')
   })
 
-  it('picks a busy peer unless an idle peer will soon be ahead', () => {
+  it('picks a peer that is already uploading, unless an idle peer will soon have more of the file than the node', () => {
     const busy = whole(1, { followers: 1 })
     expect(choose(0, [busy])).toEqual(from(1, 1))
     expect(choose(0, [whole(1, { followers: FOLLOWERS_MAX })]).kind).toBe('none')
@@ -59,7 +59,7 @@ describe('when choosing a peer to download a file from, a node', () => {
     expect(choose(0, [busy, next], { ...half, isPatient: false })).toEqual(from(1, 1))
   })
 
-  it('keeps its source after catching up with it, as long as the source makes progress', () => {
+  it('stays with its current peer after catching up with it, as long as that peer’s own download advances', () => {
     const source = holder(1, { bytes: 50, asks: true })
     const following = { bytes: 50, source: at(1) }
     expect(choose(0, [source], following)).toEqual(from(1))
@@ -84,13 +84,13 @@ describe('when choosing a peer to download a file from, a node', () => {
   })
 })
 
-describe('a file is downloaded from its origin URL', () => {
+describe('a file that nodes share peer-to-peer is downloaded from its origin URL', () => {
   it('immediately by a node without peers', () => {
     expect(choose(0, [])).toEqual({ kind: 'origin' })
     expect(choose(0, [], { originAt: null }).kind).toBe('none')
   })
 
-  it('by the first node in a per-file order that all nodes compute identically', () => {
+  it('by one node, which all nodes select identically for that file', () => {
     for (const given of [NODES, [...NODES].reverse()]) expect(originOrder(ARTEFACT, given)).toEqual(ORDER)
     const firsts = Array.from({ length: 64 }, (_, i) => originOrder(`${i}`, NODES)[0])
     expect(new Set(firsts).size).toBe(NODES.length)
@@ -109,13 +109,13 @@ describe('a file is downloaded from its origin URL', () => {
     expect(choose(1, [holder(0, { wants: false })])).toEqual({ kind: 'origin' })
   })
 
-  it('by no second node while the first makes progress', () => {
+  it('by no other node while the node that is downloading it makes progress', () => {
     expect(choose(0, [holder(2, { asks: true })]).kind).toBe('none')
     const stalled = holder(2, { asks: true, movedAt: millis(NOW - CONTENT_STALL_MS) })
     expect(choose(0, [stalled])).toEqual({ kind: 'origin' })
   })
 
-  it('by the next node if the first fails', () => {
+  it('by another node if the first node’s download fails', () => {
     expect(choose(1, [holder(0, { failed: true })])).toEqual({ kind: 'origin' })
   })
 
@@ -267,7 +267,7 @@ it('all machines get a shared file almost as fast as one would, with about one o
   )
 })
 
-it('a download descriptor requires a full lower-case SHA-256, a name and a bounded size', () => {
+it('the description of a file to download is valid only with a full lower-case SHA-256, a name and a size within the limit', () => {
   const good = { sha256: ARTEFACT, size: null, url: null, name: 'k3s' }
   expect(artefactSchema.parse(good)).toEqual(good)
   for (const bad of [

@@ -55,7 +55,7 @@ function eventsOn(world: TestWorld, actor: Actor): string[] {
   return events.map(({ event, message }) => `${event}: ${message}`)
 }
 
-describe('for a machine in the recovery system', async () => {
+describe('for a machine that has booted its recovery OS,', async () => {
   const { world, machine, other } = await withStandIn('boot.recovery')
   const leader = leaderOf(world)
   const heartbeat = sent(leader, 'lead').at(-1) ?? expect.fail('it leads')
@@ -66,7 +66,7 @@ describe('for a machine in the recovery system', async () => {
     expect(steps.map(announceRecovery)).toEqual([true, false])
   })
 
-  test('a message from its normal OS clears the recovery state on peers, but no other problem', () => {
+  test('peers stop showing it as in recovery once it sends a message from its normal OS, but keep its other problems', () => {
     const { state, step } = copyOf(other, world.now)
     const trouble = {
       kind: 'trouble',
@@ -109,7 +109,7 @@ test('a machine in the recovery system is reported as unreachable once it powers
   expect(codesOn(world, other)).toEqual([`node.silent.${machine.claim.name}`])
 })
 
-test('a server in the recovery system never votes, even if the quorum needs it and ephemeral state is allowed', async () => {
+test('a server that has booted its recovery OS never votes, even if the quorum needs its vote and a non-persistent state directory is allowed', async () => {
   const { world, machine, other } = await withStandIn('boot.recovery')
   world.switchOff(leaderOf(world))
   world.pass(120_000)

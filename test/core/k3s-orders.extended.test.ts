@@ -67,7 +67,7 @@ describe('k3s servers', () => {
       workUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 3)
     })
 
-    test('get a full minute for each attempt', async () => {
+    test('get a full minute for each join attempt before they lose the disruption lock', async () => {
       const { world, except } = await stuck((actor) =>
         action(actor) === 'join' ? { healthy: false, problems: [ERROR] } : {},
       )
@@ -97,7 +97,7 @@ describe('k3s servers', () => {
     })
   })
 
-  test('do not report datastore-lost during an etcd election, and never list themselves as unresponsive', async () => {
+  test('do not report the datastore as lost during a short etcd election, and name only other servers as unresponsive if it lasts', async () => {
     const world = await running({ count: 3 })
     const server = world.actor(0)
     world.pass(5_000)
@@ -130,7 +130,7 @@ describe('k3s servers', () => {
     expect(errors()).toEqual(['leader.none', 'datastore-lost'])
   })
 
-  test('do not report datastore-lost while they join and cannot see the other members yet', async () => {
+  test('do not report the datastore as lost while they are joining etcd and cannot see its other members yet', async () => {
     const world = await formed({ count: 3, cluster: K3S })
     const late = (actor: Actor): Partial<DistributionFacts> => {
       const { members } = planIn(world.actor(0)).plan
@@ -193,7 +193,7 @@ describe('k3s agents', () => {
     }
   })
 
-  test('store their secret encrypted, and do not request it again after a restart', async () => {
+  test('store their k3s join secret encrypted, and do not request it again after a restart', async () => {
     const world = await running({ count: 4 })
     const agent = defined(agentsOf(world)[0])
     const { agentSecret } = orderOf(agent)
@@ -218,7 +218,7 @@ describe('k3s agents', () => {
     expect(logged(newcomer, 'secret.received')).toHaveLength(1)
   })
 
-  test('are refused the secret by every server if they are not members', async () => {
+  test('are refused the k3s join secret by every server if they are not cluster members', async () => {
     const world = await running({ count: 4, expect: 3, off: (i) => i === 3 })
     const stranger = world.actor(3)
     const { era } = planIn(world.actor(0)).plan
@@ -249,7 +249,7 @@ describe('k3s agents', () => {
     expect(logged(agent, 'message.refused')).toHaveLength(before + 2)
   })
 
-  test('that take over a removed machine’s name wait until its Node is gone, and have their temporary Node deleted', async () => {
+  test('that take over a removed machine’s name wait until its Kubernetes Node is deleted, and the Node under their own previous name is deleted too', async () => {
     const world = await running({ count: 5 })
     const [old, heir] = atLeast(2, agentsOf(world))
     const leader = leaderOf(world)

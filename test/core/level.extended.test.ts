@@ -53,7 +53,7 @@ function install(world: TestWorld, actors: readonly Actor[], core: Core = PRESEN
 }
 
 describe('a new cluster', () => {
-  test('sets the current format level in its first log entry, and has a genesis that 0.2.0 can parse', async () => {
+  test('gets the newest format level with its first Raft log entry, and has a genesis that muster 0.2.0 can parse', async () => {
     const world = await running({ count: 3, cluster: HIDDEN })
     expect(planOf(world)).toMatchObject({ level: LEVEL, settings: HIDDEN })
     expect(sent(leaderOf(world), 'offer')[0]?.causes.map(({ what }) => what.kind)).toEqual(['level', 'lead'])
@@ -108,14 +108,14 @@ describe('after a power cut between bootstrap and the first Raft log entry,', ()
   }
 
   test.each(['present', 'previous', '0.3.0'] as const)(
-    'the cluster gets its format level and volume backup settings while a member with the %s release is still off',
+    'the cluster still gets its intended format level and volume backup settings while a member that runs the %s muster release stays off',
     async (release) => {
       const world = await cutPower([PRESENT, PRESENT, coreOf(release)])
       expect(planOf(world)).toMatchObject({ level: coreOf(release).level, settings: BACKUPS })
     },
   )
 
-  test('the first entry waits for a member whose format level is unknown, even across a leader change', async () => {
+  test('the cluster waits for a member whose supported format level is unknown before it commits that entry, even across a leader change', async () => {
     const world = await cutPower([], { losesLevels: true })
     world.pass(30_000)
     expect(planIn(leaderOf(world)).index).toBe(0)
@@ -124,9 +124,9 @@ describe('after a power cut between bootstrap and the first Raft log entry,', ()
   })
 
   test.each([
-    ['the missing member runs 0.2.0', [PRESENT, PRESENT, OLDEST], false],
-    ['the level of the missing member stays unknown', [], true],
-    ['0.3.0 left it at that level', Array<Core>(3).fill(coreOf('0.3.0')), false],
+    ['a member that stays off runs muster 0.2.0', [PRESENT, PRESENT, OLDEST], false],
+    ['the level that a powered-off member supports stays unknown', [], true],
+    ['muster 0.3.0 left it at that level', Array<Core>(3).fill(coreOf('0.3.0')), false],
   ])(
     'the cluster stays at format level 15 until an operator raises it, if %s',
     async (_, cores, losesLevels) => {
@@ -141,28 +141,30 @@ describe('after a power cut between bootstrap and the first Raft log entry,', ()
 })
 
 test.each([
-  ['formed at level 16', PRESENT, false, true],
-  ['was raised to level 16', OLDEST, true, true],
-  ['has level 15', OLDEST, false, false],
-])(
-  'hints about unreachable machines suggest an outdated muster only above format level 15 (the cluster %s)',
-  async (_, core, isRaised, isNamed) => {
-    const world = await running({ count: 3, core: () => core })
-    install(world, world.actors)
-    if (isRaised) expect(give(world, RAISE)).toBe('ok')
-    const codesAfterLossOf = (index: number): string[] => {
-      world.switchOff(world.actor(index))
-      work(world, () => ({ healthy: false }))
-      world.pass(60_000)
-      const { problems } = statusIn(world, world.actor(0))
-      return problems.filter(({ hint }) => hint.includes('too old for format level')).map(({ code }) => code)
-    }
-    expect(codesAfterLossOf(2).includes('node.silent.host-2')).toBe(isNamed)
-    expect(codesAfterLossOf(1).sort()).toEqual(isNamed ? ['datastore-lost', 'leader.none'] : [])
-  },
-)
+  ['suggests that its muster may be too old if the cluster formed at format level 16', PRESENT, false, true],
+  [
+    'suggests that its muster may be too old if the cluster was raised to format level 16',
+    OLDEST,
+    true,
+    true,
+  ],
+  ['does not suggest that its muster is too old if the cluster has format level 15', OLDEST, false, false],
+])('the hint about an unreachable machine %s', async (_, core, isRaised, isNamed) => {
+  const world = await running({ count: 3, core: () => core })
+  install(world, world.actors)
+  if (isRaised) expect(give(world, RAISE)).toBe('ok')
+  const codesAfterLossOf = (index: number): string[] => {
+    world.switchOff(world.actor(index))
+    work(world, () => ({ healthy: false }))
+    world.pass(60_000)
+    const { problems } = statusIn(world, world.actor(0))
+    return problems.filter(({ hint }) => hint.includes('too old for format level')).map(({ code }) => code)
+  }
+  expect(codesAfterLossOf(2).includes('node.silent.host-2')).toBe(isNamed)
+  expect(codesAfterLossOf(1).sort()).toEqual(isNamed ? ['datastore-lost', 'leader.none'] : [])
+})
 
-describe('a cluster formed by 0.2.0', () => {
+describe('a cluster formed by muster 0.2.0', () => {
   test('keeps its format level and allows downgrades until all machines are updated and an operator raises the level', async () => {
     const world = await formed({ count: 3, core: (i) => (i === 2 ? OLDEST : PRESENT) })
     const [first, old] = [world.actor(0), world.actor(2)]
@@ -180,7 +182,7 @@ describe('a cluster formed by 0.2.0', () => {
     expect(planIn(old).plan).toMatchObject({ level: LEVEL, raisedFrom: 15 })
   })
 
-  test('migrates its settings to their new fields when the format level is raised mid-rollout, without changing any desired state', async () => {
+  test('converts its stored settings when the format level is raised during a rollout, without changing what any machine runs', async () => {
     const world = await running({ count: 3, cluster: HIDDEN, core: () => OLDEST })
     install(world, followersOf(world))
     const { k3s } = planOf(world).settings
@@ -227,7 +229,7 @@ describe('a cluster formed by 0.2.0', () => {
     },
   )
 
-  test('reports a damaged datastore to the leader across releases, in both directions', async () => {
+  test('reports a server’s damaged datastore to the leader, whichever of the two runs the older muster release', async () => {
     for (const isLeaderOld of [true, false]) {
       const world = await running({ count: 3, core: () => OLDEST })
       if (!isLeaderOld) install(world, world.actors)
@@ -241,7 +243,7 @@ describe('a cluster formed by 0.2.0', () => {
   })
 })
 
-test('the format level cannot be raised during an OS rollout, and an OS rollback cannot go below it', async () => {
+test('the format level cannot be raised during an OS rollout, and an OS rollback to a muster that lacks the cluster’s level is refused', async () => {
   const world = await slotted({ count: 3, core: () => OLDEST })
   install(world, world.actors)
   const tellSlots = (fallback: number): void => {
@@ -278,35 +280,32 @@ describe('the record that a machine was removed for a factory reset', () => {
       )
   }
 
-  test.each([agentsOf, followersOf])(
-    'outlives its entry in the plan’s history, for agents and servers (case %$)',
-    async (which) => {
-      const world = await formed({ count: 4 })
-      world.pass(10_000)
-      const [{ id } = world.actor(0)] = which(world)
-      expect(give(world, { verb: 'remove', node: id, reset: MARK })).toBe('ok')
-      world.pass(10_000)
-      outliveHistory(world)
-      expect(resetMarkOf(planOf(world), id)).toBe(MARK)
-    },
-  )
+  test.each([
+    ['an agent', agentsOf],
+    ['a server', followersOf],
+  ])('is kept for %s after the removal is pruned from the cluster history', async (_, which) => {
+    const world = await formed({ count: 4 })
+    world.pass(10_000)
+    const [{ id } = world.actor(0)] = which(world)
+    expect(give(world, { verb: 'remove', node: id, reset: MARK })).toBe('ok')
+    world.pass(10_000)
+    outliveHistory(world)
+    expect(resetMarkOf(planOf(world), id)).toBe(MARK)
+  })
 
   test.each([
-    [true, MARK],
-    [false, MARK_FORGOTTEN],
-  ])(
-    'by muster 0.2.0 outlives its history entry only if the format level was raised (raised: %s)',
-    async (isRaised, mark) => {
-      const world = await formed({ count: 4, core: () => OLDEST })
-      const [{ id } = world.actor(0)] = agentsOf(world)
-      give(world, { verb: 'remove', node: id }, `factory reset ${MARK}: full`)
-      install(world, world.actors)
-      expect(resetMarkOf(planOf(world), id)).toBe(MARK)
-      if (isRaised) give(world, RAISE)
-      outliveHistory(world)
-      expect(resetMarkOf(planOf(world), id)).toBe(mark)
-    },
-  )
+    ['kept after old history is pruned if the format level was raised', true, MARK],
+    ['lost when old history is pruned if the format level was not raised', false, MARK_FORGOTTEN],
+  ])('by muster 0.2.0 is %s', async (_, isRaised, mark) => {
+    const world = await formed({ count: 4, core: () => OLDEST })
+    const [{ id } = world.actor(0)] = agentsOf(world)
+    give(world, { verb: 'remove', node: id }, `factory reset ${MARK}: full`)
+    install(world, world.actors)
+    expect(resetMarkOf(planOf(world), id)).toBe(MARK)
+    if (isRaised) give(world, RAISE)
+    outliveHistory(world)
+    expect(resetMarkOf(planOf(world), id)).toBe(mark)
+  })
 })
 
 test('message decoding drops unknown keys, but rejects them inside signed data', async () => {
@@ -344,7 +343,7 @@ function pathsOf(schema: unknown, path: string): string[] {
   ]
 }
 
-test('the simulator and the lab use the same earlier releases', () => {
+test('the simulator and the end-to-end tests check compatibility against the same earlier muster releases', () => {
   expect(RELEASES).toMatchObject({
     previous: { commit: RELEASE_BEFORE },
     oldest: { commit: LEVEL_15_RELEASE },
@@ -370,7 +369,7 @@ test.each([
     ],
   ],
 ] as const)(
-  'the table of format levels lists exactly the fields that the %s release does not know',
+  'the list of fields that need a higher format level has exactly the fields that the %s muster release does not know',
   (release, unlisted) => {
     const earlier = coreOf(release)
     const known = ({ messageSchema: message, durableSchema: state }: Core): string[] =>
@@ -387,7 +386,7 @@ test.each([
   },
 )
 
-test('image archives reach the agents’ plans without a rollout, and survive a settings change', async () => {
+test('the list of an app’s uploaded container image archives reaches the agents without a rollout, and survives a settings change', async () => {
   const world = await running({ count: 4 })
   const add = { sha256: 'a'.repeat(64), size: 1, images: ['shop:1'], architectures: ['amd64'] }
   for (const app of ['shop', 'till', 'shop'])

@@ -9,7 +9,7 @@ async function order(): Promise<MeshOrder> {
   return defined(meshOrder(world.actor(0).state))
 }
 
-test('a member’s restart updates its session ID in the other members’ mesh configuration', async () => {
+test('when a member’s daemon restarts, the other members’ mesh configuration gets the ID of its new daemon run', async () => {
   const world = await formed({ count: 3 })
   const [a, b] = [world.actor(0), world.actor(1)]
   const sessionOfB = () => meshOrder(a.state)?.peers.find(({ id }) => id === b.id)?.session
@@ -30,13 +30,13 @@ describe('mesh DNS names', () => {
       expect(names).toContainEqual({ name: `${member.name}.${network}.muster`, address: member.address })
   })
 
-  test('are empty without a mesh, and on a node that has left', async () => {
+  test('are not provided if the mesh is disabled, or on a node that has left the cluster', async () => {
     const made = await order()
     expect(meshNames({ ...made, mode: 'none' })).toEqual([])
     expect(meshNames({ ...made, name: null, peers: [] })).toEqual([])
   })
 
-  test('change the mesh configuration when a peer is renamed', async () => {
+  test('are updated when a peer is renamed', async () => {
     const made = await order()
     const peers = made.peers.map((peer) => ({ ...peer, name: `${peer.name}-2` }))
     expect(meshOrderText({ ...made, peers })).not.toBe(meshOrderText(made))

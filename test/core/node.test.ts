@@ -134,7 +134,7 @@ describe('a node with an ephemeral state directory', () => {
 })
 
 describe('a disk moved to another machine', () => {
-  test('blocks the node until an operator runs `adopt`', async () => {
+  test('keeps the node out of service until an operator runs `muster adopt`', async () => {
     const world = await formed({ count: 3 })
     const a = world.actor(0)
     world.isolate(a)
@@ -149,7 +149,7 @@ describe('a disk moved to another machine', () => {
     expect(a.state.replication.role).not.toBe('idle')
   })
 
-  test('is detected by hardware IDs even if the machine ID moved with it, until `adopt`', async () => {
+  test('is detected by hardware IDs even if the machine ID is unchanged, and is reported until an operator runs `muster adopt`', async () => {
     const world = await formed({ count: 1 })
     const a = world.actor(0)
     const signsOf = (part: string): HardwareIds => ({ ...NO_HARDWARE_IDS, board: digest(part.repeat(64)) })
@@ -182,7 +182,7 @@ describe('a disk moved to another machine', () => {
     expect(statusIn(world, a).problems.map(({ code }) => code)).toContain('state.no-fingerprint')
   })
 
-  test('stays blocked after `adopt` if it is a clone', async () => {
+  test('keeps the node out of service despite `muster adopt` if the disk is a clone of a running machine', async () => {
     const world = await formed({ count: 3 })
     const a = world.actor(0)
     a.state.blocked = { code: 'node.cloned', message: '', hint: '' }
@@ -192,7 +192,7 @@ describe('a disk moved to another machine', () => {
 })
 
 describe('a node with a damaged state file', () => {
-  test('is blocked from bootstrap, because its earlier promises are unknown', async () => {
+  test('takes no part in bootstrap, because it cannot know how it voted before', async () => {
     const world = await createWorld({ count: 1, expect: 9 })
     const a = world.actor(0)
     const damaged = { message: 'torn', hint: 'reset' }

@@ -46,7 +46,7 @@ describe('in an OS rollout,', () => {
     expect(begin({ ...half, os: back }, 'good-1', 'v1.29').os?.before).toBe('v1.29')
   })
 
-  test('a machine counts as rolled back if it runs any image except the rejected one, even an unknown image', async () => {
+  test('a machine counts as rolled back once it runs any image other than the one being rolled back, even an unknown image', async () => {
     const { begun, apply, first } = await setUp()
     const back = steered(begun, 'rollback', {})
     if (typeof back === 'string') throw new Error(back)
@@ -71,7 +71,7 @@ describe('in an OS rollout,', () => {
     expect(apply(begun, { kind: 'reboot', node: leader.id }, first.id)).not.toBeNull()
   })
 
-  test('a reboot counts as successful only with the target digest, the lock holder’s signature and the current lock number', async () => {
+  test('a server’s upgrade counts as successful only if its signed result names the target image and the disruption lock that it currently holds', async () => {
     const { begun, apply, first, second, world } = await setUp()
     const held = defined(apply(begun, { kind: 'reboot', node: first.id }))
     const fields = { node: first.id, attempt: held.acts, number: 1, digest: 'good-1', fault: null }
@@ -89,7 +89,7 @@ describe('in an OS rollout,', () => {
     expect(apply(held, { kind: 'landed', landing: forged })).toBeNull()
   })
 
-  test('only the holder can release the disruption lock, with the matching number and kind', async () => {
+  test('the disruption lock is released only by its holder, and only by a request that names that exact lock', async () => {
     const { begun, apply, first, second } = await setUp()
     const held = defined(apply(begun, { kind: 'reboot', node: first.id }))
     const fields = { act: 'reboot', node: first.id, attempt: held.acts } as const
@@ -105,7 +105,7 @@ describe('in an OS rollout,', () => {
     expect(giveBack({}, second)).toBeNull()
   })
 
-  test('a machine that joins after all others were upgraded as canaries is upgraded without a pause', async () => {
+  test('a newly joined machine is upgraded without the canary pause if all earlier machines were canaries and are done', async () => {
     const { plan, begun, apply, agent, leader } = await setUp({ canary: 4 })
     const others = plan.members.filter(({ id }) => id !== agent.id)
     let next: Plan = { ...begun, members: others }
@@ -123,7 +123,7 @@ describe('in an OS rollout,', () => {
     expect(apply(turned, { kind: 'reboot', node: first.id })).toBeNull()
   })
 
-  test('no machine starts its step while the rollout is halted, paused or aborted', async () => {
+  test('no machine starts upgrading while the rollout is halted, paused or aborted', async () => {
     const { begun, apply, first, agent } = await setUp()
     for (const state of ['halted', 'paused', 'aborted'] as const) {
       const stopped: Plan = { ...begun, os: begun.os === null ? null : { ...begun.os, state } }
@@ -132,7 +132,7 @@ describe('in an OS rollout,', () => {
     }
   })
 
-  test('concurrent steps are limited to maxUnavailable agents, and exclude servers', async () => {
+  test('at most maxUnavailable agents upgrade at once, and a server cannot be upgraded as if it were an agent', async () => {
     const { begun, apply, first, agent, other } = await setUp()
     const one = defined(apply(begun, { kind: 'os-turn', node: agent.id }))
     expect(apply(one, { kind: 'os-turn', node: other.id })).toBeNull()
@@ -170,7 +170,7 @@ describe('in an OS rollout,', () => {
     expect(steered({ ...one, os: { ...os, state: 'aborted' } }, 'limit', {})).toMatch(/start a new one/)
   })
 
-  test('a removed node is dropped from the rollout’s lists', async () => {
+  test('the progress of a node is forgotten when the node is removed from the cluster', async () => {
     const { begun, apply, agent, other } = await setUp()
     const turned = defined(apply(begun, { kind: 'os-turn', node: agent.id }))
     const failed = { kind: 'os-failed', node: agent.id, attempt: turned.acts, reason: 'died' } as const
@@ -190,7 +190,7 @@ describe('in an OS rollout,', () => {
     expect(apply({ ...any, os: null }, { kind: 'promote', sealed })).not.toBeNull()
   })
 
-  test('an agent’s failure halts the rollout only if it matches the current attempt', async () => {
+  test('an agent’s failure report halts the rollout only if it is about the agent’s current upgrade attempt', async () => {
     const { begun, apply, agent } = await setUp()
     const turned = defined(apply(begun, { kind: 'os-turn', node: agent.id }))
     const failed = { kind: 'os-failed', node: agent.id, attempt: turned.acts, reason: 'died' } as const
@@ -198,7 +198,7 @@ describe('in an OS rollout,', () => {
     expect(apply(turned, { ...failed, attempt: turned.acts + 1 })).toBeNull()
   })
 
-  test('a new upgrade is refused while a machine is mid-step, or if two images have the same digest', async () => {
+  test('a new upgrade is refused while a machine is still upgrading, or if it lists two images with the same digest', async () => {
     const { begun, apply, first, given, plan } = await setUp()
     expect(upgradeError(plan, given)).toBeNull()
     expect(upgradeError(defined(apply(begun, { kind: 'reboot', node: first.id })), given)).toMatch(

@@ -26,8 +26,8 @@ const steer = (world: SlotWorld, to: 'pause' | 'resume' | 'rollback'): string =>
 const actorOf = (world: SlotWorld, id: string | undefined): Actor =>
   defined(world.actors.find((one) => one.id === id))
 
-describe('an agent that stays down during its OS rollout step', () => {
-  test('halts the rollout, and blocks nothing once an operator has ended its step', async () => {
+describe('an agent that does not come back from its reboot in an OS rollout', () => {
+  test('halts the rollout, and stops blocking other operations once an operator has cancelled its upgrade', async () => {
     const world = await upgrading({ count: 5 })
     world.workUntil(() => (osIn(world)?.under.length ?? 0) > 0)
     const { node, attempt = 0 } = osIn(world)?.under[0] ?? {}
@@ -71,23 +71,26 @@ describe('a machine that falls back while the OS rollout is paused', () => {
   })
 })
 
-describe.for(['pause', 'abort'] as const)('an agent that is lost mid-step after a rollout %s', (to) => {
-  test('is reported on every machine with a hint to run `muster lock break`', async () => {
-    const world = await upgrading({ count: 5 }, { canary: 1 })
-    world.workUntil(() => world.boots.length === 1)
-    const { node, attempt } = osIn(world)?.under[0] ?? {}
-    world.switchOff(actorOf(world, node))
-    expect(command(world, leaderOf(world), { verb: 'rollout', to })).toBe('ok')
-    world.pass(LOST_MS)
-    for (const server of world.actors.filter(({ isOn }) => isOn)) {
-      const hints = statusIn(world, server).problems.map(({ hint }) => hint)
-      expect(hints.join()).toContain(`\`muster lock break ${attempt}\``)
-    }
-  })
-})
+describe.for(['pause', 'abort'] as const)(
+  'an agent that goes down while it upgrades its OS, after `muster rollout %s`,',
+  (to) => {
+    test('is reported on every machine with a hint to run `muster lock break`', async () => {
+      const world = await upgrading({ count: 5 }, { canary: 1 })
+      world.workUntil(() => world.boots.length === 1)
+      const { node, attempt } = osIn(world)?.under[0] ?? {}
+      world.switchOff(actorOf(world, node))
+      expect(command(world, leaderOf(world), { verb: 'rollout', to })).toBe('ok')
+      world.pass(LOST_MS)
+      for (const server of world.actors.filter(({ isOn }) => isOn)) {
+        const hints = statusIn(world, server).problems.map(({ hint }) => hint)
+        expect(hints.join()).toContain(`\`muster lock break ${attempt}\``)
+      }
+    })
+  },
+)
 
 describe('an agent that its new OS image isolates from the cluster', () => {
-  test('falls back after the deadline, and reports the reason', async () => {
+  test('falls back to its previous image when the trial boot times out, and reports the reason', async () => {
     const world = await upgrading({ count: 5 }, { canary: 1 })
     world.workUntil(() => world.boots.length === 1)
     const agent = actorOf(world, osIn(world)?.under[0]?.node)
@@ -119,7 +122,7 @@ async function endedOnTrial(role: 'server' | 'agent') {
 }
 
 describe.for(['server', 'agent'] as const)('a machine (%s) that is unhealthy in a trial boot', (role) => {
-  test('is rolled back with the other machines after an operator has ended its rollout step', async () => {
+  test('is rolled back with the other machines after an operator has cancelled its upgrade', async () => {
     const { world, unhealthy, slot } = await endedOnTrial(role)
     expect(steer(world, 'rollback')).toBe('ok')
     world.workUntil(() => world.boots.length === 2)
@@ -130,8 +133,8 @@ describe.for(['server', 'agent'] as const)('a machine (%s) that is unhealthy in 
   })
 })
 
-describe('a machine that stays unhealthy in a trial boot after an operator ended its rollout step', () => {
-  test('gets a new step on resume, and halts the rollout at the deadline', async () => {
+describe('a machine that stays unhealthy in a trial boot after an operator cancelled its upgrade', () => {
+  test('is tried again when the rollout resumes, and halts the rollout when that attempt times out', async () => {
     const { world, unhealthy, slot } = await endedOnTrial('server')
     expect(steer(world, 'resume')).toBe('ok')
     world.workUntil(() => slot.facts.booted.digest === OLD)
@@ -172,8 +175,8 @@ describe('an unhealthy server that never booted the new OS image', () => {
   })
 })
 
-describe('a server that falls back and still fails a check that failed before the upgrade', () => {
-  test('halts the rollout promptly, with the image’s failure as the reason', async () => {
+describe('a server that falls back to its previous OS image, where a health check was already failing,', () => {
+  test('halts the rollout promptly, and the reason given is the new image’s failure', async () => {
     const world = await slotted({ count: 5 })
     for (const [actor, slot] of world.slots) {
       slot.facts = { ...slot.facts, failedCheck: 'a check fails' }
@@ -208,7 +211,7 @@ describe.for(['server', 'agent'] as const)(
   },
 )
 
-describe('a lost canary that returns healthy after the rollout halted', () => {
+describe('a canary machine that goes down, halts the OS rollout and then returns healthy', () => {
   test('lets the other machines upgrade after a single resume', async () => {
     const world = await upgrading({ count: 5 }, { canary: 1 })
     world.workUntil(() => world.boots.length === 1)
@@ -223,7 +226,7 @@ describe('a lost canary that returns healthy after the rollout halted', () => {
   })
 })
 
-describe('the last machine of a halted OS rollout', () => {
+describe('the last machine to upgrade in an OS rollout that halted because it went down', () => {
   test('completes the rollout without a resume when it returns healthy', async () => {
     const world = await upgrading({ count: 5 })
     world.workUntil(() => world.boots.length === 5)
@@ -237,7 +240,7 @@ describe('the last machine of a halted OS rollout', () => {
   })
 })
 
-describe('removing the lost last machine of a halted OS rollout', () => {
+describe('removing the only machine that a halted OS rollout has left to upgrade', () => {
   test('completes the rollout', async () => {
     const world = await upgrading({ count: 5 })
     world.workUntil(() => world.boots.length === 5)
@@ -277,7 +280,7 @@ describe('in an OS rollout, a server without A/B slots', () => {
 })
 
 describe('agents that upgrade in parallel', () => {
-  test('let a waiting guarded command run before the next agent starts', async () => {
+  test('let a waiting guarded command run before the next agent starts its upgrade', async () => {
     const world = await upgrading({ count: 9, cluster: { servers: 3 } }, { maxUnavailable: 2 })
     world.workUntil(() => osIn(world)?.under.length === 2)
     const server = defined(followersOf(world)[0])
@@ -303,7 +306,7 @@ describe('agents that upgrade in parallel', () => {
   })
 })
 
-describe('an agent with a long-running rollout step', () => {
+describe('an agent whose OS upgrade takes a long time', () => {
   test('does not block another agent from replacing a dead server', async () => {
     const world = await slotted({ count: 5, cluster: { replaceAfterMs: 60_000, promote: 'any' } })
     const voters = () => planIn(leaderOf(world)).plan.voters
@@ -318,28 +321,34 @@ describe('an agent with a long-running rollout step', () => {
   })
 })
 
-describe.for(['server', 'agent'] as const)('a machine (%s) that is lost during its rollout step', (role) => {
-  test('gets its full deadline again after a resume, however long the rollout was halted', async () => {
-    const world = await upgrading({ count: 5 })
-    const turn = () => (role === 'server' ? planIn(leaderOf(world)).plan.act : osIn(world)?.under[0])
-    world.workUntil(() => turn() != null)
-    const lost = actorOf(world, turn()?.node)
-    world.switchOff(lost)
-    world.pass(2 * LOST_MS)
-    expect(osIn(world)?.state).toBe('halted')
-    expect(steer(world, 'resume')).toBe('ok')
-    world.pass(LOST_MS - 2 * 60_000)
-    expect(osIn(world)?.state).toBe('running')
-    world.pass(2 * 60_000)
-    expect(osIn(world)).toMatchObject({ state: 'halted', reason: expect.stringMatching(/silent for 30 min/) })
-    expect(steer(world, 'resume')).toBe('ok')
-    powerOn(world, lost)
-    world.workUntil(() => osIn(world)?.moved.length === 5)
-  })
-})
+describe.for(['server', 'agent'] as const)(
+  'a machine (%s) that goes down while an OS rollout upgrades it',
+  (role) => {
+    test('gets the full time to return again when the rollout resumes, however long the rollout was halted', async () => {
+      const world = await upgrading({ count: 5 })
+      const turn = () => (role === 'server' ? planIn(leaderOf(world)).plan.act : osIn(world)?.under[0])
+      world.workUntil(() => turn() != null)
+      const lost = actorOf(world, turn()?.node)
+      world.switchOff(lost)
+      world.pass(2 * LOST_MS)
+      expect(osIn(world)?.state).toBe('halted')
+      expect(steer(world, 'resume')).toBe('ok')
+      world.pass(LOST_MS - 2 * 60_000)
+      expect(osIn(world)?.state).toBe('running')
+      world.pass(2 * 60_000)
+      expect(osIn(world)).toMatchObject({
+        state: 'halted',
+        reason: expect.stringMatching(/silent for 30 min/),
+      })
+      expect(steer(world, 'resume')).toBe('ok')
+      powerOn(world, lost)
+      world.workUntil(() => osIn(world)?.moved.length === 5)
+    })
+  },
+)
 
-describe('a rollout that is left with too few servers', () => {
-  test('reports that, and continues once an operator accepts downtime', async () => {
+describe('a rollout in a cluster that has shrunk to too few servers to restart one without downtime', () => {
+  test('reports the lack of servers, and continues once an operator accepts downtime', async () => {
     const world = await upgrading({ count: 3 }, { canary: 1 })
     world.workUntil(() => osIn(world)?.state === 'paused')
     const leader = leaderOf(world)
@@ -357,8 +366,8 @@ describe('a rollout that is left with too few servers', () => {
   })
 })
 
-describe('during a rollout of k3s settings', () => {
-  test('a rollout command affects the OS rollout only if it selects that rollout explicitly', async () => {
+describe('while k3s settings and an OS image are both being rolled out,', () => {
+  test('`muster rollout` pauses or aborts the OS rollout only with `--os`', async () => {
     const world = await slottedK3s(3)
     const server = leaderOf(world)
     upgrade(world, server, 'good-1')

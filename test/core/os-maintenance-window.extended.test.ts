@@ -39,9 +39,9 @@ async function inStep(role: 'server' | 'agent', step: 'drain' | 'reboot', window
 }
 
 describe.for(['server', 'agent'] as const)(
-  'a maintenance window that closes during a rollout step (%s)',
+  'a maintenance window that closes just as an OS rollout reaches a machine (%s)',
   (role) => {
-    test('keeps the machine in service, and the step is retried when the window opens', async () => {
+    test('keeps the machine in service, and its upgrade is retried when the window opens', async () => {
       const { world, holder, boots } = await inStep(role, 'drain')
       become(world, false)
       world.pass(1_000)
@@ -62,7 +62,7 @@ describe.for(['server', 'agent'] as const)(
       expect(world.boots).toHaveLength(5)
     })
 
-    test('cancels the step even if the machine is already drained', async () => {
+    test('cancels the machine’s upgrade even if the machine is already drained', async () => {
       const { world, holder, boots } = await inStep(role, 'drain')
       become(world, false)
       const slot = world.slots.get(holder)

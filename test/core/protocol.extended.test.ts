@@ -46,7 +46,7 @@ function read(bytes: Uint8Array): Message | null {
 }
 
 describe('decoding a peer message', () => {
-  test('returns the original for every message kind', () => {
+  test('gives back the message that was encoded, for every message type', () => {
     const kinds = new Map(heard.map((message) => [message.kind, message]))
     expect(kinds.size).toBeGreaterThan(20)
     for (const message of heard) expect(decodeMessage(encodeMessage(message))).toEqual(message)
@@ -138,7 +138,7 @@ describe('decoding a peer message', () => {
   })
 })
 
-describe('the message size limits', () => {
+describe('the size limits for peer messages', () => {
   const hash = (n: number): Digest => digest(n.toString(16).padStart(64, '0'))
   const idOf = (n: number) => nodeId(`12D3KooW${n.toString().padStart(44, 'x')}`)
 

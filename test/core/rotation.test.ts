@@ -63,7 +63,7 @@ describe('a token rotation', () => {
   })
 
   test.each(['moved to another machine', 'started before it got the new secret'])(
-    'still applies to peer connections after a restart, on a node that was %s',
+    'stops a restarted node from using the old secret for peer connections, even if the node was %s',
     async (how) => {
       const world = await running({ count: 4 })
       const agent = first(agentsOf(world))
@@ -127,7 +127,7 @@ describe('a token rotation', () => {
     expect(planIn(world.actor(0)).plan.rollout).toBeNull()
   })
 
-  test('allows open admission again after a revocation', async () => {
+  test('lets the operator allow joining without approval again after a node was revoked', async () => {
     const world = await running({ count: 5 })
     const gone = first(agentsOf(world))
     expect(give(world, { verb: 'revoke', node: gone.id }).ok).toBe(true)
@@ -144,7 +144,7 @@ describe('a token rotation', () => {
     expect(gone.state.durable.agentSecret?.generation).toBe(0)
   })
 
-  test('does not clear the secrets.exposed warning about a revoked server, which knew more secrets than the tokens', async () => {
+  test('does not clear the warning that a revoked server knows cluster secrets, because that server knew more than the tokens', async () => {
     const world = await running({ count: 5 })
     const reply = () =>
       statusIn(world, world.actor(0)).problems.find(({ code }) => code === 'secrets.exposed')?.message

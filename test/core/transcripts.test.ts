@@ -14,7 +14,7 @@ async function transcriptOf(scenario: Scenario): Promise<string[]> {
 
 const withoutHashes = (line: string): string => line.replace(/\b[\da-f]{8}\b/g, '')
 
-describe('the protocol’s messages match the golden transcript', () => {
+describe('the messages that nodes exchange match the stored transcript', () => {
   test.each(scenarios)('in the scenario $name', async ({ name, about, startsLike, scenario }) => {
     const lines = await transcriptOf(scenario)
     const base = scenarios.find((other) => other.name === startsLike)

@@ -22,13 +22,16 @@ describe('invalid simulator flags', () => {
     ['mutants', '--only', 'no such bug'],
     ['mutants', '--share', '3/2'],
     ['mutants', '--seeds', 'many'],
-  ] as const)('%s %s %s print the usage and exit with 2', (command, ...args) => {
-    const { status, stderr, stdout } = run(command, ...args)
-    expect(status).toBe(2)
-    expect(stdout).toBe('')
-    expect(stderr).toMatch(/^.*usage: (node sim\/|npm run sim )/m)
-    expect(stderr).not.toContain('    at ')
-  })
+  ] as const)(
+    'in a command line that starts with `%s %s` print the usage and exit with 2 (case %$)',
+    (command, ...args) => {
+      const { status, stderr, stdout } = run(command, ...args)
+      expect(status).toBe(2)
+      expect(stdout).toBe('')
+      expect(stderr).toMatch(/^.*usage: (node sim\/|npm run sim )/m)
+      expect(stderr).not.toContain('    at ')
+    },
+  )
 
   test('include numbers that are not integers or are out of range', () => {
     expect(wholeNumber('seeds', '7', 1)).toBe(7)

@@ -18,8 +18,8 @@ import {
 
 beforeEach(begin)
 
-describe('the simulator’s oracle for copied disks', () => {
-  test('exempts a copy’s double vote, and then suspends the checks that depend on that vote', async () => {
+describe('when a simulation copies a machine’s disk, the safety checker', () => {
+  test('tolerates the copy voting twice in one Raft term, and then suspends the checks that assume single votes', async () => {
     const cluster = await formed({ count: 3 })
     const [a, b, c] = [cluster.actor(0), cluster.actor(1), cluster.actor(2)]
     const vote: Message = {
@@ -41,7 +41,7 @@ describe('the simulator’s oracle for copied disks', () => {
     expect(oracles.copies.exemption()).toContain('equivocated')
   })
 
-  test('does not exempt a machine whose own disk was not copied', async () => {
+  test('still reports violations by a machine whose disk was not copied', async () => {
     const cluster = await formed({ count: 3 })
     const [a, b] = [cluster.actor(0), cluster.actor(1)]
     oracles.copied(b.id, 'restored', diskOf(b))
@@ -51,7 +51,7 @@ describe('the simulator’s oracle for copied disks', () => {
     broken(2, 'went back from term 8 to 7')
   })
 
-  test('requires a copy to detect signatures that peers have long held, but not ones that they just received', async () => {
+  test('requires the copy to notice that it is outdated if peers have long had proof of that, but not if they have only just received it', async () => {
     const cluster = await formed({ count: 3 })
     const [a, b] = [cluster.actor(0), cluster.actor(1)]
     const { certified } = diskOf(a)
@@ -79,7 +79,7 @@ describe('the simulator’s oracle for copied disks', () => {
     expect(blamed()).toBe(true)
   })
 
-  test('exempts a copied single server only once its plans diverge', async () => {
+  test('suspends its checks for a single-server cluster only once the original and the copy have conflicting plans', async () => {
     const cluster = await formed({ count: 1 })
     const a = cluster.actor(0)
     const { certified } = diskOf(a)
@@ -100,7 +100,7 @@ describe('the simulator’s oracle for copied disks', () => {
     expect(oracles.copies.exemption()).toContain('equivocated')
   })
 
-  test('counts a copy from before bootstrap as one more machine that made a promise', async () => {
+  test('counts a copy made before bootstrap as an additional machine that voted in bootstrap', async () => {
     const cluster = await createWorld({ count: 4, expect: 9 })
     for (const actor of cluster.actors) {
       written(actor, { founding: { term: term(1), candidate: cluster.actor(0).id, accepted: null } })
@@ -111,7 +111,7 @@ describe('the simulator’s oracle for copied disks', () => {
   })
 })
 
-describe('the simulator’s traffic oracle', () => {
+describe('the simulator’s check of network traffic', () => {
   test('reports a node that exceeds the message rate', async () => {
     const cluster = await createWorld({ count: 2, expect: 9 })
     const a = machineOf(cluster.actor(0))

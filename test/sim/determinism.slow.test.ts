@@ -7,7 +7,7 @@ import { runSchedule } from '../../sim/engine/world.ts'
 const fileOf = (path: string): string => fileURLToPath(new URL(`../../${path}`, import.meta.url))
 
 describe('a simulator seed', () => {
-  test('always generates the same schedule', () => {
+  test('always generates the same schedule of faults', () => {
     for (let seed = 0; seed < 200; seed++) expect(drawSchedule(seed)).toEqual(drawSchedule(seed))
     expect(drawSchedule(1)).not.toEqual(drawSchedule(2))
   })
@@ -26,20 +26,20 @@ describe('a simulator seed', () => {
     })
   })
 
-  test.each([3, 17, 64, 101, 256, 4_096])('(%i) gives the same digest in two runs', async (seed) => {
+  test.each([3, 17, 64, 101, 256, 4_096])('of %i gives an identical simulation in two runs', async (seed) => {
     const schedule = drawSchedule(seed)
     const [one, two] = [await runSchedule(schedule), await runSchedule(schedule)]
     expect(two).toEqual(one)
     expect(one.digest).toMatch(/^[0-9a-f]{16}-[0-9a-f]{8}$/)
   })
 
-  test('gives a different digest than adjacent seeds', async () => {
+  test('gives a different simulation than adjacent seeds', async () => {
     const digests = new Set<string>()
     for (let seed = 20; seed < 30; seed++) digests.add((await runSchedule(drawSchedule(seed))).digest)
     expect(digests.size).toBe(10)
   })
 
-  test('gives the same digest in another process', async () => {
+  test('gives an identical simulation in another process', async () => {
     const { digest } = await runSchedule(drawSchedule(17))
     const { stdout } = spawnSync(process.execPath, [fileOf('sim/run.ts'), '--seed', '17'], {
       encoding: 'utf8',
@@ -50,7 +50,7 @@ describe('a simulator seed', () => {
 })
 
 describe('the simulator’s determinism check', () => {
-  test('sees different digests if the core uses Math.random', () => {
+  test('detects that two runs of one seed differ if the cluster logic uses Math.random', () => {
     const hook = new URL('../../sim/mutants/hook.ts', import.meta.url).href
     const digest = () =>
       spawnSync(process.execPath, ['--import', hook, fileOf('sim/run.ts'), '--seed', '17'], {

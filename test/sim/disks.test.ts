@@ -3,7 +3,7 @@ import { execaNode } from 'execa'
 import { expect, it } from 'vitest'
 
 // The simulation needs its own process, because it redirects imports.
-it('no machine is locked out of its encrypted disk in a few simulated clusters', {
+it('in simulated clusters with random faults, no machine is permanently locked out of its encrypted disk', {
   timeout: 60_000,
 }, async () => {
   const { stdout } = await execaNode(

@@ -10,7 +10,7 @@ describe('the model checker', () => {
     [3, 1, 2],
     [3, 2, 0],
   ])(
-    'exhausts bootstrap with %i machines, %i terms and %i crashes without a violation',
+    'finds no safety violation in any reachable state of bootstrap with %i machines, %i Paxos terms and %i crashes',
     async (expected, terms, crashes) => {
       const model = bootstrapModel(3, expected, { terms, crashes })
       const outcome = search(model, createCores(model, await keysOf(3)), 1_000_000)
@@ -20,7 +20,7 @@ describe('the model checker', () => {
     },
   )
 
-  test('exhausts replication with one crash without a violation, and a restarted follower keeps its state', async () => {
+  test('finds no safety violation in any reachable state of Raft replication with one crash, and a restarted follower keeps its state', async () => {
     const keys = await keysOf(4)
     const model = planModel(keys, { terms: 1, crashes: 1 })
     const cores = createCores(model, keys)

@@ -45,18 +45,21 @@ describe('the model checker', () => {
     ['voters: a change counts by the old majority only', 'leaves', '1'],
     ['voters: an index that was withdrawn is used again', 'one voter', '1'],
     ['voters: a new one signs in a term that it never entered', 'two voters', '2'],
-  ])('finds the planted bug "%s"', (mutant, only, terms) => {
-    const { status, stdout } = explore(mutant, '--only', only, '--terms', terms, '--crashes', '0')
-    expect(status).toBe(1)
-    expect(stdout).toMatch(/rule \d+ broke: .*Shortest path:\n {2}[abc] {2}campaigns/)
-  })
+  ])(
+    'reports a safety violation when the source is mutated with the deliberate bug "%s"',
+    (mutant, only, terms) => {
+      const { status, stdout } = explore(mutant, '--only', only, '--terms', terms, '--crashes', '0')
+      expect(status).toBe(1)
+      expect(stdout).toMatch(/rule \d+ broke: .*Shortest path:\n {2}[abc] {2}campaigns/)
+    },
+  )
 })
 
 describe('two partitioned leaders that each change the voters', () => {
   const rivals = (mutant: string) => explore(mutant, '--only', 'two leaders')
 
   test.each(['voters: the new majority counts alone', 'voters: a leader begins with no entry of its own'])(
-    'violate no rule with only one safeguard removed (%s)',
+    'commit no conflicting plans if just one of two Raft safeguards is disabled, by the mutation "%s"',
     (mutant) => {
       const { status, stdout } = rivals(mutant)
       expect(stdout).toContain('exhausted, no violation')
@@ -64,7 +67,7 @@ describe('two partitioned leaders that each change the voters', () => {
     },
   )
 
-  test('commit conflicting plans if both safeguards are removed', () => {
+  test('commit conflicting plans if both joint consensus and the new leader’s initial log entry are disabled', () => {
     const { status, stdout } = rivals(
       'voters: the new majority counts alone, and a leader begins with no entry of its own',
     )

@@ -59,7 +59,7 @@ describe('simulated failover', () => {
     expect(await failedOver({ ...late, calmAt: 3_000_000 })).toBe(1)
   })
 
-  test('ends when the machine returns', async () => {
+  test('ends when the failed machine returns', async () => {
     const run = await simulate(scenario(4, [crash(AT, 3, 20_000)], 30_000))
     expect(run.count('machines marked as failed')).toBe(1)
     expect(run.machines.flatMap(({ state }) => state?.failover.lost ?? [])).toEqual([])
@@ -82,7 +82,7 @@ describe('simulated failover does not start', () => {
   })
 
   test.each([0, 1, 2])(
-    'for an agent without a mesh, whose daemon all servers except %i can reach',
+    'for an agent whose mesh is down, but whose muster daemon answers all servers except server %i',
     async (server) => {
       const faults: Fault[] = [cutOff(server, 3), { kind: 'mesh-down', at: AT, machine: 3, ms: 60_000 }]
       expect(await failedOver(scenario(4, faults, 50_000))).toBe(0)

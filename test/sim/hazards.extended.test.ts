@@ -41,7 +41,7 @@ describe('a simulated bootstrap', () => {
   })
 
   test.each(['before-write', 'in-write', 'after-write', 'between-effects'] as const)(
-    'forms one cluster if the candidate crashes at the point %s of any write',
+    'forms one cluster if the machine that leads it crashes while saving its state (crash point: %s)',
     async (point) => {
       for (let skip = 0; skip < 4; skip++) {
         for (let machine = 0; machine < 4; machine++) {
@@ -153,7 +153,7 @@ describe.each(['etcd', 'k3s'] as const)('a simulated %s datastore', (distributio
   const three: Scenario = { expect: 3, machines: machines(3), distribution }
 
   test.each([0, 500, 1_000, 1_500, 2_000, 3_000, 9_000, 16_000])(
-    'ends up shared by all servers if its initialiser crashes %i ms after bootstrap',
+    'ends up shared by all servers if the server that initialises it crashes %i ms after bootstrap',
     async (afterMs) => {
       const machine = await initialiserOf(three)
       const run = await simulate({
@@ -167,7 +167,7 @@ describe.each(['etcd', 'k3s'] as const)('a simulated %s datastore', (distributio
     },
   )
 
-  test('is not initialised again by a wiped initialiser, which returns as a new agent', async () => {
+  test('is not initialised again if the server that initialised it is wiped, and that machine returns as a new agent', async () => {
     const machine = await initialiserOf(three)
     const run = await simulate({
       ...three,
@@ -200,7 +200,7 @@ describe.each(['etcd', 'k3s'] as const)('a simulated %s datastore', (distributio
 describe('a simulated datastore', () => {
   const three: Scenario = { expect: 3, machines: machines(3) }
 
-  test('is not initialised again by a former initialiser that restarts in isolation', async () => {
+  test('is not initialised again if the server that initialised it restarts while cut off from the others', async () => {
     const machine = await initialiserOf(three)
     const run = await simulate({
       ...three,
@@ -259,7 +259,7 @@ describe('a simulated datastore', () => {
     }
   })
 
-  test('keeps its data on the last of three servers, which starts no operation and reports leader.none', async () => {
+  test('keeps its data on the only survivor of three servers, which changes nothing and reports that there is no leader', async () => {
     const run = await simulate({
       ...three,
       faults: [crash(60_000, 1, 900_000), crash(60_000, 2, 900_000)],
@@ -286,7 +286,7 @@ describe('a simulated machine', () => {
   })
 
   test.each(['mesh-hangs', 'mesh-fails', 'mesh-mute'] as const)(
-    'with the fault %s stays a member without serving, and becomes ready when the fault ends',
+    'whose mesh is broken (%s) stays a member that is not ready, and becomes ready once the mesh works',
     async (kind) => {
       const scenario: Scenario = { expect: 3, machines: machines(3), faults: [meshFault(kind, 1, 90_000)] }
       const meanwhile = await simulate({ ...scenario, calmAt: 90_000, endAt: 80_000 })
@@ -389,7 +389,10 @@ describe('a simulated cluster', () => {
     for (const word of ['lost', 'duplicated', 'reordered']) expect(run.count(word)).toBeGreaterThan(0)
   })
 
-  test.each([false, true])('rejects forged and replayed messages (with flooding: %s)', async (floods) => {
+  test.each([
+    ['at a normal rate', false],
+    ['in a flood', true],
+  ])('rejects forged and replayed messages that arrive %s', async (_, floods) => {
     const run = await simulate({
       expect: 3,
       machines: machines(4),

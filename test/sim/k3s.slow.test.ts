@@ -68,7 +68,7 @@ describe('a simulated k3s cluster', () => {
   })
 
   test.each([0, 1_000, 4_000, 9_000, 14_000])(
-    'completes a join if the joining server crashes %i ms after initialisation',
+    'completes a join if the joining server crashes %i ms after the datastore is initialised',
     async (afterMs) => {
       const first = await initialiserOf(three)
       const faults = [0, 1, 2].filter((i) => i !== first).map((i) => crash(9_000 + afterMs, i, 3_000))
@@ -148,7 +148,7 @@ describe('a simulated k3s rollout', () => {
   })
 
   test.each([1_000, 4_000, 8_000, 14_000, 20_000])(
-    'completes if the leader crashes %i ms after it starts',
+    'completes if the leader crashes %i ms after the rollout starts',
     async (afterMs) => {
       const targeted: Fault = {
         kind: 'targeted',

@@ -27,7 +27,7 @@ const recovered: Fault[] = [
   { kind: 'recover', at: 125_000, machine: 2, signed: false },
 ]
 
-describe('a cluster of 0.2.0 that is updated, loses two of three servers, and is recovered', () => {
+describe('a cluster that is updated from muster 0.2.0, loses two of three servers, and is recovered', () => {
   test.each([
     ['keeps a raised format level', [raise(80_000)], LEVEL],
     [

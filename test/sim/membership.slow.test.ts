@@ -55,7 +55,7 @@ describe('simulated server loss:', () => {
   })
 
   test.each(['etcd', 'k3s'] as const)(
-    'a replaced server returns as an agent, and is promoted again when another is lost: %s',
+    'a replaced %s server returns as an agent, and is promoted again when another server is lost',
     async (distribution) => {
       const { servers } = await roles()
       const [away, ...others] = servers
@@ -132,7 +132,7 @@ describe('simulated server loss:', () => {
     expect(plan.voters).not.toContain(run.machine(gone).keys.id)
   })
 
-  test('a server that missed a voter change verifies the chain and catches up', async () => {
+  test('a server that was offline while the set of servers changed verifies the signatures of each change and catches up', async () => {
     const { servers } = await roles()
     const [sleeper, gone, giver] = servers
     if (sleeper === undefined || gone === undefined || giver === undefined) throw new Error('no servers')

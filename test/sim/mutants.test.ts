@@ -3,18 +3,18 @@ import { describe, expect, test } from 'vitest'
 import { mutants } from '../../sim/mutants/list.ts'
 import { patchesOf } from '../../sim/mutants/mutant.ts'
 
-describe('the list of planted bugs', () => {
+describe('the list of bugs that mutation testing injects', () => {
   const core = new URL('../../src/core/', import.meta.url)
 
-  test.each(mutants.map((mutant) => [mutant.name, mutant] as const))(
-    'has exactly one match in the source for "%s"',
-    (_name, mutant) => {
-      for (const { file, from, to } of patchesOf(mutant)) {
-        expect(readFileSync(new URL(file, core), 'utf8').split(from)).toHaveLength(2)
-        expect(to).not.toBe(from)
-      }
-    },
-  )
+  test('is up to date: each bug changes a piece of code that occurs exactly once in its source file', () => {
+    const outdated = mutants.filter((mutant) =>
+      patchesOf(mutant).some(
+        ({ file, from, to }) =>
+          to === from || readFileSync(new URL(file, core), 'utf8').split(from).length !== 2,
+      ),
+    )
+    expect(outdated.map(({ name }) => name)).toEqual([])
+  })
 
   test('has at least fifty entries with unique names', () => {
     expect(mutants.length).toBeGreaterThanOrEqual(50)

@@ -23,8 +23,8 @@ import {
 
 beforeEach(begin)
 
-describe('the simulator’s check that only one cluster is bootstrapped (rule 1)', () => {
-  test('detects a second certified genesis', async () => {
+describe('the simulator’s check that only one cluster is bootstrapped', () => {
+  test('detects a second genesis that a quorum has signed', async () => {
     const world = await history()
     const [a, b] = [world.actor(0), world.actor(1)]
     written(a, { genesis: diskOf(a).genesis })
@@ -43,7 +43,7 @@ describe('the simulator’s check that only one cluster is bootstrapped (rule 1)
   })
 })
 
-describe('the simulator’s check that nodes honour what they signed during bootstrap (rule 2)', () => {
+describe('the simulator’s check that nodes honour their Paxos messages during bootstrap', () => {
   const founding = (inTerm: number, candidate: Actor) => ({
     term: term(inTerm),
     candidate: candidate.id,
@@ -75,7 +75,7 @@ describe('the simulator’s check that nodes honour what they signed during boot
     broken(2, 'before it was on its disk')
   })
 
-  test('detects a forgotten acceptance and a forgotten genesis', async () => {
+  test('detects a node that forgets a proposal that it accepted, or forgets the genesis', async () => {
     const world = await history()
     const a = world.actor(0)
     written(a, { genesis: diskOf(a).genesis })
@@ -104,7 +104,7 @@ describe('the simulator’s check that nodes honour what they signed during boot
   })
 })
 
-describe('the simulator’s check that voters honour what they signed (rule 2)', () => {
+describe('the simulator’s check that servers honour their Raft votes and signatures', () => {
   const voting = (inTerm: number, vote: Actor | null) => ({
     term: term(inTerm),
     vote: vote?.id ?? null,
@@ -148,7 +148,7 @@ describe('the simulator’s check that voters honour what they signed (rule 2)',
     broken(2, 'before it was on its disk')
   })
 
-  test('detects two signed plans at one position, and a forgotten entry', async () => {
+  test('detects a server that signs two plans for the same term and index, or forgets an entry that it signed', async () => {
     const world = await history()
     const a = world.actor(0)
     const { plan, base } = planIn(a)
@@ -165,7 +165,7 @@ describe('the simulator’s check that voters honour what they signed (rule 2)',
   })
 })
 
-describe('the simulator’s check for rule 3 (one leader, one plan)', () => {
+describe('the simulator’s check that a cluster has one leader and one plan', () => {
   const lead = (of: Actor, inTerm: number): Message => ({
     kind: 'lead',
     era: planIn(of).plan.era.slice(0, 8),
@@ -212,7 +212,7 @@ describe('the simulator’s check for rule 3 (one leader, one plan)', () => {
     broken(3, 'went back from plan 50')
   })
 
-  test('detects two certified plans at one index, and a plan that loses a member', async () => {
+  test('detects two committed plans at the same Raft index, and a plan from which a member vanishes', async () => {
     const world = await history()
     const [a, b, c] = [world.actor(0), world.actor(1), world.actor(2)]
     const { plan } = planIn(a)
@@ -231,14 +231,14 @@ describe('the simulator’s check for rule 3 (one leader, one plan)', () => {
     broken(3, 'is lost between')
   })
 
-  test('detects a node that logs plan.conflict', async () => {
+  test('detects a node that logs that it has seen conflicting plans', async () => {
     const world = await history()
     oracles.logged(machineOf(world.actor(0)), 'plan.conflict', { message: 'two' })
     broken(3, 'is in conflict')
   })
 })
 
-describe('the simulator’s datastore check (rules 4 and 9)', () => {
+describe('the simulator’s datastore safety check', () => {
   const order = (actor: Actor, changes: Partial<Extract<DistributionOrder, { kind: 'etcd' }>>): void => {
     const { plan } = planIn(actor)
     const [member] = plan.members
@@ -262,7 +262,7 @@ describe('the simulator’s datastore check (rules 4 and 9)', () => {
     })
   }
 
-  test('detects an initialisation without the disruption lock or without permits', async () => {
+  test('detects a server that initialises the datastore without the disruption lock or without the other servers’ permission', async () => {
     const world = await history()
     world.until(() => planIn(world.actor(0)).plan.act !== null)
     const holder = world.actors.find(({ id }) => planIn(world.actor(0)).plan.act?.node === id)
@@ -338,8 +338,8 @@ describe('the simulator’s datastore check (rules 4 and 9)', () => {
   })
 })
 
-describe('the simulator’s check of signed node records (rule 2)', () => {
-  test('detects a sequence number that is reused or not reserved', async () => {
+describe('the simulator’s check of nodes’ gossip records', () => {
+  test('detects a sequence number that is used twice, or used before it was reserved on disk', async () => {
     const world = await createWorld({ count: 2, expect: 9 })
     const [a, b] = [world.actor(0), world.actor(1)]
     const [message] = sent(a, 'records')
@@ -356,7 +356,7 @@ describe('the simulator’s check of signed node records (rule 2)', () => {
   })
 })
 
-describe('the simulator’s check for rule 6 (one server down at a time)', () => {
+describe('the simulator’s check that only one server is taken down at a time', () => {
   /** Returns a machine whose own plan gives it the disruption lock. */
   const inStep = (actor: Actor, kind: 'reboot' | 'upgrade', attempt: number) => {
     const certified = planIn(actor)
@@ -382,8 +382,8 @@ describe('the simulator’s check for rule 6 (one server down at a time)', () =>
   })
 })
 
-describe('the simulator’s check for rule 11 (progress)', () => {
-  test('detects a false report of a stale disk', async () => {
+describe('the simulator’s liveness check', () => {
+  test('detects a server that wrongly reports its disk as restored from an old copy', async () => {
     const world = await history()
     oracles.logged(machineOf(world.actor(0)), 'state.restored', {})
     broken(11, 'wrongly reports a copied disk')

@@ -47,7 +47,7 @@ describe('the simulator’s check of the cluster plan detects', () => {
     broken(9, 'votes in plan 51, but is not a server')
   })
 
-  test('two voter changes in one entry', async () => {
+  test('two additions or removals of servers in one Raft log entry', async () => {
     await changed((plan) => ({ ...plan, voters: plan.voters.slice(2) }))
     broken(3, 'change the voters at once')
   })
@@ -84,7 +84,7 @@ describe('the simulator’s check of the cluster plan detects', () => {
     broken(3, 'the previous server secret')
   })
 
-  test('an agent secret generation that does not match the number of rotations', async () => {
+  test('a version number of the agents’ join secret that does not match the number of token rotations', async () => {
     await changed((plan) => rotated(plan, { secrets: [] }))
     broken(3, "leaves 'agentGeneration' as it was")
     forget()

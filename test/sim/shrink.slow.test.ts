@@ -24,7 +24,7 @@ function run(isPlanted: boolean, ...args: readonly string[]) {
 
 const weight = ({ machines, faults }: Schedule): number => machines.length + faults.length
 
-describe('the first failing schedule for a planted bug', () => {
+describe('the sequence of simulated faults that exposes a deliberately injected bug', () => {
   let stdout = ''
   let status: number | null = null
   let small: { readonly found: string; readonly schedule: Schedule }
@@ -34,7 +34,7 @@ describe('the first failing schedule for a planted bug', () => {
     small = JSON.parse(readFileSync(path, 'utf8'))
   }, 120_000)
 
-  test('is shrunk and traced automatically', () => {
+  test('is automatically minimised and printed with a trace', () => {
     expect(status).toBe(1)
     expect(stdout).toMatch(/shrunk in \d+ runs: .* → /)
     expect(stdout).toContain(`npm run sim -- --schedule ${path}`)
@@ -54,7 +54,7 @@ describe('the first failing schedule for a planted bug', () => {
     expect(replayed.stdout).toContain(`${small.found.split(':')[0]} broke`)
   })
 
-  test('passes without the planted bug', () => {
+  test('causes no violation without that bug', () => {
     const replayed = run(false, '--schedule', path)
     expect(replayed.status).toBe(0)
     expect(replayed.stdout).toMatch(/seed \d+: fine/)

@@ -48,27 +48,27 @@ const shows = ({ state }: Actor, certified: CertifiedPlan): void => {
   state.durable = { ...state.durable, certified }
 }
 
-test('the status oracle detects a leader that was never elected', async () => {
+test('the simulator’s check of status output detects a leader that was never elected', async () => {
   const { actor, read } = await scenario()
   Object.assign(actor.state.replication, { leader: actor.id })
   expect(read().join()).toContain('who was never elected in it')
 })
 
-test('the status oracle detects a term that never had a leader', async () => {
+test('the simulator’s check of status output detects a term that never had a leader', async () => {
   const { actor, read } = await scenario()
   Object.assign(actor.state.replication, { leader: null })
   Object.assign(actor.state.replication, { leaderTerm: term(77) })
   expect(read().join()).toContain('which nobody ever led')
 })
 
-test('the status oracle detects a plan that is not on disk', async () => {
+test('the simulator’s check of status output detects a displayed plan that is not on the node’s disk', async () => {
   const { actor, read } = await scenario()
   const certified = certifiedOf(actor)
   shows(actor, { ...certified, index: certified.index + 1 })
   expect(read().join()).toContain(`and its disk has ${certified.index}`)
 })
 
-test('the status oracle detects a node shown with another node’s address', async () => {
+test('the simulator’s check of status output detects a node shown with another node’s address', async () => {
   const { actor, read } = await scenario()
   const certified = certifiedOf(actor)
   const [one, two, ...rest] = certified.plan.members
@@ -78,7 +78,7 @@ test('the status oracle detects a node shown with another node’s address', asy
   expect(read().join()).toContain(`rule 5: ${actor.id}'s status gives ${two.address} to ${one.id}`)
 })
 
-test('the status oracle detects a host problem that the status omits', async () => {
+test('the simulator’s check of status output detects a machine’s local problem that the status omits', async () => {
   const failed = {
     code: 'mesh.failed',
     severity: 'error',

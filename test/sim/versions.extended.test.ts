@@ -6,11 +6,11 @@ const ending = (version: string, ...digests: readonly string[]): SeedDigests => 
   digests: new Map(digests.map((digest, i) => [`${i + 1}`, digest])),
 })
 
-test('the comparison of Node.js versions passes if all produce the same digests', () => {
+test('the comparison of Node.js versions passes if all produce identical simulation results', () => {
   expect(differing([ending('v22', 'a', 'b'), ending('v24', 'a', 'b'), ending('v26', 'a', 'b')])).toEqual([])
 })
 
-test('the comparison of Node.js versions lists each seed with a differing or missing digest', () => {
+test('the comparison of Node.js versions lists each seed with a differing or missing simulation result', () => {
   const faults = differing([ending('v22', 'a', 'b'), ending('v24', 'a', 'c'), ending('v26', 'a')])
   expect(faults).toEqual(['seed 2: v22 ends with b, v24 with c', 'seed 2: v22 ends with b, v26 with nothing'])
 })

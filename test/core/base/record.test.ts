@@ -44,14 +44,14 @@ describe('a node’s signed gossip record', () => {
   })
 
   test.each([
-    ['name', { name: 'Host_1' }],
-    ['name', { name: '' }],
-    ['name', { name: 'n'.repeat(64) }],
-    ['key', { sealKey: new Uint8Array(31) }],
-    ['address', { lanAddress: '192.168.0.256' }],
-    ['address', { lanAddress: 'router.example' }],
-    ['cpus', { cpus: 0 }],
-    ['memory', { memoryMiB: 2 ** 41 }],
+    ['node name (upper case and underscore)', { name: 'Host_1' }],
+    ['node name (empty)', { name: '' }],
+    ['node name (64 characters)', { name: 'n'.repeat(64) }],
+    ['encryption key (31 bytes)', { sealKey: new Uint8Array(31) }],
+    ['LAN address (octet above 255)', { lanAddress: '192.168.0.256' }],
+    ['LAN address (a host name)', { lanAddress: 'router.example' }],
+    ['CPU count (zero)', { cpus: 0 }],
+    ['memory size (too large)', { memoryMiB: 2 ** 41 }],
   ])('fails schema validation with an invalid %s', async (_what, changes) => {
     const { signed } = await own()
     const { record } = signed

@@ -132,7 +132,7 @@ describe('a network token', () => {
   })
 })
 
-describe('token validation', () => {
+describe('network token validation', () => {
   test.each<[string, string, TokenIssue]>([
     ['an empty string', '', 'not-a-token'],
     ['a token of another program', 'b3RwOgogIGRodDo=', 'not-a-token'],
@@ -150,7 +150,7 @@ describe('token validation', () => {
     expect(errorOf(() => parseToken(text))).toBe(issue)
   })
 
-  test('reports which argument is invalid when a token is created or pinned', () => {
+  test('names the invalid argument when a token is created or restricted to one cluster ID', () => {
     expect(errorOf(() => makeToken(new Uint8Array(31), 3, 'shop', null))).toBe('truncated')
     expect(errorOf(() => makeToken(SECRET, 0, 'shop', null))).toBe('expect')
     expect(errorOf(() => makeToken(SECRET, 1.5, 'shop', null))).toBe('expect')
@@ -161,7 +161,7 @@ describe('token validation', () => {
 })
 
 describe('a rotated token', () => {
-  test('keeps the network ID, has a new pre-shared key, and is pinned to the cluster', () => {
+  test('keeps the network ID, has a new pre-shared key, and is valid only for the existing cluster', () => {
     const { networkId, psk } = deriveKeys(token())
     const rotated = rotatedToken(token(), new Uint8Array(32).fill(9), digest(PIN), networkId)
     const read = parseToken(encodeToken(rotated))
@@ -172,7 +172,7 @@ describe('a rotated token', () => {
   })
 })
 
-describe('a pinned token', () => {
+describe('a network token that is pinned to one cluster ID', () => {
   test('derives the same network ID and keys as the original token', () => {
     const pinned = parseToken(encodeToken(pinToken(token(), PIN)))
     expect(pinned.pin).toBe(PIN)
@@ -180,7 +180,7 @@ describe('a pinned token', () => {
   })
 })
 
-test('the rendezvous key differs for each day, network name and secret', () => {
+test('the key under which machines look each other up differs for each day, network name and token secret', () => {
   const placeOf = (made: ReturnType<typeof token>, day: number): string =>
     Buffer.from(rendezvousKey(made, day)).toString('hex')
   const other = makeToken(

@@ -22,7 +22,7 @@ const lastOf = <K extends Message['kind']>(actor: Actor, kind: K): MessageOf<K> 
   return last
 }
 
-describe('the bootstrap quorum', () => {
+describe('the quorum of machines needed to form a new cluster', () => {
   test.each([
     [1, 1],
     [2, 2],
@@ -32,7 +32,7 @@ describe('the bootstrap quorum', () => {
     [6, 4],
     [7, 5],
     [10, 6],
-  ])('for %i expected machines is %i', (expected, quorum) => {
+  ])('for an expected machine count of %i is %i', (expected, quorum) => {
     expect(bootstrapQuorum(expected)).toBe(quorum)
   })
 
@@ -45,12 +45,15 @@ describe('the bootstrap quorum', () => {
 })
 
 describe('bootstrap', () => {
-  test.each([1, 2, 3, 4, 5, 6, 9])('gives all %i machines the same genesis', async (count) => {
-    const world = await createWorld({ count })
-    world.until(() => world.actors.every(({ state }) => state.genesisId !== null))
-    expect(geneses(world).size).toBe(1)
-    expect(genesisIn(world.actor(0)).genesis.members).toHaveLength(count)
-  })
+  test.each([1, 2, 3, 4, 5, 6, 9])(
+    'of a %i-machine cluster gives every machine the same genesis',
+    async (count) => {
+      const world = await createWorld({ count })
+      world.until(() => world.actors.every(({ state }) => state.genesisId !== null))
+      expect(geneses(world).size).toBe(1)
+      expect(genesisIn(world.actor(0)).genesis.members).toHaveLength(count)
+    },
+  )
 
   test('never starts without a quorum', async () => {
     const world = await createWorld({ count: 3, expect: 5 })
@@ -60,7 +63,7 @@ describe('bootstrap', () => {
     expect(statusIn(world, world.actor(0)).waitingFor[0]).toContain('2 more machines: 3 of 5 are here')
   })
 
-  test('waits for the settle time if a machine is missing, then proceeds with a quorum', async () => {
+  test('waits a while for a missing machine, then forms the cluster with a quorum of the expected machines', async () => {
     const world = await createWorld({ count: 4, expect: 5 })
     world.pass(2_900)
     expect(geneses(world).size).toBe(0)
@@ -69,7 +72,7 @@ describe('bootstrap', () => {
     expect(genesisIn(world.actor(0)).genesis.members).toHaveLength(4)
   })
 
-  test('restarts the settle time when another machine appears', async () => {
+  test('restarts its waiting period for late machines when another machine appears', async () => {
     const world = await createWorld({ count: 6, expect: 6, off: (i) => i >= 4 })
     world.pass(2_500)
     world.switchOn(world.actor(4))
@@ -79,7 +82,7 @@ describe('bootstrap', () => {
     expect(geneses(world).size).toBe(1)
   })
 
-  test('waits for the settle time even if only one machine is expected', async () => {
+  test('waits a while for further machines even if only one machine is expected', async () => {
     const world = await createWorld({ count: 1 })
     world.pass(2_900)
     expect(geneses(world).size).toBe(0)
@@ -96,13 +99,13 @@ describe('bootstrap', () => {
     expect(genesisIn(world.actor(1)).genesis.members.map(({ name }) => name)).toContain('rack-7')
   })
 
-  test('normally has one candidate, because the other machines delay by rank', async () => {
+  test('is normally proposed by only one machine, because the other machines wait their turn', async () => {
     const world = await createWorld({ count: 5 })
     world.pass(5_000)
     expect(world.actors.filter((actor) => logged(actor, 'founding.candidate').length > 0)).toHaveLength(1)
   })
 
-  test('makes the only eligible machine the server, whatever its rank', async () => {
+  test('makes the only machine that may be a server the server, even if other machines would otherwise be preferred', async () => {
     for (let able = 0; able < 3; able++) {
       const world = await createWorld({
         count: 3,
@@ -120,7 +123,7 @@ describe('bootstrap', () => {
     expect(statusIn(world, world.actor(0)).waitingFor[0]).toContain('a machine that may be a server')
   })
 
-  test('does not count a machine with a stale record towards the quorum', async () => {
+  test('does not count a machine towards the quorum if its gossip announcement is stale', async () => {
     const world = await createWorld({ count: 3, expect: 4, settings: () => ({ settleMs: 60_000 }) })
     world.pass(1_000)
     world.isolate(world.actor(2))
@@ -148,7 +151,7 @@ describe('bootstrap', () => {
     expect(genesis.members.map(({ id }) => id).sort()).toEqual([...founders].sort())
   })
 
-  test('rejects a candidate that is not listed in `founders`', async () => {
+  test('cannot be led by a machine that is not listed in `founders`', async () => {
     const ids = (await createWorld({ count: 2 })).actors.map(({ id }) => id)
     const world = await createWorld({ count: 3, expect: 9, settings: () => ({ founders: ids }) })
     const [a, b, c] = [world.actor(0), world.actor(1), world.actor(2)]
@@ -158,7 +161,7 @@ describe('bootstrap', () => {
     expect(lastOf(a, 'promise').promise.candidate).toBe(b.id)
   })
 
-  test('gets no promise from a machine whose token is pinned to a cluster', async () => {
+  test('gets no vote from a machine whose token is restricted to an existing cluster’s ID', async () => {
     const pin = (await createWorld({ count: 1 })).actor(0).settings.networkId
     const world = await createWorld({ count: 3, settings: (i) => (i === 2 ? { pin } : {}) })
     world.pass(60_000)
@@ -220,7 +223,7 @@ describe('a Paxos promise during bootstrap', () => {
     expect(lastOf(a, 'founding.refused')).toMatchObject({ reason: 'expect', expect: 9 })
   })
 
-  test('is refused for a term more than the maximum term jump ahead', async () => {
+  test('is refused if the candidate’s term is too far ahead of the node’s own term', async () => {
     const world = await quiet()
     const [a, b] = [world.actor(0), world.actor(1)]
     world.hear(a, b.id, prepare(TERM_JUMP_MAX + 1))
@@ -275,7 +278,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     return { world, candidate, first: JSON.stringify(first.genesis.members.map(({ id }) => id)) }
   }
 
-  test('is adopted by the next candidate if a promising node has accepted it', async () => {
+  test('is adopted by the next proposer if a node reports in its promise that it has accepted that proposal', async () => {
     const { world, candidate, first } = await halfAccepted(1)
     world.until(() => geneses(world).size > 0)
     const others = world.actors.filter((actor) => actor !== candidate)
@@ -288,7 +291,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     expect(geneses(world).size).toBe(1)
   })
 
-  test('is replaced if only its crashed candidate accepted it', async () => {
+  test('is replaced by a new proposal if only its proposer accepted it, and that proposer crashed', async () => {
     const { world, candidate } = await halfAccepted(0)
     world.until(() => geneses(world).size > 0)
     expect(world.actors.flatMap((actor) => logged(actor, 'founding.adopt'))).toEqual([])
@@ -320,7 +323,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
   })
 })
 
-describe('an acceptance of a genesis proposal', () => {
+describe('during bootstrap, a signed vote for a proposed genesis', () => {
   test('is not counted if it comes from an unknown node or signs something else', async () => {
     const world = await createWorld({ count: 3, off: () => true })
     world.drop = (_from, _to, message) => message.kind === 'accepted'

@@ -45,7 +45,7 @@ function show(world: TestWorld, to: Actor, genesis: Actor['state']['genesisId'])
 }
 
 describe('a node that has not joined a cluster', () => {
-  test('adopts a genesis with a valid certificate', async () => {
+  test('adopts a genesis that a quorum of machines has validly signed', async () => {
     const { world } = await two()
     world.switchOn(world.actor(3))
     world.pass(3_000)

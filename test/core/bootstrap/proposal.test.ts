@@ -171,7 +171,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     )
   })
 
-  test('must match the genesis and term that its promises report as accepted', async () => {
+  test('is rejected if its genesis or term differs from what the attached promises report as already accepted', async () => {
     const { world, candidate, acceptor, message } = await caught()
     const { genesis, layers } = message.proposal
     const first = defined(layers[0])
@@ -192,7 +192,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     expect(proposalError(stepOf(world, acceptor), { genesis, layers: [alone] })).toContain('proposes another')
   })
 
-  test('is rejected unless it is consistent with its promises, and has secrets encrypted for exactly its servers', async () => {
+  test('is rejected unless it agrees with the attached Paxos promises and has secrets encrypted for exactly the servers that it names', async () => {
     const { world, candidate, acceptor, message } = await caught()
     const first = defined(message.proposal.layers[0])
     const { layer } = signedAnew({ world, candidate })
@@ -210,7 +210,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     expect(error({ secrets: secrets.slice(1) })).toMatch(/secrets.*servers/)
   })
 
-  test('is rejected if the term or sender does not match, or if the node cannot take part in bootstrap', async () => {
+  test('is rejected if it has the wrong term or sender, or if the receiving node cannot take part in bootstrap', async () => {
     const { world, candidate, acceptor, message } = await caught()
     const later = { ...message, term: term(message.term + 1) }
     world.hear(acceptor, candidate.id, later)

@@ -45,7 +45,7 @@ describe('bootstrap with failed preflight checks', () => {
     expect(countFormed(world)).toBe(3)
   })
 
-  test('proceeds without the one affected machine of five, which joins afterwards', async () => {
+  test('proceeds with four of five machines if only the fifth fails a check, and the fifth joins afterwards', async () => {
     const world = await three(5)
     find(world, world.actor(1), 'k3s.range-overlap')
     world.drop = () => false

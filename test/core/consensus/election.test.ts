@@ -58,7 +58,7 @@ async function orphans(): Promise<{ world: TestWorld; voter: Actor; other: Actor
   return { world, voter, other, former }
 }
 
-describe('in leader elections, a node', () => {
+describe('in Raft leader elections, a node', () => {
   test('grants only one vote per term, and persists it at once', async () => {
     const { world, voter, other, former } = await orphans()
     world.hear(voter, other.id, poll(voter))
@@ -124,7 +124,7 @@ describe('in leader elections, a node', () => {
     expect(voter.state.durable.voting.term).toBe(inTerm)
   })
 
-  test('advances by at most TERM_JUMP_MAX terms per request, and does not vote in that case', async () => {
+  test('raises its term by only a bounded amount, and does not vote, if a vote request has a term that is far ahead', async () => {
     const { world, voter, other } = await orphans()
     const { term: inTerm } = voter.state.durable.voting
     const before = answers(voter).length
@@ -133,7 +133,7 @@ describe('in leader elections, a node', () => {
     expect(voter.disk?.voting).toMatchObject({ term: inTerm + TERM_JUMP_MAX, vote: null })
   })
 
-  test('catches up with a leader that is several times TERM_JUMP_MAX terms ahead', async () => {
+  test('catches up with a leader whose term is ahead by several times the largest allowed single increase', async () => {
     const world = await formed({ count: 3 })
     const sleeper = defined(followersOf(world)[0])
     const { term: before } = sleeper.state.durable.voting
@@ -167,7 +167,7 @@ describe('in leader elections, a node', () => {
     expect(isGranted(voter)).toBe(false)
   })
 
-  test('answers vote requests even as an agent, in case it was promoted, unless it is barred from voting', async () => {
+  test('answers vote requests even as an agent, since it may have missed its own promotion to server, unless it is barred from voting', async () => {
     const world = await formed({ count: 4 })
     const { voters } = planIn(world.actor(0)).plan
     const agent = defined(world.actors.find(({ id }) => !voters.includes(id)))
@@ -186,7 +186,7 @@ describe('in leader elections, a node', () => {
     expect(doesAnswer()).toBe(false)
   })
 
-  test('becomes a candidate unless it is being removed', async () => {
+  test('stands for election unless it is being removed from the cluster', async () => {
     for (const isLeaving of [true, false]) {
       const { world, voter } = await orphans()
       const act = { kind: 'remove', node: voter.id, attempt: 1, why: 'demoted', successor: null } as const
@@ -230,7 +230,7 @@ describe('in leader elections, a node', () => {
     expect(logged(voter, 'message.refused').at(-1)?.fields.why).toBe('not a voter')
   })
 
-  test('adopts its leader’s term, advancing by at most TERM_JUMP_MAX at a time', async () => {
+  test('adopts its leader’s higher term in steps of bounded size', async () => {
     const { world, voter, other } = await orphans()
     const { term: before } = voter.state.durable.voting
     world.hear(voter, other.id, lead(voter, before + 1))
@@ -242,7 +242,7 @@ describe('in leader elections, a node', () => {
     expect(voter.disk?.voting.term).toBe(before + 1 + TERM_JUMP_MAX)
   })
 
-  test('accepts a resignation only from its leader and for the current term', async () => {
+  test('accepts a leader’s step-down message only from its own leader and for the current term', async () => {
     const world = await formed({ count: 3 })
     const leader = leaderOf(world)
     const [voter, other] = atLeast(2, followersOf(world))
@@ -388,7 +388,7 @@ describe('a leader', () => {
     expect(leaderOf(world)).toBe(leader)
   })
 
-  test('that was frozen processes queued messages before it concludes that the quorum is lost', async () => {
+  test('whose process was paused reads its queued messages before it concludes that the quorum is lost', async () => {
     const world = await formed({ count: 3 })
     const leader = leaderOf(world)
     const voter = defined(followersOf(world)[0])
@@ -421,7 +421,7 @@ describe('a leader', () => {
     expect(leaderOf(world)).toBe(leader)
   })
 
-  test('steps down when it is blocked as a cloned node', async () => {
+  test('steps down when muster detects another machine with the same identity', async () => {
     const world = await formed({ count: 3 })
     const leader = leaderOf(world)
     leader.state.blocked = { code: 'node.cloned', message: '', hint: '' }

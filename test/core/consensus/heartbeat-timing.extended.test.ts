@@ -67,7 +67,7 @@ describe('the cluster leader', () => {
     expect(world.actors.map(({ state }) => state.durable.voting.term)).toEqual([term, term, term])
   })
 
-  test('counts a voter as responsive after one lost and one late heartbeat reply, but no longer', async () => {
+  test('still counts a server as responsive after one lost and one late heartbeat reply, but not after a longer silence', async () => {
     const world = await formed({ count: 3 })
     const { state } = leaderOf(world)
     const [voter] = atLeast(1, followersOf(world))

@@ -60,7 +60,7 @@ test('leader heartbeats include only the nodes whose state changed', async () =>
   for (const nodes of views) expect(nodes.map(({ id }) => id)).toEqual([gone.id])
 })
 
-test('the last reported state of a node is neither used nor shown once a fatal problem blocks the node', async () => {
+test('the health that a node last reported is neither used by the leader nor shown in the status once a fatal problem stops that node', async () => {
   const world = await formed({ count: 3 })
   world.pass(30_000)
   const [leader, [blocked, other]] = [leaderOf(world), followersOf(world)]
@@ -77,7 +77,7 @@ test('the last reported state of a node is neither used nor shown once a fatal p
   expect(shown).toMatchObject({ alive: true, stage: 'blocked' })
 })
 
-test('a delayed heartbeat does not overwrite a newer view of the cluster', async () => {
+test('a delayed leader heartbeat does not overwrite newer information about the members’ health', async () => {
   const world = await formed({ count: 5, cluster: { servers: 3 } })
   world.pass(30_000)
   const leader = leaderOf(world)
@@ -110,7 +110,7 @@ test('the leader ignores heartbeats from non-members', async () => {
   expect(isAnswered(nodeId('stranger'))).toBe(false)
 })
 
-test('a leaderless agent follows a server’s redirect only if it names a voter and the term is current', async () => {
+test('an agent that knows no leader follows a server’s redirect only if the named leader is a voting server and the Raft term is current', async () => {
   const { world, server, other, agent, leaderTerm, answer } = await beside()
   const turnsTo = (of: Actor, named: Actor['id'], inTerm = leaderTerm): boolean => {
     const before = of.outbox.length
@@ -166,7 +166,7 @@ test('an idle agent sends a heartbeat every four seconds, and is unreachable aft
   expect(world.now - lost).toBeLessThanOrEqual(CONNECTED_TIMEOUT_MS)
 })
 
-test('a new leader sends its own view of the cluster immediately, even with messages still queued', async () => {
+test('a new leader sends out the members’ health immediately, even while incoming messages are still queued', async () => {
   const world = await formed({ count: 3 })
   const leader = leaderOf(world)
   const { keys, state } = leader
@@ -195,7 +195,7 @@ test('an agent is not marked unreachable by a brief disconnection', async () => 
   expect(isAlive()).toBe(false)
 })
 
-test('an agent that loses power stays unreachable after its connection closes, and keeps its last reported stage', async () => {
+test('an agent that loses power is still shown as unreachable after its connection closes, with the start-up stage that it last reported', async () => {
   const world = await formed({ count: 4, cluster: { servers: 3 } })
   world.pass(30_000)
   const leader = leaderOf(world)

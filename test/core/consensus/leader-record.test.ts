@@ -24,7 +24,7 @@ async function published() {
   return { world, leader, record, genesis, id, holds }
 }
 
-describe('a leader record in the DHT', () => {
+describe('the DHT record that announces the elected leader', () => {
   test('is valid with the votes of a majority', async () => {
     const { record, holds } = await published()
     expect(holds(record)).toBe(true)
@@ -72,7 +72,7 @@ describe('a leader record in the DHT', () => {
     expect(finder.state.replication.leaderTerm).toBe(record.term)
   })
 
-  test('is valid after a voter change, and does not make the leader dial itself', async () => {
+  test('stays valid after the set of servers changes, and does not make the leader connect to itself', async () => {
     const cluster = { servers: 3, promote: 'any' } as const
     const world = await formed({ count: 3, expect: 1, cluster, off: (i) => i > 0 })
     const first = leaderOf(world)
@@ -107,7 +107,7 @@ describe('a leader record in the DHT', () => {
     expect(newestLeaderRecord([new Uint8Array([7])])).toBe(0)
   })
 
-  test('is stored only under its cluster’s key, and needs valid votes if the genesis is known', async () => {
+  test('is accepted only under its own cluster’s DHT key, and has its votes verified by nodes that know that cluster', async () => {
     const { record, leader, genesis, id } = await published()
     const { crypto } = leader.keys
     const error = (known: boolean, key: string, value: Uint8Array) =>

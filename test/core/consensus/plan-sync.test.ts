@@ -87,7 +87,7 @@ describe('a majority-signed plan that a node receives', () => {
     expect(agent.state.replication.role).not.toBe('idle')
   })
 
-  test('that differs from the local plan at the same index blocks the node with plan.conflict', async () => {
+  test('stops the node with the problem plan.conflict if it differs from the node’s own plan at the same Raft log index', async () => {
     const { world, agent, server } = await agentBeside()
     const base = planIn(agent)
     const twin = certify(world, base, { plan: { ...base.plan, acts: 7 } })
@@ -97,7 +97,7 @@ describe('a majority-signed plan that a node receives', () => {
     expect(statusIn(world, agent).cluster.state).toBe('conflict')
   })
 
-  test('with a higher term moves a voter to that term', async () => {
+  test('raises a server’s Raft term if the plan has a higher term', async () => {
     const { world, agent, server } = await agentBeside()
     const base = planIn(server)
     const next = certify(world, base, {
@@ -113,7 +113,7 @@ describe('a majority-signed plan that a node receives', () => {
     expect(server.state.replication.leadership).toBeNull()
   })
 
-  test('is sent on request only to a node with an older plan', async () => {
+  test('is passed on to a requesting peer only if that peer has an older plan', async () => {
     const { world, agent, server } = await agentBeside()
     const { index, plan } = planIn(server)
     const before = sent(server, 'plan.share').length
@@ -139,7 +139,7 @@ describe('a majority-signed plan that a node receives', () => {
 })
 
 describe('a signed Raft log entry', () => {
-  test('that contradicts a newer certified plan blocks the node with plan.conflict', async () => {
+  test('that contradicts a newer majority-signed plan stops the node with the problem plan.conflict', async () => {
     const { world, agent, server } = await agentBeside()
     const base = planIn(server)
     const cause: Cause = { what: { kind: 'lead' }, by: server.id, term: base.term, index: 1, at: 0 }

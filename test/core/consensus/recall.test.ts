@@ -65,7 +65,7 @@ describe('a server whose disk was restored from an old copy', () => {
     expect(sent(voter, 'poll.answer')).toHaveLength(votes)
   })
 
-  test('can learn its newest signature from peers, which never replace it with an older one', async () => {
+  test('can learn from its peers what it last signed, because they keep its newest signature and never replace it with an older one', async () => {
     const { world, voter } = await backup()
     const [other] = atLeast(1, followersOf(world))
     const known = defined(other?.state.recall.entries.get(voter.id))
@@ -90,7 +90,7 @@ describe('a server whose disk was restored from an old copy', () => {
     expect(planIn(voter).index).toBe(copy.certified?.index)
   })
 
-  test('stays blocked after another restart', async () => {
+  test('stays out of service after another restart', async () => {
     const { world, voter, copy } = await backup()
     world.switchOff(voter)
     voter.disk = copy
@@ -111,7 +111,7 @@ describe('a server whose disk was restored from an old copy', () => {
     expect(voter.order).toMatchObject({ kind: 'etcd', action: 'stop' })
   })
 
-  test('reports state.restored when it finds its own forgotten vote in a leader record', async () => {
+  test('reports the problem state.restored when the leader’s proof of election contains a vote of its own that its disk lacks', async () => {
     const world = await formed({ count: 3 })
     const voter = defined(followersOf(world)[0])
     const copy = voter.disk
@@ -191,7 +191,7 @@ describe('a starting server’s check that its disk is not an old copy', () => {
     expect(voter.state.replication.role).not.toBe('idle')
   })
 
-  test('detects a forgotten signature on an uncommitted entry that the leader holds', async () => {
+  test('fails if the leader holds that server’s signature on an uncommitted Raft entry that the disk lacks', async () => {
     const world = await formed({ count: 6, expect: 5, off: (i) => i >= 5, cluster: { servers: 5 } })
     world.pass(2_000)
     const leader = leaderOf(world)
@@ -209,7 +209,7 @@ describe('a starting server’s check that its disk is not an old copy', () => {
     expect(voter.state.blocked?.code).toBe('state.restored')
   })
 
-  test('detects a forgotten vote that the elected leader holds', async () => {
+  test('fails if the elected leader holds a vote from that server that the disk lacks', async () => {
     const world = await formed({ count: 3 })
     const [voter, other] = atLeast(2, followersOf(world))
     const copies = new Map([voter, other].map((actor) => [actor, actor.disk]))
@@ -224,7 +224,7 @@ describe('a starting server’s check that its disk is not an old copy', () => {
     expect(elector.state.blocked?.code).toBe('state.restored')
   })
 
-  test('detects a forgotten vote in the current term, and accepts a vote that is on disk', async () => {
+  test('fails if a peer shows a vote of the current Raft term that the disk lacks, and passes if the vote is on the disk', async () => {
     const world = await formed({ count: 3 })
     const [voter, other] = atLeast(2, followersOf(world))
     const { era } = planIn(voter).plan
@@ -252,7 +252,7 @@ describe('a starting server’s check that its disk is not an old copy', () => {
     expect(other.state.recall.votes.get(voter.id)?.term).toBe(7)
   })
 
-  test('ignores signatures that the voter did not make', async () => {
+  test('ignores forged signatures that peers present as that server’s', async () => {
     const world = await formed({ count: 3 })
     const [voter, other] = atLeast(2, followersOf(world))
     const { era } = planIn(voter).plan
@@ -280,7 +280,7 @@ describe('a server with an up-to-date disk', () => {
     }
   })
 
-  test('does not report a stale disk when it sees its signature on its last accepted entry', async () => {
+  test('does not mistake the disk for an old copy when a peer shows its signature on the last Raft entry that it accepted', async () => {
     const world = await formed({ count: 5, expect: 3, off: (i) => i >= 3 })
     world.pass(2_000)
     const [voter, other] = atLeast(2, followersOf(world))

@@ -104,14 +104,14 @@ describe('a Raft log entry', () => {
     expect(leader.state.durable.voting.accepted?.plan.act?.node).toBe(voter.id)
   })
 
-  test('is persisted by a voter in the same step that signs it', async () => {
+  test('is written to disk by a server at the moment when that server signs it', async () => {
     const { world, leader, voter, offer } = await intercepted()
     world.hear(voter, leader.id, offer)
     expect(sent(voter, 'signed').at(-1)).toMatchObject({ term: offer.term, index: offer.index })
     expect(voter.disk?.voting.accepted).toMatchObject({ term: offer.term, index: offer.index })
   })
 
-  test('is signed only if its listed changes turn the previous plan into its plan', async () => {
+  test('is signed by a server only if applying its changes to the previous plan gives the plan that the entry names', async () => {
     const { world, leader, voter, other, offer } = await intercepted()
     const count = sent(voter, 'signed').length
     world.hear(voter, leader.id, { ...offer, causes: [] })
@@ -126,7 +126,7 @@ describe('a Raft log entry', () => {
     expect(sent(voter, 'signed')).toHaveLength(count + 1)
   })
 
-  test('is rejected if the voter signed a different plan at that position, even after a restart', async () => {
+  test('is rejected by a server that has signed a different plan for the same term and index, even after a restart', async () => {
     const { world, leader, voter, other, offer } = await intercepted()
     world.hear(voter, leader.id, offer)
     const count = sent(voter, 'signed').length
@@ -169,7 +169,7 @@ describe('a Raft log entry', () => {
     expect(sent(voter, 'signed')).toHaveLength(count + 1)
   })
 
-  test('is not signed by an agent that it does not promote', async () => {
+  test('is not signed by an agent, unless the entry promotes that agent to server', async () => {
     const world = await formed({ count: 4, cluster: { distribution: 'none', servers: 3 } })
     world.pass(2_000)
     const leader = leaderOf(world)
@@ -237,7 +237,7 @@ describe('a Raft log entry', () => {
     expect(planIn(voter).index).toBe(index)
   })
 
-  test('is unaffected by late signatures, which are not logged as errors', async () => {
+  test('is unaffected by signatures that arrive after its commit, and these are not logged as errors', async () => {
     const { world, leader, voter, other, offer } = await intercepted()
     world.hear(voter, leader.id, offer)
     const signed = defined(sent(voter, 'signed').at(-1))
@@ -248,7 +248,7 @@ describe('a Raft log entry', () => {
     expect(planIn(leader).index).toBe(index - 1)
   })
 
-  test('whose base plan the voter lacks makes the voter request that plan', async () => {
+  test('that builds on a plan that a server lacks makes the server request that plan', async () => {
     const { world, leader, voter } = await three()
     world.isolate(voter)
     proposeInitialise(world, leader, voter)
@@ -296,7 +296,7 @@ describe('a change of the Raft voter set', () => {
     return { world, leader, voter, changes: [removal(one, acts + 1), removal(two, acts + 2)] as const }
   }
 
-  test('is rejected if it is the second since the last committed plan', async () => {
+  test('is rejected while an earlier change of the voter set is still uncommitted', async () => {
     const { world, leader, voter, changes } = await five()
     world.drop = (_from, _to, message) => message.kind === 'signed'
     const count = sent(voter, 'signed').length
@@ -335,7 +335,7 @@ describe('the leader’s queue of proposed changes', () => {
     expect(proposed({ kind: 'remove', node: voter.id, why: 'dead' })).toBe(true)
   })
 
-  test('is split into several entries if it exceeds the limit of one entry', async () => {
+  test('is split over several Raft log entries if it is too long for one', async () => {
     const { world, leader } = await three()
     const { leadership } = leader.state.replication
     const before = sent(leader, 'offer').length
@@ -350,7 +350,7 @@ describe('the leader’s queue of proposed changes', () => {
   })
 })
 
-describe('a new leader', () => {
+describe('a new Raft leader', () => {
   test('first proposes an inherited uncommitted entry again in its own term (Raft, figure 8)', async () => {
     const { world, leader, voter, other } = await three()
     // The entry reaches one voter, and the leader crashes before any other node learns of it.

@@ -110,7 +110,7 @@ describe('the server that initialises the datastore', () => {
     if (next !== undefined) expect(planIn(next).plan.datastore.epoch).toBeGreaterThan(1)
   })
 
-  test('has its datastore rejected if it returns after the deadline', async () => {
+  test('has its datastore rejected by the cluster if it goes away and returns after the initialisation timeout', async () => {
     const { world, first } = await begun()
     world.isolate(first)
     works(world, first, 'ds-late')
@@ -126,7 +126,7 @@ describe('the server that initialises the datastore', () => {
     expect(planIn(first).plan.datastore.clusterId).toBe('ds-2')
   })
 
-  test('gets twice the deadline while it is reachable', async () => {
+  test('gets twice the normal time to finish as long as it is reachable', async () => {
     const { world, first } = await begun()
     world.pass(INITIALISE_DEADLINE_MS + 5_000)
     expect(holderOf(world)).toBe(first)
@@ -134,7 +134,7 @@ describe('the server that initialises the datastore', () => {
     expect(holderOf(world)).not.toBe(first)
   })
 
-  test('gets no deadline extension if a fatal problem blocks it, even though it sends messages', async () => {
+  test('gets no extra time to finish if it reports a fatal problem, even though it is reachable', async () => {
     const { world, first } = await begun()
     // Simulate a stale disk: the node stops voting, but still requests plans.
     first.state.blocked = { code: 'state.restored', message: 'an old copy', hint: 'reset it' }
@@ -147,7 +147,7 @@ describe('the server that initialises the datastore', () => {
     expect(holderOf(world)).not.toBe(first)
   })
 
-  test('keeps the disruption lock past the deadline if it is the only server', async () => {
+  test('keeps the disruption lock past the initialisation timeout if it is the only server', async () => {
     const world = await formed({ count: 1, cluster: { distribution: 'etcd' } })
     world.pass(5 * INITIALISE_DEADLINE_MS)
     expect(planIn(world.actor(0)).plan.datastore.epoch).toBe(1)
@@ -165,8 +165,8 @@ describe('the server that initialises the datastore', () => {
   })
 })
 
-describe('a server’s desired datastore state', () => {
-  test('omits an etcd member that is being removed, and says `join` only while the server holds the disruption lock', async () => {
+describe('the etcd configuration that muster computes for a server', () => {
+  test('omits a member that is being removed, and joins etcd only while the server holds the disruption lock', async () => {
     const { world } = await begun()
     completeAll(world)
     const [server, other, third] = atLeast(3, world.actors)
@@ -193,7 +193,7 @@ describe('a server’s desired datastore state', () => {
 })
 
 describe('a server with existing datastore data', () => {
-  test('is never told to initialise again after all servers restart', async () => {
+  test('never initialises a new datastore after all servers restart', async () => {
     const { world } = await begun()
     completeAll(world)
     for (const actor of world.actors) {
@@ -206,7 +206,7 @@ describe('a server with existing datastore data', () => {
     expect(planIn(world.actor(0)).plan.datastore.epoch).toBe(1)
   })
 
-  test('starts its datastore without a leader or quorum once the check for an outdated disk copy times out', async () => {
+  test('starts its datastore without a leader or quorum, after a bounded wait for peers to confirm that its disk is up to date', async () => {
     const { world } = await begun()
     completeAll(world)
     for (const actor of world.actors) world.switchOff(actor)
@@ -234,7 +234,7 @@ describe('a server that joins the datastore', () => {
     expect(joiner.order?.kind === 'etcd' ? joiner.order.members.map(({ id }) => id) : []).toEqual([first.id])
   })
 
-  test('reports its join as done only for the expected cluster ID, and reports again after a settings change', async () => {
+  test('reports success only if the datastore has the expected cluster ID, and repeats the report after a settings change', async () => {
     const { world, joiner } = await joining()
     world.drop = () => true
     const doneCount = (): number => logged(joiner, 'act.done').length
@@ -250,7 +250,7 @@ describe('a server that joins the datastore', () => {
     expect(doneCount()).toBe(2)
   })
 
-  test('gets the full deadline, even if the leader has a timer left from an earlier lock', async () => {
+  test('gets the full time to join, even if the leader still has a timer from an earlier disruption lock', async () => {
     const { world, joiner } = await joining()
     const leader = leaderOf(world)
     const at = millis(world.now - 10 * JOIN_DEADLINE_MS)
@@ -259,7 +259,7 @@ describe('a server that joins the datastore', () => {
     expect(planIn(leader).plan.act).toMatchObject({ kind: 'join', node: joiner.id })
   })
 
-  test('loses the disruption lock to the next server if it crashes, and retries last', async () => {
+  test('loses the disruption lock to the next server if it crashes, and retries after all other waiting servers', async () => {
     const { world, joiner } = await joining()
     world.switchOff(joiner)
     world.pass(JOIN_DEADLINE_MS + 10_000)
@@ -304,7 +304,7 @@ describe('a server that joins the datastore', () => {
     return order?.kind === 'etcd' ? order.evict : []
   }
 
-  test('has its etcd learner evicted after it leaves, unless another machine now has its name', async () => {
+  test('is removed as an etcd learner if it leaves the cluster mid-join, unless another machine now has its name', async () => {
     const { world, first, joiner } = await joining()
     world.until(() => planIn(first).plan.datastore.aborted.includes(joiner.id))
     const { plan } = planIn(first)

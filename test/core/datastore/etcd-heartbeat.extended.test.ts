@@ -79,7 +79,7 @@ describe('with high latency between servers, the etcd heartbeat interval', () =>
   })
 })
 
-test('the automatic etcd heartbeat setting is dropped if the operator’s settings reach the size limit', async () => {
+test('muster omits its automatic etcd heartbeat interval if adding it would make the Kubernetes settings exceed their size limit', async () => {
   const world = await formed({ count: 3, cluster: K0S })
   apart(world, world.actor(2), 180)
   workUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 3)
@@ -104,7 +104,7 @@ test('high latency between machines is reported before bootstrap', async () => {
   expect(statusIn(world, world.actor(0)).problems.map(({ code }) => code)).not.toContain('founding.far')
 })
 
-test('a machine delays its bootstrap promise while it measures latency, then asks not to be a server if it is distant', async () => {
+test('a machine delays its bootstrap vote while it measures latency to its peers, and asks not to be a server if the latency is high', async () => {
   const world = await createWorld({ count: 3, expect: 5, cluster: K0S })
   const [far, candidate] = [world.actor(2), world.actor(0)]
   const promises = () => {
@@ -118,7 +118,7 @@ test('a machine delays its bootstrap promise while it measures latency, then ask
   expect(promises()).toMatchObject([{ claim: { serverPreference: 'avoid' } }])
 })
 
-test('a distant machine asks not to be a server even if it has measured the latency to only one peer', async () => {
+test('during bootstrap, a machine with high latency asks not to be a server even if it has measured only one peer', async () => {
   const world = await createWorld({ count: 4, expect: 8, cluster: { ...K0S, servers: 3 } })
   const [found, far] = [world.actor(0), world.actor(3)]
   world.pass(3_000)
@@ -129,7 +129,7 @@ test('a distant machine asks not to be a server even if it has measured the late
   expect(found.state.claim.serverPreference).toBe('neutral')
 })
 
-test('a machine that measures latency for longer than the bootstrap candidate is still an initial member', async () => {
+test('a machine that takes longer to measure peer latency than the machine that leads bootstrap still becomes an initial member', async () => {
   const world = await createWorld({ count: 4, expect: 4, cluster: K0S })
   const slow = world.actor(3)
   const others = world.actors.filter((actor) => actor !== slow)
@@ -140,7 +140,7 @@ test('a machine that measures latency for longer than the bootstrap candidate is
   expect(genesisIn(world.actor(0)).genesis.members).toHaveLength(4)
 })
 
-test('a distant agent is reported with its latency, and an operator can still promote it', async () => {
+test('an agent with high latency to the servers is reported with that latency, and an operator can still promote it to server', async () => {
   const world = await running({ count: 4, cluster: { servers: 3 } })
   const [agent] = agentsOf(world)
   if (agent === undefined) throw new Error('no agent')

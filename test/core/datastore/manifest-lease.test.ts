@@ -56,7 +56,7 @@ function update(world: TestWorld, at = leaderOf(world)): void {
 
 const follower = (world: TestWorld): Actor => defined(followersOf(world)[0])
 
-describe('the time-limited permission of a server to apply manifests', async () => {
+describe('a server’s lease to apply Kubernetes manifests', async () => {
   const world = await withShop(3)
   const [leader, other] = [leaderOf(world), follower(world)]
   const { plan, index, term } = planIn(leader)
@@ -83,7 +83,7 @@ describe('the time-limited permission of a server to apply manifests', async () 
     }
   }
 
-  test('is renewed every second and sets an expiry timer, but only if there are manifests', () => {
+  test('is renewed every second while the cluster has manifests, and is not renewed if it has none', () => {
     const own = server()
     own.pass(1_000)
     const orders = own.pass(5_000)
@@ -94,18 +94,21 @@ describe('the time-limited permission of a server to apply manifests', async () 
   })
 
   test.each([
-    ['leads', leader],
-    ['follows', other],
-  ])('expires while the server %s in a Raft term without a committed entry', (_, actor) => {
-    const own = server(actor)
-    own.pass(100, { term })
-    const next = { term: (term + 1) as Term }
-    Object.assign(own.state.replication, { leaderTerm: next.term })
-    expect(own.pass(MANIFEST_LEASE_MS - 100, next)).toEqual([])
-    expect(own.pass(10_000, next)).toMatchObject([{ due: [], until: null }])
-  })
+    ['the leader', leader],
+    ['a follower', other],
+  ])(
+    'is not renewed while the server is %s in a new Raft term that has no committed entry yet',
+    (_, actor) => {
+      const own = server(actor)
+      own.pass(100, { term })
+      const next = { term: (term + 1) as Term }
+      Object.assign(own.state.replication, { leaderTerm: next.term })
+      expect(own.pass(MANIFEST_LEASE_MS - 100, next)).toEqual([])
+      expect(own.pass(10_000, next)).toMatchObject([{ due: [], until: null }])
+    },
+  )
 
-  test('keeps an existing manifest applied while a new one waits for the other servers', () => {
+  test('still covers an existing manifest while a newly added manifest is held back for the other servers to learn of it', () => {
     const own = server()
     own.plan([shop('1'), { ...shop('1'), name: 'till' }])
     own.state.heartbeats.indexes.clear()
@@ -114,11 +117,20 @@ describe('the time-limited permission of a server to apply manifests', async () 
   })
 
   test.each<[string, (actor: Actor) => unknown]>([
-    ['is blocked', ({ state }) => Object.assign(state, { blocked: { code: 'node.cloned' } })],
-    ['is checking for a stale disk', ({ state }) => Object.assign(state.recall, { until: world.now })],
-    ['has a stale disk', ({ state }) => Object.assign(state.durable, { restored: true })],
     [
-      'has rolled back and must restore the datastore',
+      'is found to be a clone of another machine',
+      ({ state }) => Object.assign(state, { blocked: { code: 'node.cloned' } }),
+    ],
+    [
+      'is checking whether its disk is an old copy',
+      ({ state }) => Object.assign(state.recall, { until: world.now }),
+    ],
+    [
+      'finds that its disk was restored from an old copy',
+      ({ state }) => Object.assign(state.durable, { restored: true }),
+    ],
+    [
+      'has rolled back its OS and must restore the datastore',
       (actor) =>
         Object.assign(planIn(actor).plan, {
           os: { restore: { node: actor.id, isBegun: false }, moved: [actor.id], under: [] },
@@ -130,25 +142,28 @@ describe('the time-limited permission of a server to apply manifests', async () 
     expect(own.pass(100)).toMatchObject([{ due: [], until: null }])
   })
 
-  test('does not exist without Kubernetes', () => {
+  test('is not granted in a cluster that runs no Kubernetes', () => {
     const own = server()
     amend(own.actor, { settings: { ...plan.settings, distribution: 'etcd', k3s: null } })
     expect(own.pass(5_000)).toEqual([])
   })
 })
 
-describe('a new manifest version', () => {
-  test.each([1, 3])('is on all of %i servers after three heartbeats, and stays there', async (count) => {
-    const world = await withShop(count)
-    const begun = world.now
-    update(world)
-    untilAllHave(world, '2')
-    expect(world.now - begun).toBeLessThanOrEqual(6_000)
-    for (let seconds = 0; seconds < 30; seconds++) {
-      world.pass(1_000)
-      for (const server of world.actors) expect(placed(world, server)).toBe('2')
-    }
-  })
+describe('a new version of a Kubernetes manifest', () => {
+  test.each([1, 3])(
+    'is applied by every server of a %i-server cluster within three heartbeats, and stays applied',
+    async (count) => {
+      const world = await withShop(count)
+      const begun = world.now
+      update(world)
+      untilAllHave(world, '2')
+      expect(world.now - begun).toBeLessThanOrEqual(6_000)
+      for (let seconds = 0; seconds < 30; seconds++) {
+        world.pass(1_000)
+        for (const server of world.actors) expect(placed(world, server)).toBe('2')
+      }
+    },
+  )
 
   test('reaches all servers even while a settings rollout is paused', async () => {
     const world = await withShop(3)
@@ -160,7 +175,7 @@ describe('a new manifest version', () => {
     expect(orderOf(leaderOf(world)).settings).toMatchObject({ registry: false, manifests: [shop('2')] })
   })
 
-  test('is not applied until a partitioned server’s permission to apply the old one has expired', async () => {
+  test('is held back until a partitioned server’s lease to apply the old version has expired', async () => {
     const world = await withShop(3)
     const lost = follower(world)
     world.drop = (from, to) => from === lost || to === lost
@@ -174,7 +189,7 @@ describe('a new manifest version', () => {
     untilAllHave(world, '2')
   })
 
-  test('is not applied until a deposed leader and its follower may no longer apply the old one', async () => {
+  test('is held back until the leases of a deposed leader and its follower to apply the old version have expired', async () => {
     const world = await withShop(5)
     const deposed = leaderOf(world)
     const minority = [deposed, follower(world)]
@@ -230,7 +245,7 @@ describe('a server that missed a manifest update', () => {
   })
 })
 
-test('every server stops giving manifests to Kubernetes while the datastore is restored', async () => {
+test('no server applies Kubernetes manifests while the datastore is being restored', async () => {
   const world = await withShop(3)
   const leader = leaderOf(world)
   const command = { verb: 'restore', node: leader.id, backup: planIn(leader).plan.era } as const

@@ -77,7 +77,7 @@ test('the leader checks for failed machines only every four seconds while all ar
 })
 
 describe('an unreachable machine', () => {
-  test('is marked as failed after failover_after, and the mark is refreshed twice a second until it returns', () => {
+  test('is marked as failed after the time set in `failover_after`, and the leader repeats the failover twice a second until the machine returns', () => {
     const own = without(agent)
     own.after(19_900)
     expect(own.effects).toEqual([])
@@ -89,26 +89,26 @@ describe('an unreachable machine', () => {
     expect(own.effects.filter(({ kind }) => kind === 'log')).toMatchObject([{ event: 'failover.begun' }])
   })
 
-  test('makes the leader send probe requests to voters every three seconds, and to agents once', () => {
+  test('makes the leader ask the other servers every three seconds, and the agents once, to probe that machine', () => {
     const own = without(agent)
     own.after(27_000)
     expect([own.rounds.length, own.sentTo(agents[1].id).length]).toEqual([3, 1])
   })
 
-  test('is not marked as failed while the leader has queued messages or a reconnect is pending', () => {
+  test('is not marked as failed while the leader has unread messages or still expects the machine to reconnect', () => {
     expect(without(agent).after(30_000, true)).toBe(0)
     const own = without(agent)
     own.state.heartbeats.backBy.set(agent.id, millis(own.step().now + 30_000))
     expect([own.after(29_000), own.after(2_000)]).toEqual([0, 1])
   })
 
-  test('is left to Kubernetes’ own eviction after eight minutes', () => {
+  test('is no longer failed over by muster after eight minutes, which leaves its pods to Kubernetes’ own eviction', () => {
     const own = without(agent)
     own.failingRequests(agent, FAILOVER_END_MS - 25_000)
     expect([own.after(24_000), own.after(2_000)]).toEqual([1, 0])
   })
 
-  test('is marked as failed only after a minute if its last connection was relayed', () => {
+  test('is marked as failed only after a full minute if the leader had been connected to it through a relay', () => {
     const own = without()
     own.path('relayed')
     own.after(1_000)
@@ -117,7 +117,7 @@ describe('an unreachable machine', () => {
     expect([own.after(59_000), own.after(1_000)]).toEqual([0, 1])
   })
 
-  test('is marked as failed without extra delay if its connection became relayed only because it went down', () => {
+  test('is marked as failed after the normal timeout, not the longer timeout for relayed machines, if it was directly connected until it went down', () => {
     const own = without(agent)
     own.path('relayed')
     expect(own.after(20_000)).toBe(1)
@@ -143,7 +143,7 @@ describe('servers’ reports that a machine is unreachable', () => {
     expect(own.after(500)).toBe(0)
   })
 
-  test('count only if they reply to the latest probe round of this leader process', () => {
+  test('count towards failover only if they answer the leader’s most recent request to probe that machine', () => {
     const own = asking()
     own.answer(second, { run: second.state.session })
     own.answer(second, { asked: own.step().now })
@@ -151,7 +151,7 @@ describe('servers’ reports that a machine is unreachable', () => {
     expect(own.after(500)).toBe(0)
   })
 
-  test('expire after two probe rounds, or when the voter reaches the machine', () => {
+  test('stop counting towards failover after two further rounds of probes, or once the reporting server reaches the machine', () => {
     const own = asking()
     own.answer(second)
     expect([own.after(500), own.after(PROBE_VALID_MS)]).toEqual([1, 0])
@@ -161,7 +161,7 @@ describe('servers’ reports that a machine is unreachable', () => {
     expect(own.after(100)).toBe(0)
   })
 
-  test('do not count for a machine that stopped responding only after the leader asked for the probe', () => {
+  test('do not count towards failover if the machine’s heartbeats stopped only after the leader requested those reports', () => {
     const own = without(agent)
     own.after(1_000)
     own.unanswered.add(agents[1].id)
@@ -171,18 +171,18 @@ describe('servers’ reports that a machine is unreachable', () => {
   })
 })
 
-describe('failover requires half of the machines to be reachable', () => {
-  test('and counts the leader as reachable', () => {
+describe('the rule that pods are failed over only while at least half of the machines are reachable', () => {
+  test('counts the leader as reachable', () => {
     expect([without(...agents.slice(1)).after(21_000), without(...agents).after(21_000)]).toEqual([3, 0])
   })
 
-  test('and ignores machines that have been down for a long time', () => {
+  test('ignores machines that have been down for a long time', () => {
     const own = without(...agents)
     own.failingRequests(agent, FAILOVER_FORGET_MS)
     expect(own.after(21_000)).toBe(3)
   })
 
-  test('and checks this again if the unreachable machine briefly returned while the leader was busy', () => {
+  test('is checked again when a failed machine briefly returns and then fails together with others', () => {
     const own = without(agent)
     expect(own.after(21_000)).toBe(1)
     own.unanswered.clear()
@@ -193,7 +193,7 @@ describe('failover requires half of the machines to be reachable', () => {
   })
 })
 
-test('for failover, a new leader counts downtime from before its election only for the previous leader', () => {
+test('a new leader times the failover of the previous leader from before the election, and that of other machines from the election', () => {
   const own = without(third, agent)
   const { replication } = own.state
   const leadership = replication.leadership ?? expect.fail('it leads')
@@ -207,19 +207,22 @@ test('for failover, a new leader counts downtime from before its election only f
 
 test.each<[string, (actor: Actor) => unknown]>([
   ['has lost leadership', ({ state }) => Object.assign(state.replication, { leadership: null })],
-  ['is blocked', ({ state }) => Object.assign(state, { blocked: { code: 'node.cloned' } })],
+  ['is found to be a clone', ({ state }) => Object.assign(state, { blocked: { code: 'node.cloned' } })],
   ['is shutting down', ({ state }) => Object.assign(state, { shutdown: 'going' })],
   ['has failover disabled', (actor) => amend(actor, { settings: { ...plan.settings, failoverAfterMs: 0 } })],
-  ['has no Kubernetes', (actor) => amend(actor, { settings: { ...plan.settings, k3s: null } })],
+  ['runs no Kubernetes', (actor) => amend(actor, { settings: { ...plan.settings, k3s: null } })],
   ['has no plan', ({ state }) => Object.assign(state.durable, { certified: null })],
-])('a leader that %s withdraws its failover request and stops checking', (_, change) => {
-  const own = without(agent)
-  expect([own.after(21_000), failoverDeadlines(own.state).length]).toEqual([1, 1])
-  change(own.actor)
-  expect([own.after(100), failoverDeadlines(own.state).length]).toEqual([0, 0])
-})
+])(
+  'a leader that %s stops failing over an unreachable machine, and stops checking for failed machines',
+  (_, change) => {
+    const own = without(agent)
+    expect([own.after(21_000), failoverDeadlines(own.state).length]).toEqual([1, 1])
+    change(own.actor)
+    expect([own.after(100), failoverDeadlines(own.state).length]).toEqual([0, 0])
+  },
+)
 
-test('in a large cluster, a failover probe goes to only some agents and lists a bounded number of machines', () => {
+test('in a large cluster, the leader asks only some agents to probe unreachable machines, and lists a bounded number of machines in each request', () => {
   const own = without()
   const crowd = Array.from({ length: 100 }, (_, i) => ({ ...memberOf(agent), id: `crowd-${i}` as NodeId }))
   amend(own.actor, { members: [...plan.members, ...crowd] })
@@ -228,10 +231,10 @@ test('in a large cluster, a failover probe goes to only some agents and lists a 
 })
 
 test.each([
-  ['an agent', agent, third.claim.name],
-  ['a server', second, null],
+  ['released if an agent', agent, third.claim.name],
+  ['kept if another server', second, null],
 ])(
-  'failover releases a machine’s Leases by host name only if no server shares that name (shared with %s)',
+  'the Kubernetes Leases held under a failed server’s host name are %s has the same host name',
   (_, twin, hostName) => {
     const own = without(third)
     const { record } = own.state.gossip.records.get(twin.id)?.signed ?? expect.fail('no record')

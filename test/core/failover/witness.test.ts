@@ -29,7 +29,7 @@ function asked({
   }
 }
 
-test('a voter probes both daemon and kubelet, and reports a machine as unreachable only if neither responds', () => {
+test('a server that is asked to probe a machine reports it as unreachable only if neither its muster daemon nor its kubelet responds', () => {
   const nodes = [agent.id, agents[1].id]
   const own = asked({ nodes })
   expect(own.effects).toMatchObject([
@@ -42,25 +42,28 @@ test('a voter probes both daemon and kubelet, and reports a machine as unreachab
 })
 
 test.each([
-  ['it is that peer', { nodes: [second.id] }],
-  ['the sender is not its leader', { from: third.id }],
-  ['it is an agent', { who: agents[1] }],
-  ['its mesh is down', { before: loseMesh }],
-])('a machine that is asked to probe an unreachable peer gives no verdict if %s', (_, how) => {
-  const own = asked(how)
-  own.knocked()
-  expect(own.answers()).toEqual([null])
-})
+  ['the request is about the asked machine itself', { nodes: [second.id] }],
+  ['the request does not come from the leader', { from: third.id }],
+  ['the asked machine is an agent', { who: agents[1] }],
+  ['the asked machine’s mesh is down', { before: loseMesh }],
+])(
+  'a machine that is asked to confirm a peer’s failure before failover does not confirm it if %s',
+  (_, how) => {
+    const own = asked(how)
+    own.knocked()
+    expect(own.answers()).toEqual([null])
+  },
+)
 
 describe('a machine ignores a request to probe an unreachable peer', () => {
-  test('from a non-member, or if it has no plan', () => {
+  test('if the request comes from a non-member, or if the machine has not joined a cluster', () => {
     const before = (state: NodeState): void => {
       state.durable = { ...state.durable, certified: null }
     }
     expect([...asked({ from: 'stranger' as NodeId }).effects, ...asked({ before }).effects]).toEqual([])
   })
 
-  test('if its mesh went down or it was frozen while probing, or if the result is from an earlier round', () => {
+  test('if its own mesh went down or its process was paused during the probe, or if the probe belongs to an earlier request', () => {
     const [meshless, frozen, overtaken] = [asked({}), asked({}), asked({})]
     loseMesh(meshless.state)
     meshless.knocked()

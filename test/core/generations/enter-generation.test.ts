@@ -49,7 +49,7 @@ describe('a different cluster generation that another member advertises', () => 
     expect(isTold()).toBe(false)
   })
 
-  test('makes the node request that generation’s proof periodically until it arrives', async () => {
+  test('makes the node keep requesting the signatures that authorise that generation until they arrive', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     const start = startOf(left, { survivors: [left.id, other.id].sort() })
@@ -66,7 +66,7 @@ describe('a different cluster generation that another member advertises', () => 
     expect(asked()).toBe(2)
   })
 
-  test('is not a conflict during a grace period if it is the previous generation', async () => {
+  test('is not reported as a conflict for a grace period if it is the generation that this node has just left', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     expect(recover(world, left, proposed(survey(world, left)).id)).toBe(true)
@@ -78,8 +78,8 @@ describe('a different cluster generation that another member advertises', () => 
   })
 })
 
-describe('the proof of a new cluster generation', () => {
-  test('is sent only to nodes in an ancestor generation, and a duplicate is not an error', async () => {
+describe('the signed record that authorises a new cluster generation', () => {
+  test('is sent only to nodes in a generation that it descends from, and receiving it twice is not an error', async () => {
     const { world, left } = await lostQuorum()
     const before = left.state.genesisId
     expect(recover(world, left, proposed(survey(world, left)).id)).toBe(true)
@@ -99,7 +99,7 @@ describe('the proof of a new cluster generation', () => {
 })
 
 describe('a quorum recovery proposal from another server', () => {
-  test('is ignored by a server that it excludes', async () => {
+  test('is ignored by a server that the proposal does not list as a survivor', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other, third] = gone
     const start = startOf(left, { survivors: [other.id, third.id].sort() })
@@ -169,7 +169,7 @@ describe('a server that has confirmed a quorum recovery', () => {
     expect(told()).toEqual(before)
   })
 
-  test('stays blocked during the recovery if its disk was moved to another machine', async () => {
+  test('stays out of service during the recovery if its disk was moved to another machine', async () => {
     const { world, left, gone, id, confirm } = await leaving()
     const [other, third] = gone
     world.switchOff(left)
@@ -184,7 +184,7 @@ describe('a server that has confirmed a quorum recovery', () => {
 })
 
 describe('a new cluster generation', () => {
-  test('keeps the agents’ join secret, unless it comes from a token rotation that the recovery lost', async () => {
+  test('keeps the secret with which agents join Kubernetes, unless that secret comes from a token rotation that the recovered plan lacks', async () => {
     for (const generation of [0, 1]) {
       const { world, left } = await lostQuorum()
       const { era } = planIn(left).plan
@@ -197,7 +197,7 @@ describe('a new cluster generation', () => {
 })
 
 describe('a cluster generation signed by an operator', () => {
-  test('is not entered by a blocked machine until the block is cleared', async () => {
+  test('is not adopted by a machine with a fatal problem until that problem is resolved', async () => {
     const { id: operator } = (await createWorld({ count: 2, off: () => true })).actor(1)
     const { world, left, gone } = await lostQuorum({ cluster: { operators: [operator] } })
     const [other] = gone

@@ -63,7 +63,7 @@ describe('the first plan after a quorum recovery', () => {
     expect(first.plan.os).toMatchObject({ state: 'aborted', restore: null })
   })
 
-  test('skips all mesh addresses that may already have been assigned', async () => {
+  test('never allocates a mesh address that the lost servers may already have assigned', async () => {
     const { left } = await lostQuorum()
     const { plan } = planIn(left)
     const seen = plan.nextAddress + 7
@@ -173,7 +173,7 @@ describe('the first plan after a quorum recovery', () => {
 })
 
 describe('a new cluster generation is valid', () => {
-  test('with confirmations from all survivors, but not from only some', async () => {
+  test('if all surviving servers have confirmed the quorum recovery, but not if only some have', async () => {
     const { world, left, gone } = await lostQuorum()
     const { crypto } = left.keys
     const survivors = world.actors.map(({ id }) => id).sort()
@@ -189,7 +189,7 @@ describe('a new cluster generation is valid', () => {
     expect(proofOf(crypto, id, confirmedBy(digest('0'.repeat(64)), start, left, ...gone))).toBeNull()
   })
 
-  test('only with each survivor’s own signature, and forged confirmations are dropped', async () => {
+  test('only if each surviving server signed its own confirmation, so forged confirmations do not count', async () => {
     const { left, gone } = await lostQuorum()
     const [other] = gone
     const start = startOf(left, { survivors: [left.id, other.id].sort() })
@@ -229,7 +229,7 @@ describe('a new cluster generation is valid', () => {
     expect(world.actors).toHaveLength(3)
   })
 
-  test('only if it builds on a plan that the previous generation certified', async () => {
+  test('only if it builds on a plan that a majority of the previous generation’s servers signed', async () => {
     const { left } = await lostQuorum()
     const { crypto } = left.keys
     const { root } = left.state
@@ -264,7 +264,7 @@ describe('a quorum recovery proposal', () => {
     expect(recover(world, left, digest('0'.repeat(64)))).toBe(false)
   })
 
-  test('warns about a signed change that may already have been committed', async () => {
+  test('warns about a pending plan change that the lost servers may already have committed', async () => {
     const world = await settled({ count: 3 })
     const left = leaderOf(world)
     // The followers crash before they can sign.
@@ -353,7 +353,7 @@ describe('a new cluster generation', () => {
     expect(other.state.durable.eras).toEqual([])
   })
 
-  test('that the surviving servers confirmed is adopted by a returning member once an operator confirms there', async () => {
+  test('that the surviving servers confirmed is adopted by a member that was offline once an operator confirms it on that member', async () => {
     const { world, left, gone } = await lostQuorum()
     const [back] = gone
     const { id } = proposed(survey(world, left))

@@ -29,46 +29,50 @@ async function fixture(): Promise<Fixture> {
 const WORDS: Readonly<
   Record<string, (fixture: Fixture, era: Digest) => readonly [from: Actor, to: Actor, message: Message]>
 > = {
-  lead: ({ leader, voter }, era) => {
+  'a leader’s heartbeat': ({ leader, voter }, era) => {
     const planIndex = planIn(leader).index + 1
     const { leaderTerm } = leader.state.replication
     return [leader, voter, { kind: 'lead', era: generationTag(era), term: leaderTerm, planIndex, view: null }]
   },
-  beat: ({ leader, voter }, era) => {
+  'a member’s heartbeat': ({ leader, voter }, era) => {
     const { leaderTerm } = leader.state.replication
     const fields = { term: leaderTerm, planIndex: 0, seen: 0, facts: null }
     return [voter, leader, { kind: 'beat', era: generationTag(era), ...fields }]
   },
-  'beat.answer': ({ leader, voter }, era) => {
+  'a heartbeat reply': ({ leader, voter }, era) => {
     const { index } = planIn(leader)
     const fields = { term: leader.state.replication.leaderTerm, planIndex: index + 1, view: null }
     return [leader, voter, { kind: 'beat.answer', era: generationTag(era), leader: 'me', ...fields }]
   },
-  poll: ({ voter, other }, era) => {
+  'a vote request': ({ voter, other }, era) => {
     const { term: lastTerm, index: lastIndex } = planIn(voter)
     return [other, voter, { kind: 'poll', pre: true, era, term: term(9), lastTerm, lastIndex }]
   },
-  'poll.answer': ({ voter, other }, era) => [
+  'a vote reply': ({ voter, other }, era) => [
     other,
     voter,
     { kind: 'poll.answer', pre: false, era, term: term(9), granted: false, signature: null },
   ],
-  resign: ({ leader, voter }, era) => {
+  'a leader’s step-down message': ({ leader, voter }, era) => {
     const { leaderTerm } = leader.state.replication
     return [leader, voter, { kind: 'resign', era, term: leaderTerm, successor: null }]
   },
-  offer: ({ leader, voter }, era) => {
+  'a proposed Raft log entry': ({ leader, voter }, era) => {
     const { index, term: inTerm } = planIn(leader)
     const ahead = { index: index + 2, baseIndex: index + 1, plan: ELSEWHERE, base: ELSEWHERE }
     return [leader, voter, { kind: 'offer', era, term: inTerm, ...ahead, causes: [] }]
   },
-  certify: ({ leader, voter }, era) => {
+  'a Raft commit message': ({ leader, voter }, era) => {
     const { index, term: inTerm } = planIn(leader)
     const fields = { term: inTerm, index: index + 1, plan: ELSEWHERE, signatures: [] }
     return [leader, voter, { kind: 'certify', era, ...fields }]
   },
-  recall: ({ voter, other }, era) => [other, voter, { kind: 'recall', era }],
-  recalled: ({ voter, other }, era) => {
+  'a peer’s query about what that peer last signed': ({ voter, other }, era) => [
+    other,
+    voter,
+    { kind: 'recall', era },
+  ],
+  'a report of what the node last signed': ({ voter, other }, era) => {
     // The voter signed this in that generation, but its disk has no record of it.
     const { crypto } = voter.keys
     const { voters } = planIn(voter).plan
@@ -80,7 +84,7 @@ const WORDS: Readonly<
 }
 
 test.each(Object.entries(WORDS))(
-  'a peer message of type `%s` is ignored in another cluster generation',
+  'a node ignores %s from another cluster generation, but acts on one from its own generation',
   async (_kind, wordsOf) => {
     const here = await fixture()
     const isMovedBy = (era: Digest): boolean => {

@@ -47,8 +47,8 @@ function find(world: TestWorld, actor: Actor, changes: Partial<DistributionFacts
   world.tell(actor, { kind: 'distribution', facts: { ...NO_DATASTORE, ...data, ...works, ...changes } })
 }
 
-describe('the survey of members before a quorum recovery', () => {
-  test('gets replies only within the same cluster generation', async () => {
+describe('when `muster recover` queries the members before a quorum recovery, it', () => {
+  test('gets replies only from members of the same cluster generation', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     for (const era of [ELSEWHERE, planIn(left).plan.era]) world.hear(left, other.id, { kind: 'survey', era })
@@ -117,7 +117,7 @@ describe('the survey of members before a quorum recovery', () => {
     expect(nextAfter([{ id: nodeId('stranger') }, { nextAddress: 60_000 }], server)).toBe(nextAddress + 9)
   })
 
-  test('ignores unproven claims of a newer plan from agents and non-members, and a leader named by a non-member', async () => {
+  test('ignores an agent’s or non-member’s unproven claim to have a newer plan, and a non-member’s claim that there is a leader', async () => {
     const { world, left, gone } = await lostQuorum()
     const [agent] = gone
     const { term, index, plan } = planIn(left)
@@ -141,7 +141,7 @@ describe('the survey of members before a quorum recovery', () => {
     expect(led.refused?.message).toMatch(/nothing to recover.* host-2 is the leader, says host-1$/)
   })
 
-  test('explains why recovery is impossible on this node', async () => {
+  test('gives the reason if a recovery cannot be started on this node', async () => {
     const { world, left, datastore, settings } = await etcdWithoutQuorum()
     const why = (): string | undefined => survey(world, left).refused?.message
     expect(why()).toMatch(/^no server .* datastore data/)
@@ -179,7 +179,7 @@ describe('in a quorum recovery, the datastore', () => {
     expect(source({}, {})).toBe('host-0')
   })
 
-  test('can be rebuilt even though muster has a leader, unless it is external', async () => {
+  test('can be rebuilt even while the cluster still has a leader, unless it is an external datastore', async () => {
     const { world, left, gone, settings } = await etcdWithoutQuorum()
     const [other] = gone
     const found = () => survey(world, left, null, [[other, { leader: other.id }]])
@@ -210,7 +210,7 @@ describe('in a quorum recovery, the datastore', () => {
     expect(survey(world, left, 'host-0').refused?.message).toMatch(/^--from .* the datastore works/)
   })
 
-  test('has the other servers as fallback sources, ordered by newest data', async () => {
+  test('can be rebuilt from the other servers if the first choice fails, in order of newest data', async () => {
     const { world, left, gone } = await etcdWithoutQuorum()
     const [second, third] = gone
     find(world, left, { healthy: false, logIndex: 9 })
@@ -228,7 +228,7 @@ describe('in a quorum recovery, the datastore', () => {
     expect(sources).toEqual([left.id, third.id, second.id])
   })
 
-  test('causes a warning in the preview if its initialisation was never recorded, unless it is external', async () => {
+  test('is reported as unknown in the preview if the plan has no record of its initialisation, unless it is an external datastore', async () => {
     const { world, left, datastore, settings } = await etcdWithoutQuorum()
     const unknown = 'no datastore is known'
     datastore({ clusterId: null, made: 0, members: [], initialiser: left.id })
@@ -252,7 +252,7 @@ describe('in a quorum recovery, the datastore', () => {
 })
 
 describe('the preview of a quorum recovery', () => {
-  test('shows the same replies to two operators who request it concurrently', async () => {
+  test('is based on the same member replies for two operators who request it concurrently', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other, third] = gone
     for (const { id } of gone) world.tell(left, { kind: 'connected', peer: id })

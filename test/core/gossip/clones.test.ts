@@ -30,8 +30,8 @@ async function startedAt(host: string): Promise<{ world: TestWorld; server: Acto
   return { world, server }
 }
 
-describe('clone detection when a server starts', () => {
-  test('dials the previous address if the address changed, and blocks the server if a clone responds', async () => {
+describe('a starting server’s check for another machine with the same identity', () => {
+  test('contacts the server’s previous IP address if that has changed, and stops the server if a clone responds there', async () => {
     const { world, server } = await startedAt('10.0.0.2')
     world.pass(1_500)
     expect(isRecalling(server.state)).toBe(true)
@@ -46,7 +46,7 @@ describe('clone detection when a server starts', () => {
     expect(server.state.replication.role).toBe('idle')
   })
 
-  test('ends within seconds if nothing responds at the previous address', async () => {
+  test('ends within seconds if nothing responds at the server’s previous IP address', async () => {
     const { world, server } = await startedAt('10.0.0.2')
     world.pass(5_000)
     expect(isRecalling(server.state)).toBe(false)
@@ -74,14 +74,14 @@ describe('clone detection when a server starts', () => {
     expect(isRecalling(server.state)).toBe(false)
   })
 
-  test('causes no delay if the address is unchanged', async () => {
+  test('causes no delay if the server’s IP address is unchanged', async () => {
     const { world, server } = await startedAt('10.0.0.1')
     world.pass(1_100)
     expect(isRecalling(server.state)).toBe(false)
   })
 })
 
-test('`muster adopt` does not unblock a copied disk while the original machine still responds', async () => {
+test('a machine with a copied disk stays out of service despite `muster adopt` while the original machine still responds', async () => {
   const world = await formed({ count: 3 })
   const { state } = world.actor(0)
   state.blocked = { code: 'state.other-machine', message: '', hint: '' }

@@ -130,7 +130,7 @@ describe('gossip in a large cluster', () => {
     return { world, a, b, newcomers: strangers.slice(LARGE_CLUSTER_FROM) }
   }
 
-  test('renews a member’s record once per interval, however many new nodes appear', async () => {
+  test('makes a member republish its own node record at most once per renewal interval, however many new nodes appear', async () => {
     const { world, a, b, newcomers } = await crowded()
     world.pass(3 * RECORD_RENEW_MS)
     const before = recordOf(a.state, a.id)?.seq ?? 0
@@ -140,7 +140,7 @@ describe('gossip in a large cluster', () => {
     expect(recordOf(a.state, a.id)?.seq).toBe(before + 2)
   })
 
-  test('has only one side of a new connection start the digest comparison', async () => {
+  test('lets only one side of a new connection start synchronising the node records', async () => {
     const { world, a, b } = await crowded()
     const compared = (actor: Actor): number => sent(actor, 'digest').filter(({ pull }) => pull).length
     const before = [a, b].map(compared)
@@ -151,7 +151,7 @@ describe('gossip in a large cluster', () => {
     expect(first === 1).toBe(a.id < b.id)
   })
 
-  test('requests only the partitions of the record set whose digests differ', async () => {
+  test('synchronises only those buckets of node records whose hashes differ between two peers', async () => {
     const { world, a, b } = await crowded()
     world.drop = () => true
     world.pass(RECORDS_ASK_MS)
@@ -191,7 +191,7 @@ describe('gossip with many peers', () => {
 })
 
 describe('the sequence number of a node’s gossip record', () => {
-  test('is reserved on disk before it is signed', async () => {
+  test('is reserved on disk before the node signs a record with it', async () => {
     const world = await createWorld({ count: 2, expect: 9 })
     world.pass(120_000)
     const a = world.actor(0)
@@ -218,7 +218,7 @@ describe('the sequence number of a node’s gossip record', () => {
   })
 })
 
-describe('clone detection', () => {
+describe('the detection of two machines with the same node identity', () => {
   const outbid = (world: TestWorld, of: Actor, session: string, by = 1): void => {
     const seq = (recordOf(of.state, of.id)?.seq ?? 0) + by
     world.hear(of, world.actor(1).id, records(alter(of, { seq, session })))
@@ -267,7 +267,7 @@ describe('clone detection', () => {
     expect(statusIn(world, server).problems).toEqual([])
   })
 
-  test('lets a third machine report two alternating sessions of one identity, and notify the affected node', async () => {
+  test('lets a third machine report that two daemons alternately use one identity, and notify the affected node', async () => {
     const world = await formed({ count: 3 })
     const [a, b] = [world.actor(0), world.actor(1)]
     const { seq } = recordOf(a.state, a.id) ?? { seq: 0 }
@@ -285,7 +285,7 @@ describe('clone detection', () => {
     expect(told).toMatchObject({ id: a.id, session: 'copy' })
   })
 
-  test('stops a cloned node from making bootstrap promises', async () => {
+  test('stops a cloned node from voting in bootstrap', async () => {
     const world = await createWorld({ count: 3 })
     const a = world.actor(0)
     const promises = sent(a, 'promise').length

@@ -18,7 +18,7 @@ async function withOne(release: number) {
   return { world, one, others }
 }
 
-describe('a server whose format level differs from this release’s', () => {
+describe('a server whose format level differs from that of the other servers', () => {
   test.each([0, 1])('by %i still counts towards the quorum', async (step) => {
     const { world, one, others } = await withOne(LEVEL + step)
     const [a, b] = atLeast(2, others)

@@ -130,7 +130,7 @@ describe('a guarded command (`muster run`)', () => {
     expect(durableSchema.parse(a.disk)).toEqual(a.disk)
   })
 
-  test('keeps the disruption lock across a daemon restart, and its process is watched again', async () => {
+  test('keeps the disruption lock across a daemon restart, and the new daemon resumes monitoring its process', async () => {
     const { world, a } = await running()
     world.switchOff(a)
     a.effects.length = 0
@@ -168,7 +168,7 @@ describe('a guarded command (`muster run`)', () => {
     expect(causes(world).at(-1)).toBe('returned')
   })
 
-  test('releases the disruption lock immediately when cancelled, and after a timeout when abandoned', async () => {
+  test('releases the disruption lock immediately when cancelled, and after a timeout if its client never starts it', async () => {
     const { world, a } = await three()
     expect(askFor(world, a).ok).toBe(true)
     world.until(() => planIn(a).plan.act !== null)
@@ -184,7 +184,7 @@ describe('a guarded command (`muster run`)', () => {
     expect(begin(world, a)).toMatchObject({ ok: false })
   })
 
-  test('accepts only one start request at a time, until that is cancelled or the disruption lock is lost', async () => {
+  test('refuses a second request to start it until the first request is cancelled or the disruption lock is lost', async () => {
     const { world, a, leader } = await three()
     expect(askFor(world, a).ok).toBe(true)
     world.until(() => planIn(a).plan.act !== null)
@@ -284,21 +284,24 @@ describe('a guarded command (`muster run`)', () => {
     expect(askFor(world, a).ok).toBe(true)
   })
 
-  test.each([1, 2])('is refused in a cluster with %i servers unless downtime is accepted', async (count) => {
-    const world = await formed({ count, cluster: { servers: count === 1 ? 1 : 3 } })
-    world.until(() => world.actors.every((actor) => statusIn(world, actor).self.stage === 'ready'))
-    const holder = world.actors.find((actor) => count === 1 || actor !== leaderOf(world)) ?? leaderOf(world)
-    const server = planIn(holder).plan.voters.includes(holder.id) ? holder : leaderOf(world)
-    expect(askFor(world, server)).toMatchObject({ ok: false, later: false })
-    expect(askFor(world, server, true).ok).toBe(true)
-    world.until(() => planIn(server).plan.act !== null)
-    expect(begin(world, server, { reboots: true }).ok).toBe(true)
-    world.switchOff(server)
-    world.pass(60_000)
-    world.switchOn(server)
-    over(world, server, 1)
-    world.until(() => planIn(server).plan.act === null)
-  })
+  test.each([1, 2])(
+    'is refused in a %i-server cluster unless the operator accepts downtime',
+    async (count) => {
+      const world = await formed({ count, cluster: { servers: count === 1 ? 1 : 3 } })
+      world.until(() => world.actors.every((actor) => statusIn(world, actor).self.stage === 'ready'))
+      const holder = world.actors.find((actor) => count === 1 || actor !== leaderOf(world)) ?? leaderOf(world)
+      const server = planIn(holder).plan.voters.includes(holder.id) ? holder : leaderOf(world)
+      expect(askFor(world, server)).toMatchObject({ ok: false, later: false })
+      expect(askFor(world, server, true).ok).toBe(true)
+      world.until(() => planIn(server).plan.act !== null)
+      expect(begin(world, server, { reboots: true }).ok).toBe(true)
+      world.switchOff(server)
+      world.pass(60_000)
+      world.switchOn(server)
+      over(world, server, 1)
+      world.until(() => planIn(server).plan.act === null)
+    },
+  )
 
   test('cannot target another node, and needs an operator key on an agent', async () => {
     const { world, a, b } = await three({ count: 5 })
@@ -307,7 +310,7 @@ describe('a guarded command (`muster run`)', () => {
     expect(askFor(world, agent).message).toMatch(/not run on a server/)
   })
 
-  test('on a lost machine keeps the disruption lock without a timeout, until an operator breaks it', async () => {
+  test('on a machine that has gone down keeps the disruption lock indefinitely, until an operator breaks the lock', async () => {
     const { world, a, leader } = await running()
     world.switchOff(a)
     world.pass(3 * 3_600_000)
@@ -344,7 +347,7 @@ describe('a guarded command (`muster run`)', () => {
     expect(errorOf(bare.voters)).toBe('a lost server is being replaced')
   })
 
-  test('gets a response to its start request within a bounded time if no server permits it', async () => {
+  test('gets an answer within a bounded time instead of hanging if no server permits it to start', async () => {
     const { world, a } = await three()
     expect(askFor(world, a).ok).toBe(true)
     world.until(() => planIn(a).plan.act !== null)
@@ -355,8 +358,8 @@ describe('a guarded command (`muster run`)', () => {
   })
 })
 
-describe('the stored state of a guarded command', () => {
-  test('applies only to its own disruption lock, and to the boot in which the command started', async () => {
+describe('the on-disk record that a guarded command has started', () => {
+  test('is ignored under a later disruption lock, and counts as finished once the machine has rebooted', async () => {
     const { a } = await running(true)
     const { plan } = planIn(a)
     const attempt = plan.act?.attempt ?? 0
@@ -370,7 +373,7 @@ describe('the stored state of a guarded command', () => {
   })
 })
 
-describe('a lost holder of the disruption lock', () => {
+describe('a machine that holds the disruption lock', () => {
   test('is reported with a hint to break the lock, only while it is unreachable', async () => {
     const { world, a, leader } = await running()
     const codes = (): string[] => statusIn(world, leader).problems.map(({ code }) => code)
@@ -388,7 +391,7 @@ describe('a lost holder of the disruption lock', () => {
   })
 })
 
-describe('an unannounced reboot', () => {
+describe('a reboot that muster did not coordinate', () => {
   test('of a server is flagged, unless the server held a disruption lock that allows downtime', async () => {
     const { world, a, b } = await three()
     const isTold = (kind: 'join' | 'reset' | 'reboot' | 'upgrade', { id: node }: Actor): boolean => {
@@ -426,7 +429,7 @@ describe('an unannounced reboot', () => {
     world.until(() => causes(world).filter((cause) => cause === 'unguarded').length === 2)
   })
 
-  test('is recorded for the leader by its successor, and is not recorded for an agent', async () => {
+  test('of the leader is recorded in the history by the next leader, while that of an agent is not recorded', async () => {
     const { world, leader } = await three({ count: 5 })
     world.switchOff(leader)
     world.pass(10_000)

@@ -19,7 +19,7 @@ const settingsOf = (distribution: ClusterSettings['distribution']): ClusterSetti
   k3s: distribution === 'k3s' || distribution === 'k0s' ? plainKubernetes() : null,
 })
 
-describe('the etcd heartbeat interval', () => {
+describe('the etcd heartbeat interval that muster chooses', () => {
   test.each([
     ['k0s', 1, 100],
     ['k0s', 80, 100],
@@ -29,9 +29,12 @@ describe('the etcd heartbeat interval', () => {
     ['k3s', 300, 500],
     ['k3s', 650, 1_000],
     ['k3s', 4_000, 1_000],
-  ] as const)('of %s with %i ms of latency between servers is %i ms', (kind, longestMs, heartbeatMs) => {
-    expect(heartbeatFor(kind, longestMs, heartbeatsOf(kind)[0] ?? 0)).toBe(heartbeatMs)
-  })
+  ] as const)(
+    'for the distribution %s with %i ms of latency between servers is %i ms',
+    (kind, longestMs, heartbeatMs) => {
+      expect(heartbeatFor(kind, longestMs, heartbeatsOf(kind)[0] ?? 0)).toBe(heartbeatMs)
+    },
+  )
 
   test('does not flap when the latency lies between two thresholds', () => {
     expect(heartbeatFor('k0s', 95, 250)).toBe(250)
@@ -49,7 +52,7 @@ describe('the etcd heartbeat interval', () => {
 
 describe('the automatic etcd heartbeat interval', () => {
   test.each(['k3s', 'k0s', 'etcd'] as const)(
-    'for %s can be stored in the settings, read back and hidden from users',
+    'for the distribution %s can be written to the cluster settings, read back, and left out of the settings shown to users',
     (kind) => {
       const plain = settingsOf(kind)
       const tuned = withHeartbeat(plain, 1_000)
@@ -65,7 +68,7 @@ describe('the automatic etcd heartbeat interval', () => {
     { args: ['--etcd-arg', 'election-timeout=3000'] },
     { env: { ETCD_HEARTBEAT_INTERVAL: '300' } },
     { replaceArgs: true },
-  ])('is not stored if the operator has set %j', (fields) => {
+  ])('is not applied if the operator’s k3s server settings contain %j', (fields) => {
     const k3s = plainKubernetes()
     const settings = { ...settingsOf('k3s'), k3s: { ...k3s, server: { ...k3s.server, ...fields } } }
     expect(heartbeatToStore(settings, 1_000)).toBeUndefined()

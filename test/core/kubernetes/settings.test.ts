@@ -8,7 +8,7 @@ import {
   sameKubernetes,
 } from '../../../src/core/kubernetes/settings.ts'
 
-describe('k3s version parsing', () => {
+describe('parsing a k3s or k0s version', () => {
   test.each([
     ['v1.33.10+k3s1', { kind: 'k3s', major: 1, minor: 33, patch: 10, release: 1 }],
     ['v1.34.0-rc1+k3s2', { kind: 'k3s', major: 1, minor: 34, patch: 0, release: 2 }],
@@ -60,7 +60,7 @@ describe('k3s settings', () => {
     expect(kubernetesSettingsSchema.safeParse(settings).success).toBe(false)
   })
 
-  test('that differ from the cluster’s are described field by field', () => {
+  test('in a machine’s configuration that differ from the cluster’s are reported field by field', () => {
     const other = { ...plainKubernetes(), version: 'v1.33.10+k3s1', registry: true }
     expect(sameKubernetes(plainKubernetes(), plainKubernetes())).toBe(true)
     expect(sameKubernetes(other, plainKubernetes())).toBe(false)
@@ -71,7 +71,7 @@ describe('k3s settings', () => {
     expect(k3sDifferences(null, plainKubernetes())).toEqual([])
   })
 
-  test('are reported as different if only one side has manifests', () => {
+  test('are reported as different if only one of the configuration file and the cluster has manifests', () => {
     const withApp = { ...plainKubernetes(), manifests: [{ name: 'shop', url: null, sha256: 'a'.repeat(64) }] }
     expect(k3sDifferences(plainKubernetes(), withApp)).toEqual(['different manifests'])
     expect(k3sDifferences(withApp, plainKubernetes())).toEqual(['different manifests'])
@@ -86,14 +86,20 @@ describe('a node label rule', () => {
   })
 
   test.each([
-    [null, null, 'rack-1', true],
-    [['rack-*'], null, 'rack-1', true],
-    [['rack-?'], null, 'rack-12', false],
-    [['rack'], null, 'rack-1', false],
-    [['*'], 'server', 'rack-1', false],
-    [['shelf', 'rack-1'], 'agent', 'rack-1', true],
-    [['rack.1'], null, 'rack-1', false],
-  ] as const)('for the names %j and the role %j selects the agent %s: %s', (names, role, name, isFor) => {
+    ['without a name or role filter applies to an agent', null, null, 'rack-1', true],
+    ['for the names rack-* applies to the node rack-1', ['rack-*'], null, 'rack-1', true],
+    ['for the names rack-? does not apply to the node rack-12', ['rack-?'], null, 'rack-12', false],
+    ['for the name rack does not apply to the node rack-1', ['rack'], null, 'rack-1', false],
+    ['for all servers does not apply to an agent', ['*'], 'server', 'rack-1', false],
+    [
+      'for agents named shelf or rack-1 applies to the agent rack-1',
+      ['shelf', 'rack-1'],
+      'agent',
+      'rack-1',
+      true,
+    ],
+    ['for the name rack.1 does not apply to the node rack-1', ['rack.1'], null, 'rack-1', false],
+  ] as const)('%s', (_, names, role, name, isFor) => {
     expect(matchesRule(rule(names === null ? null : [...names], role), name, 'agent')).toBe(isFor)
   })
 })

@@ -52,8 +52,8 @@ async function cutOff(seen: Seen = {}): Promise<{ world: SlotWorld; server: Acto
 
 const stepOf = (server: Actor) => osOrderOf(server)?.step
 
-describe('a server that is isolated during the trial boot of a new OS image', () => {
-  test('falls back without the other servers’ permission after the health deadline and the isolation timeout, and gives the reason', async () => {
+describe('a server that is cut off from the cluster during the trial boot of a new OS image', () => {
+  test('reboots into its previous image without the other servers’ permission once it has been unhealthy and cut off for long enough, and gives the reason', async () => {
     const { world, server } = await cutOff()
     world.pass(ISOLATED_MS - 10_000)
     expect(stepOf(server)).toEqual({ kind: 'wait' })
@@ -65,7 +65,7 @@ describe('a server that is isolated during the trial boot of a new OS image', ()
   })
 
   test.each<[string, Seen]>([
-    ['the mesh still has a path and its datastore does not respond', { path: 'direct' }],
+    ['it still reaches peers over the mesh and its datastore does not respond', { path: 'direct' }],
     ['its datastore has a leader', { path: 'direct', datastore: { healthy: false, voter: true } }],
     ['the datastore’s quorum depends on it', { path: 'direct', datastore: { healthy: true }, others: 1 }],
   ])('does not fall back, and suggests a manual reboot, if %s', async (_, seen) => {
@@ -102,7 +102,7 @@ describe('a server that is isolated during the trial boot of a new OS image', ()
     expect(stepOf(server)?.kind).toBe('rollback')
   })
 
-  test('restarts the isolation timeout after contact with a leader', async () => {
+  test('restarts its countdown to falling back to the previous image after any contact with a leader', async () => {
     const { world, server } = await cutOff()
     world.pass(ISOLATED_MS - 10_000)
     // Drop only the permits that would let the server fall back.
@@ -116,7 +116,7 @@ describe('a server that is isolated during the trial boot of a new OS image', ()
     expect(stepOf(server)?.kind).toBe('rollback')
   })
 
-  test('tolerates a brief datastore restart, but restarts the isolation timeout after a long one', async () => {
+  test('keeps its countdown to falling back running through a brief datastore restart, but resets it after a long one', async () => {
     const says = (datastore: Partial<DistributionFacts>): Seen => ({ path: 'direct', datastore })
     const leaderless = says({ healthy: false, leaderless: true })
     const unreachable = says({ healthy: false })
@@ -148,7 +148,7 @@ describe('a server that is isolated during the trial boot of a new OS image', ()
     expect(stepOf(server)).toEqual({ kind: 'wait' })
   })
 
-  test('permits no other server’s restart after deciding to fall back, until a timeout shows that it has not rebooted', async () => {
+  test('refuses to let other servers restart once it has decided to fall back, until a timeout passes without its own reboot', async () => {
     const { world, server } = await cutOff()
     world.pass(2 * ISOLATED_MS)
     expect(stepOf(server)?.kind).toBe('rollback')
@@ -157,7 +157,7 @@ describe('a server that is isolated during the trial boot of a new OS image', ()
     expect(permitsAnother(world, server)).toBe(true)
   })
 
-  test('still permits no other server’s restart if its daemon restarts before the fallback reboot', async () => {
+  test('still refuses to let other servers restart if its daemon restarts between the decision to fall back and the reboot', async () => {
     const { world, server } = await cutOff()
     world.pass(2 * ISOLATED_MS)
     world.restart(server)

@@ -42,8 +42,8 @@ const permitBy = (
 }
 const orders = (holder: Actor): string => (holder.order?.kind === 'etcd' ? holder.order.action : 'none')
 
-describe('a disruption lock holder, which needs permits from a majority of the servers,', () => {
-  test('does not start before a majority has granted permits', async () => {
+describe('a server that holds the disruption lock and asks the other servers for permission to proceed', () => {
+  test('does not start its operation before a majority has given permission', async () => {
     const { world, holder, voters } = await asking()
     expect(orders(holder)).toBe('stop')
     const permit = defined(permitBy(world, voters[0], holder))
@@ -51,7 +51,7 @@ describe('a disruption lock holder, which needs permits from a majority of the s
     expect(orders(holder)).toBe('initialise')
   })
 
-  test('ignores a permit with the wrong lock number, session, voter or operation', async () => {
+  test('ignores a permission that is for another lock, daemon run or operation, or that comes from the wrong server', async () => {
     const { world, holder, voters } = await asking()
     const [voter, other] = voters
     const permit = defined(permitBy(world, voter, holder))
@@ -66,7 +66,7 @@ describe('a disruption lock holder, which needs permits from a majority of the s
     expect(orders(holder)).toBe('initialise')
   })
 
-  test('does not combine permits from different rounds into a majority', async () => {
+  test('does not add up replies to separate requests to reach a majority', async () => {
     const { world, holder, voters } = await asking(5)
     const [first, second] = voters
     const early = defined(permitBy(world, first, holder))
@@ -82,7 +82,7 @@ describe('a disruption lock holder, which needs permits from a majority of the s
     expect(orders(holder)).toBe('initialise')
   })
 
-  test('ignores a permit that was queued while the holder was frozen', async () => {
+  test('ignores a permission that arrived while its own process was paused', async () => {
     const { world, holder, voters } = await asking()
     const permit = defined(permitBy(world, voters[0], holder))
     world.now = millis(world.now + 60_000)
@@ -90,7 +90,7 @@ describe('a disruption lock holder, which needs permits from a majority of the s
     expect(orders(holder)).toBe('stop')
   })
 
-  test('ignores a permit from before its restart', async () => {
+  test('ignores a permission from before its restart', async () => {
     const { world, holder, voters } = await asking()
     const permit = defined(permitBy(world, voters[0], holder))
     world.switchOff(holder)
@@ -102,7 +102,7 @@ describe('a disruption lock holder, which needs permits from a majority of the s
     expect(logged(holder, 'act.permitted')).toEqual([])
   })
 
-  test('requests new permits immediately when the lock number changes', async () => {
+  test('asks again immediately when the lock is granted to it anew', async () => {
     const { world, holder, voters } = await asking()
     const [voter] = voters
     const { act } = planIn(holder).plan
@@ -114,7 +114,7 @@ describe('a disruption lock holder, which needs permits from a majority of the s
     expect(orders(holder)).toBe('initialise')
   })
 
-  test('reports success only when its datastore is healthy and is the one that the plan names', async () => {
+  test('reports its operation as successful only once its datastore is healthy and has the ID recorded in the plan', async () => {
     const { world, holder, voters } = await asking()
     const permit = defined(permitBy(world, voters[0], holder))
     world.hear(holder, voters[0].id, permit)
@@ -159,7 +159,7 @@ describe('a disruption lock holder, which needs permits from a majority of the s
 })
 
 describe('a server that is asked to permit a disruptive operation', () => {
-  test('grants a permit only for the disruption lock in its latest plan', async () => {
+  test('agrees only if its latest plan shows the requester’s disruption lock', async () => {
     const { world, holder, voters } = await asking()
     const [voter, other] = voters
     const ask = askOf(holder)
@@ -170,7 +170,7 @@ describe('a server that is asked to permit a disruptive operation', () => {
     expect(permitBy(world, voter, holder, ask)).toBeDefined()
   })
 
-  test('refuses if it has already signed the release of that disruption lock', async () => {
+  test('refuses if it has already voted to release the requester’s disruption lock', async () => {
     const { world, holder, voters } = await asking()
     const [voter] = voters
     const { certified } = voter.state.durable
@@ -191,7 +191,7 @@ describe('a server that is asked to permit a disruptive operation', () => {
     expect(permitBy(world, voter, holder)).toBeUndefined()
   })
 
-  test('permits the reboot of a server that the quorum needs only with accepted downtime, and of an agent always', async () => {
+  test('always permits an agent’s reboot, but permits a reboot that would break the quorum only if the operator has accepted downtime', async () => {
     const world = await running({ count: 4, cluster: { servers: 3 } })
     const [holder, voter, third] = atLeast(3, serversOf(world))
     const [agent] = atLeast(1, agentsOf(world))
@@ -221,7 +221,7 @@ describe('a server that is asked to permit a disruptive operation', () => {
     }
   })
 
-  test('refuses while a fatal problem blocks it', async () => {
+  test('refuses while it has a fatal problem itself', async () => {
     const { world, holder, voters } = await asking()
     voters[0].state.blocked = { code: 'node.cloned', message: '', hint: '' }
     expect(permitBy(world, voters[0], holder)).toBeUndefined()

@@ -28,12 +28,12 @@ test('a server may reboot while the other servers are reachable and their datast
   expect(whyNotSpared(step, plan, goes)).toBeNull()
 })
 
-test('a voter with an unhealthy datastore does not count towards the quorum for a reboot', async () => {
+test('the check that a reboot leaves a quorum does not count a server whose datastore is unhealthy', async () => {
   const { step, plan, goes } = await leading(false)
   expect(whyNotSpared(step, plan, goes)).toEqual({ among: 'servers', well: 1, all: 3, unwell: ['host-1'] })
 })
 
-test('an unhealthy voter does not count towards the quorum for a reboot with an external datastore either', async () => {
+test('the check that a reboot leaves a quorum does not count an unhealthy server, even with an external datastore', async () => {
   const { step, plan, goes } = await leading(false)
   const { k3s: settings } = plan.settings
   if (settings === null) throw new Error('no settings of k3s')

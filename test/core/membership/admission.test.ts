@@ -84,7 +84,7 @@ describe('a node that joins an existing cluster', () => {
     expect(sent(leaderOf(world), 'join.answer').at(-1)?.state).toBe('full')
   })
 
-  test('is rejected if it presents another node’s record or a forged record', async () => {
+  test('is rejected if it identifies itself with another node’s signed record or a forged record', async () => {
     const world = await dayTwo({}, 2)
     const [newcomer, other] = [world.actor(3), world.actor(4)]
     const leader = leaderOf(world)
@@ -122,8 +122,8 @@ describe('a node that joins an existing cluster', () => {
   })
 })
 
-describe('a join redirect to the leader', () => {
-  test('is followed by a waiting node only if it comes from a server of its cluster', async () => {
+describe('a reply that redirects a joining node to the leader', () => {
+  test('is followed only if it comes from a server of the cluster that the node is joining', async () => {
     const world = await dayTwo({ admission: 'approve' }, 2)
     const [newcomer, stranger] = [world.actor(3), world.actor(4)]
     world.switchOn(newcomer)
@@ -144,7 +144,7 @@ describe('a join redirect to the leader', () => {
     expect(asked(server, { leader: stranger.id })).toBe(false)
   })
 
-  test('is ignored by a member, and by a revoked server that it names as leader', async () => {
+  test('is ignored by a node that is already a member, and by a revoked server that the reply names as the leader', async () => {
     const world = await formed({ count: 3 })
     const leader = leaderOf(world)
     const [server, other] = atLeast(2, followersOf(world))
@@ -169,7 +169,7 @@ describe('a join redirect to the leader', () => {
   })
 })
 
-describe('a leader with a full change queue', () => {
+describe('a leader whose queue of pending plan changes is full', () => {
   test('tells joining nodes to retry, without growing the queue', async () => {
     const world = await dayTwo({}, 2)
     const leader = leaderOf(world)
@@ -191,7 +191,7 @@ describe('a leader with a full change queue', () => {
   })
 })
 
-describe('a node’s address', () => {
+describe('a node’s cluster-internal IP address', () => {
   test('is not reused for a reinstalled machine', async () => {
     const world = await dayTwo({}, 2)
     world.switchOn(world.actor(3))

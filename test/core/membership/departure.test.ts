@@ -3,7 +3,7 @@ import { nodeId } from '../../../src/core/base/ids.ts'
 import { DISCOVERY_MS, REMOVED_NOTIFY_MS } from '../../../src/core/base/timing.ts'
 import { type Actor, amend, formed, leaderOf, planIn, sent } from '../harness.ts'
 
-test('a removed node is told why it was removed, and can still fetch the proof', async () => {
+test('a removed node is told why it was removed, and can still fetch the signed plan that proves its removal', async () => {
   const world = await formed({ count: 3 })
   const server = world.actor(0)
   const id = nodeId('gone')

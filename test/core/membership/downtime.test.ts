@@ -33,7 +33,7 @@ const off = (world: TestWorld, actor: Actor, ms: number): void => {
   world.until(() => isFormed(world))
 }
 
-describe('the downtime counter of a lost server', () => {
+describe('the timer after which an unreachable server is replaced', () => {
   test('continues after a leader change', async () => {
     const { world, lost } = await withOneLost(5)
     world.pass(15 * MINUTE)
@@ -55,7 +55,7 @@ describe('the downtime counter of a lost server', () => {
     expect(minutes).toBeLessThan(5 + (2 * DOWNTIME_SAVE_MS) / MINUTE)
   })
 
-  test('restarts if the server was up while the leader was off', async () => {
+  test('starts again from zero if that server was up while the leader was powered off', async () => {
     const { world, lost } = await withOneLost(3)
     world.pass(19 * MINUTE)
     const leader = leaderOf(world)
@@ -70,7 +70,7 @@ describe('the downtime counter of a lost server', () => {
     expect(minutes).toBeLessThan(21)
   })
 
-  test('restarts on an observing server that was itself off for a long time', async () => {
+  test('starts again from zero on a peer that was itself powered off for a long time', async () => {
     const { world, lost } = await withOneLost(3)
     world.pass(15 * MINUTE)
     const leader = leaderOf(world)
@@ -80,7 +80,7 @@ describe('the downtime counter of a lost server', () => {
   })
 })
 
-test('a server does not count a peer’s downtime while it is frozen or has no leader', async () => {
+test('a server does not count time towards replacing an unreachable peer while its own process is paused or it has no leader', async () => {
   const { world, lost } = await withOneLost(3)
   world.pass(5 * MINUTE)
   const leader = leaderOf(world)

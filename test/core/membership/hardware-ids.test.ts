@@ -11,26 +11,44 @@ const part = (name: string) => digest(name.repeat(64))
 const KNOWN: HardwareIds = { board: null, networks: [part('a'), part('b')], disks: [part('c')] }
 
 test.each<[string, Partial<HardwareIds>, boolean]>([
-  ['all interfaces and all disks', { networks: [part('d')], disks: [part('e')] }, true],
-  ['all interfaces and no disk', { networks: [part('d')] }, false],
-  ['all disks and no interface', { disks: [part('e')] }, false],
-  ['all disks and one of two interfaces', { networks: [part('d'), part('b')], disks: [part('e')] }, false],
-  ['all disks, while no interface is found', { networks: [], disks: [part('e')] }, false],
-])(
-  'a disk counts as moved to another machine only if all NIC and disk IDs changed (changed: %s)',
-  (_, changes, isOther) => {
-    expect(isOtherMachine(KNOWN, { ...KNOWN, ...changes })).toBe(isOther)
-  },
-)
+  [
+    'a different machine if the hardware IDs of all NICs and all disks have changed',
+    { networks: [part('d')], disks: [part('e')] },
+    true,
+  ],
+  [
+    'the same machine if the hardware IDs of all NICs but no disk have changed',
+    { networks: [part('d')] },
+    false,
+  ],
+  [
+    'the same machine if the hardware IDs of all disks but no NIC have changed',
+    { disks: [part('e')] },
+    false,
+  ],
+  [
+    'the same machine if the hardware IDs of all disks and one of two NICs have changed',
+    { networks: [part('d'), part('b')], disks: [part('e')] },
+    false,
+  ],
+  [
+    'the same machine if the hardware IDs of all disks have changed and no NIC is found',
+    { networks: [], disks: [part('e')] },
+    false,
+  ],
+])('muster concludes that it runs on %s', (_, changes, isOther) => {
+  expect(isOtherMachine(KNOWN, { ...KNOWN, ...changes })).toBe(isOther)
+})
 
-test('hardware does not count as a different machine if no hardware IDs were stored', () => {
+test('muster does not conclude that its disk was moved to another machine if it has no stored hardware IDs to compare', () => {
   expect(isOtherMachine(NO_HARDWARE_IDS, KNOWN)).toBe(false)
 })
 
-test.each<Partial<HardwareIds>>([{ board: part('f') }, { networks: [] }, { disks: [] }])(
-  'hardware IDs compare as different if any one field changes: %o',
-  (changes) => {
-    expect(sameHardwareIds(KNOWN, { ...KNOWN })).toBe(true)
-    expect(sameHardwareIds(KNOWN, { ...KNOWN, ...changes })).toBe(false)
-  },
-)
+test.each<[string, Partial<HardwareIds>]>([
+  ['mainboard', { board: part('f') }],
+  ['NIC', { networks: [] }],
+  ['disk', { disks: [] }],
+])('two sets of hardware IDs compare as unequal if only their %s IDs differ', (_, changes) => {
+  expect(sameHardwareIds(KNOWN, { ...KNOWN })).toBe(true)
+  expect(sameHardwareIds(KNOWN, { ...KNOWN, ...changes })).toBe(false)
+})

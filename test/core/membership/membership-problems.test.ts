@@ -16,7 +16,7 @@ import { target } from '../os-harness.ts'
 const told = (world: TestWorld, actor: Actor, changes: Partial<Plan>): string[] =>
   membershipProblems(actor.state, { ...planIn(actor).plan, ...changes }, world.now).map(({ code }) => code)
 
-test('a machine is listed as awaiting approval only if it advertises this cluster', async () => {
+test('a machine is listed as awaiting approval only if it announces that it wants to join this cluster', async () => {
   const cluster = { admission: 'approve' } as const
   const world = await formed({ count: 4, expect: 3, off: (index) => index === 3, cluster })
   const [server, newcomer] = [leaderOf(world), world.actor(3)]
@@ -40,7 +40,7 @@ async function lostServer() {
   return { world, leader, lost }
 }
 
-test('a lost server is reported as server.not-replaced if automatic replacement is off, even with spares', async () => {
+test('an unreachable server is reported with the problem server.not-replaced if automatic replacement is off, even if agents could replace it', async () => {
   const { world, leader } = await lostServer()
   const { settings } = planIn(leader).plan
   expect(told(world, leader, {})).toEqual([])
@@ -48,7 +48,7 @@ test('a lost server is reported as server.not-replaced if automatic replacement 
   expect(told(world, leader, { settings: never })).toEqual(['server.not-replaced'])
 })
 
-test('the status shows the longer wait when repeated failures delay a replacement beyond `replace_after`', async () => {
+test('the status shows the actual waiting time when repeated server failures delay a server’s replacement beyond `replace_after`', async () => {
   const { world, leader, lost } = await lostServer()
   const { history } = planIn(leader).plan
   const line = { index: 1, term: 1, node: lost.id, at: 0, by: null }
@@ -68,7 +68,7 @@ test('the status shows the longer wait when repeated failures delay a replacemen
   expect(messageAfter(9)).toContain('72 hours')
 })
 
-test('a two-server cluster gets a warning unless a spare can be promoted automatically', async () => {
+test('a two-server cluster gets a warning unless an agent can be promoted to server automatically', async () => {
   const world = await formed({ count: 4, cluster: { servers: 3 } })
   world.pass(3_000)
   const leader = leaderOf(world)
@@ -80,7 +80,7 @@ test('a two-server cluster gets a warning unless a spare can be promoted automat
   expect(told(world, leader, { members: without(true) })).toEqual([])
 })
 
-test('a single-server cluster gets a warning until two spares are available', async () => {
+test('a single-server cluster gets a warning until two agents are available for promotion to server', async () => {
   const world = await formed({ count: 4, cluster: { servers: 3 } })
   world.pass(3_000)
   const leader = leaderOf(world)
@@ -98,7 +98,7 @@ test('a single-server cluster gets a warning until two spares are available', as
   expect(told(world, leader, { members: withSpares(2) })).toEqual([])
 })
 
-test('an agent’s overdue reboot is timed from its own rollout step, and reported only while it is unreachable', async () => {
+test('an agent’s reboot in an OS rollout is reported as overdue based on when that agent began upgrading, and only while it is unreachable', async () => {
   const world = await formed({ count: 5, cluster: { servers: 3 } })
   world.pass(3_000)
   const leader = leaderOf(world)
@@ -125,7 +125,7 @@ test('an agent’s overdue reboot is timed from its own rollout step, and report
   expect(told(world, leader, { history, os })).toEqual(['act.ghost'])
 })
 
-test('the status takes the start time of the disruption lock from its holder’s entry in the plan history', async () => {
+test('the status shows the disruption lock as held since its holder acquired it, ignoring later history entries of other machines', async () => {
   const world = await formed({ count: 3 })
   const { plan } = planIn(world.actor(0))
   const [node = world.actor(0).id, other = node] = plan.voters

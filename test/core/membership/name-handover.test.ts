@@ -35,7 +35,7 @@ async function withDeadServer(count = 4) {
   return { world, leader, replacement, name, send, leaveDatastore }
 }
 
-test('a replacement for a dead server starts Kubernetes only under its final name, and is promoted after that', async () => {
+test('a machine that replaces a dead server starts Kubernetes only after taking over that server’s name, and is then promoted to server', async () => {
   const { world, leader, replacement, name, send, leaveDatastore } = await withDeadServer()
   const promote = () => send({ verb: 'promote', node: name })
   expect(send({ verb: 'remove', node: name })).toMatchObject({ ok: true })
@@ -61,7 +61,7 @@ test('a replacement for a dead server starts Kubernetes only under its final nam
   expect(memberOf(planIn(leader).plan, replacement.id)).toMatchObject({ name, role: 'server' })
 })
 
-test('a replacement that joined before the dead server’s removal keeps running, but is promoted only after it takes over the name', async () => {
+test('a machine that joined before the removal of the dead server it replaces keeps running, but is promoted only after taking over that server’s name', async () => {
   const { world, leader, replacement, name, send, leaveDatastore } = await withDeadServer()
   world.switchOn(replacement)
   workUntil(world, () => replacement.state.distribution.ready)
@@ -75,7 +75,7 @@ test('a replacement that joined before the dead server’s removal keeps running
   })
 })
 
-test('machines that share the removed machine’s host name keep their names, and can be promoted', async () => {
+test('existing members with the same host name as a removed machine keep their node names, and can be promoted to server', async () => {
   const { world, leader, replacement, name, send, leaveDatastore } = await withDeadServer(5)
   const agents = [replacement, world.actor(4)]
   for (const agent of agents) {

@@ -21,8 +21,8 @@ const rack = (more: { readonly admission?: 'approve' } = {}): Promise<TestWorld>
     claim: (i) => (i > 2 ? { name: 'rack-4' } : {}),
   })
 
-describe('a machine that was removed and reset', () => {
-  test('gets its old name back, and the history distinguishes the two identities', async () => {
+describe('a machine that was removed, reset and joined again', () => {
+  test('gets its old name back, and the history distinguishes its old identity from its new one', async () => {
     const world = await rack()
     const [old, again] = [world.actor(3), world.actor(4)]
     world.switchOn(old)
@@ -37,7 +37,7 @@ describe('a machine that was removed and reset', () => {
     expect(lines).toContain('rack-4 was admitted')
   })
 
-  test('can be addressed by its host name before it has been renamed', async () => {
+  test('can be named in commands by its host name before it gets its old node name back', async () => {
     const world = await rack()
     const [old, again] = [world.actor(3), world.actor(4)]
     world.switchOn(old)

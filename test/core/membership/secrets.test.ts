@@ -16,7 +16,7 @@ async function lacking(more: Partial<WorldOptions> = {}) {
   return { world, agent, server, other, era }
 }
 
-test('an agent accepts its join secret only from a server, for the current generation, and encrypted for itself', async () => {
+test('an agent accepts a Kubernetes join secret only if it comes from a server, is the current secret, and is encrypted for that agent', async () => {
   const { world, agent, server, other, era } = await lacking()
   world.drop = () => true
   agent.state.durable = { ...agent.state.durable, agentSecret: null }
@@ -41,7 +41,7 @@ test('an agent accepts its join secret only from a server, for the current gener
   expect(kept()?.sealed).toEqual(secret.sealed)
 })
 
-test('a server hands out only the current agent secret, and only to members of its cluster generation', async () => {
+test('a server hands out only the current Kubernetes join secret for agents, and only to members of its own cluster generation', async () => {
   const { world, agent, server, era } = await lacking()
   const isGiven = (changes: object): boolean => {
     const before = sent(server, 'secret').length
@@ -55,7 +55,7 @@ test('a server hands out only the current agent secret, and only to members of i
   expect(isGiven({})).toBe(false)
 })
 
-test('a machine that awaits approval does not request the agent secret', async () => {
+test('a machine that awaits approval does not request the secret with which agents join Kubernetes', async () => {
   const { world, agent } = await lacking({
     expect: 3,
     off: (index) => index === 3,

@@ -52,7 +52,7 @@ async function threeAndTwo(cluster: object = {}): Promise<TestWorld> {
 }
 
 describe('a dead server', () => {
-  test('is removed after the grace period, and replaced by a spare', async () => {
+  test('is removed after the grace period, and an agent is promoted in its place', async () => {
     const world = await threeAndTwo()
     const dead = world.actors.find((actor) => actor !== leaderOf(world) && roleOf(world, actor) === 'server')
     if (dead === undefined) throw new Error('no server')
@@ -74,7 +74,7 @@ describe('a dead server', () => {
     expect(back.members.find(({ id }) => id === dead.id)).toMatchObject({ name, address, mayServe: true })
   })
 
-  test('is no longer eligible for promotion after repeated failures', async () => {
+  test('that has failed repeatedly is not promoted to server again when it returns', async () => {
     const world = await threeAndTwo({ promote: 'founders' })
     const lost = world.actors.find((actor) => actor !== leaderOf(world) && roleOf(world, actor) === 'server')
     if (lost === undefined) throw new Error('no server')
@@ -92,7 +92,7 @@ describe('a dead server', () => {
     }
   })
 
-  test('is replaced by an operator-approved spare in preference to other eligible agents', async () => {
+  test('is replaced by an agent that an operator approved as a server, in preference to other eligible agents', async () => {
     for (const chosen of [0, 1]) {
       // These two join later, because initial members are always eligible.
       const world = await formed({
@@ -176,7 +176,7 @@ describe('the set of voting servers', () => {
     expect(second.some(({ index }) => index === first?.index)).toBe(true)
   })
 
-  test('stays at one server, which remains leader, while the new voter does not sign', async () => {
+  test('stays at one server, which remains leader, until a second server signs its own promotion', async () => {
     const world = await formed({
       count: 3,
       expect: 1,
@@ -249,7 +249,7 @@ describe('the set of voting servers', () => {
     expect(roleOf(world, sleeper)).toBe('agent')
   })
 
-  test('drops a demoted leader after a leadership transfer', async () => {
+  test('loses a leader that is demoted to agent only after another server has taken over leadership', async () => {
     const world = await threeAndTwo()
     const leader = leaderOf(world)
     expect(givenTo(world, { verb: 'demote', node: leader.id }).ok).toBe(true)
@@ -288,7 +288,7 @@ describe('the set of voting servers', () => {
     world.until(() => roleOf(world, demoted) === 'agent')
   })
 
-  test('keeps a server whose etcd join was aborted if etcd becomes unhealthy after the removal has begun', async () => {
+  test('keeps a half-joined server that is being removed if etcd becomes unhealthy during the removal', async () => {
     const world = await running({ count: 3, cluster: { servers: 3 } })
     world.until(() => leaderOf(world).state.heartbeats.view.datastore !== null)
     const { state, step } = copyOf(leaderOf(world), world.now)
@@ -326,7 +326,7 @@ describe('the set of voting servers', () => {
     expect(answer.message).toContain('only 1 of 2 servers answer')
   })
 
-  test('keeps a server’s removal going if the server is revoked, or if the cancellation names another disruption lock', async () => {
+  test('can keep a server by cancelling its demotion, but not by cancelling its revocation or with an outdated cancellation', async () => {
     const world = await formed({ count: 3, cluster: { servers: 3 } })
     const { plan } = planIn(leaderOf(world))
     const node = defined(plan.voters[0])
@@ -341,7 +341,7 @@ describe('the set of voting servers', () => {
     expect(keepServer(act('demoted'), node, 2, next)).toBeNull()
   })
 
-  test('is updated in the plan when etcd drops a server, even if no removal is in progress', async () => {
+  test('stays unchanged when the plan records that a server has unexpectedly disappeared from etcd’s member list', async () => {
     const world = await formed({ count: 3, cluster: { servers: 3 } })
     const { plan } = planIn(leaderOf(world))
     const [node, other] = atLeast(2, plan.voters)

@@ -48,7 +48,7 @@ async function setUp() {
 const gone = (changes: Partial<DepartedMember> = {}): DepartedMember => ({ ...DEPARTED, ...changes })
 
 describe('a server', () => {
-  test('can be removed only if the voters and the datastore keep a quorum without it', async () => {
+  test('can be removed only if both muster’s servers and the datastore keep a quorum without it', async () => {
     const { world, state, server, other, plan, members, nameOf, view } = await setUp()
     const error = (seen: Partial<DatastoreView>, changes: Partial<Plan> = {}): string | null => {
       state.heartbeats.view.datastore = view(seen)
@@ -63,7 +63,7 @@ describe('a server', () => {
     expect(error({}, { voters: [server.id] })).toBe('it is the only server')
   })
 
-  test('counts as dead after replace_after, unless etcd sees it as healthy or replacement is off', async () => {
+  test('is due for replacement after being unreachable for `replace_after`, unless etcd sees it as healthy or replacement is off', async () => {
     const { world, state, server, plan, view } = await setUp()
     const dead = (replaceAfterMs: number): readonly NodeId[] => {
       const settings = { ...plan.settings, replaceAfterMs }
@@ -77,7 +77,7 @@ describe('a server', () => {
     expect(dead(0)).toEqual([])
   })
 
-  test('counts as dead after it has reported damaged data for replace_after', async () => {
+  test('is due for replacement once it has reported damaged datastore data for the time set in `replace_after`', async () => {
     const { world, state, server, plan, look, view } = await setUp()
     const damaged = { version: null, healthy: false, members: [], damaged: true as const }
     look(damaged)
@@ -104,7 +104,7 @@ describe('a server', () => {
     expect(error({})).toBe('only 2 of 3 servers answer')
   })
 
-  test('receives a leadership transfer only if it meets the condition that the leader asks for', async () => {
+  test('is chosen as the leader’s successor only if it passes the caller’s eligibility filter', async () => {
     const { world, state, server, plan } = await setUp()
     const next = (suits: (id: NodeId) => boolean) => successorOf(state, plan, world.now, suits)
     expect(next((id) => id === server.id)).toBe(server.id)
@@ -113,7 +113,7 @@ describe('a server', () => {
 })
 
 describe('the leader’s next membership change', () => {
-  test('re-adds a server that etcd dropped', async () => {
+  test('makes a server rejoin etcd if it has disappeared from etcd’s member list', async () => {
     const { world, leader, state, server, plan, nameOf } = await setUp()
     const step = { now: world.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     state.membership.droppedSince.set(server.id, millis(world.now - 2 * FACTS_REPEAT_MS))
@@ -123,7 +123,7 @@ describe('the leader’s next membership change', () => {
     expect(serversChange(step, known)).toBe('the servers to be complete again')
   })
 
-  test('restores the old name of an agent, but never of a server', async () => {
+  test('renames a replacement machine to its predecessor’s name if it is an agent, but never if it is a server', async () => {
     const { world, leader, state, server, plan, nameOf } = await setUp()
     const step = { now: world.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     const settings = { ...plan.settings, distribution: 'none' as const }
@@ -136,7 +136,7 @@ describe('the leader’s next membership change', () => {
   })
 })
 
-describe('when it reconciles the servers, the leader', () => {
+describe('when it decides which servers to add or remove, the leader', () => {
   test('removes a revoked server first, provided that the quorum survives', async () => {
     const { world, leader, state, server, other, plan, nameOf } = await setUp()
     const step = { now: world.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
@@ -169,7 +169,7 @@ describe('when it reconciles the servers, the leader', () => {
     expect(serversChange(step, { ...plan, settings })).toBeNull()
   })
 
-  test('does not reassign a name while its previous owner is still registered under it', async () => {
+  test('does not give a removed machine’s name to its replacement while the removed machine is still registered under that name', async () => {
     const { world, leader, state, server, plan, members, view } = await setUp()
     const step = { now: world.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     const agents = plan.members.map((member) =>
@@ -244,7 +244,7 @@ describe('a leader', () => {
     expect(stays({})).toBe(true)
   })
 
-  test('transfers leadership to an etcd member if it cannot remove a stale etcd member itself', async () => {
+  test('that is outside etcd hands leadership to an etcd member when a former server must be removed from etcd', async () => {
     const hands = async ({
       isNewEra = true,
       isListed = true,
@@ -266,7 +266,7 @@ describe('a leader', () => {
     expect(await hands({ isNameTaken: true })).toBe(false)
   })
 
-  test('that is not a datastore member transfers leadership instead of removing a member', async () => {
+  test('that is not a datastore member hands over leadership instead of removing another server from the datastore itself', async () => {
     const { leader, server, other, plan, view, look } = await setUp()
     const act = { kind: 'remove', node: server.id, attempt: 1, why: 'demoted', successor: null } as const
     const members = [server.id, other.id]

@@ -37,7 +37,7 @@ test('aborting an OS rollout cancels the pending trial boot, then releases the d
   expect(world.boots).toEqual([])
 })
 
-test('after `lock break`, a machine cancels its pending trial boot before it can start a guarded command', async () => {
+test('after `muster lock break` interrupts its OS upgrade, a machine cancels its scheduled trial boot before it can start a guarded command', async () => {
   const { world, server } = await armed()
   const attempt = planIn(server).plan.act?.attempt ?? 0
   expect(command(world, leaderOf(world), { verb: 'act-break', attempt })).toBe('ok')
@@ -53,7 +53,7 @@ test('after `lock break`, a machine cancels its pending trial boot before it can
   expect(isWanted()).toBe(true)
 })
 
-test('after a rollout abort, an OS image that a power cut booted is rolled back, with a reboot only under the disruption lock', async () => {
+test('a machine that boots the image of an aborted OS rollout because of a power cut returns to its previous image, and reboots only while it holds the disruption lock', async () => {
   const { world, server } = await armed()
   const { os, act } = planIn(server).plan
   if (os === null) throw new Error('no rollout')
@@ -74,7 +74,7 @@ test('after a rollout abort, an OS image that a power cut booted is rolled back,
   expect(stepIn({ act: null })).toBe('disown')
 })
 
-test('a machine that runs a rejected image falls back in its step of the next rollout, even if it is healthy', async () => {
+test('a machine that still runs an OS image that it has rejected falls back when the next rollout reaches it, even if it is healthy', async () => {
   const world = await slotted({ count: 3 })
   const server = defined(world.actors.find((actor) => actor !== leaderOf(world)))
   const booted = { slot: 'active', digest: 'stray', version: 'stray' }

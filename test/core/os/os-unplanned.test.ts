@@ -7,7 +7,7 @@ import { osOrderOf, reportSlots, type SlotWorld, slotted, upgrading } from '../o
 
 const stepOf = (server: Actor) => osOrderOf(server)?.step
 
-describe('a server that is blocked because its new OS image changed the machine ID', () => {
+describe('a server that is out of service because its new OS image changed the machine ID', () => {
   async function blocked(): Promise<{ world: SlotWorld; server: Actor }> {
     const world = await upgrading({ count: 3 })
     world.workUntil(() => world.boots.length === 1)
@@ -17,7 +17,7 @@ describe('a server that is blocked because its new OS image changed the machine 
     return { world, server }
   }
 
-  test('falls back without the other servers’ permission after the health deadline', async () => {
+  test('falls back to its previous image without the other servers’ permission when the trial boot times out', async () => {
     const { world, server } = await blocked()
     world.pass(DEFAULT_POLICY.healthDeadlineMs - 60_000)
     expect(stepOf(server)?.kind).not.toBe('rollback')
@@ -28,7 +28,7 @@ describe('a server that is blocked because its new OS image changed the machine 
     })
   })
 
-  test('does not fall back while its datastore runs, or if it is blocked for another reason', async () => {
+  test('does not fall back to its previous image while its datastore runs, or if another problem is what keeps it out of service', async () => {
     const { world, server } = await blocked()
     const { distribution } = server.state
     world.tell(server, { kind: 'distribution', facts: { ...distribution, running: true } })
@@ -42,7 +42,7 @@ describe('a server that is blocked because its new OS image changed the machine 
 })
 
 describe('in a cluster without an OS rollout', () => {
-  test('a trial boot is reported as os.stray-trial, and confirmed once it is healthy', async () => {
+  test('an unexpected trial boot is reported as the problem os.stray-trial, and its image is kept once the machine is healthy', async () => {
     const world = await slotted({ count: 3 })
     const server = world.actor(1)
     reportSlots(world, server, { trial: 7, failedCheck: 'no' })
@@ -54,7 +54,7 @@ describe('in a cluster without an OS rollout', () => {
     expect(stepOf(server)).toEqual({ kind: 'confirm', attempt: 7 })
   })
 
-  test('a pending trial boot is cancelled', async () => {
+  test('a trial boot that is scheduled for a machine’s next reboot is cancelled', async () => {
     const world = await slotted({ count: 3 })
     const server = world.actor(1)
     expect(osOrderOf(server)).toBeNull()

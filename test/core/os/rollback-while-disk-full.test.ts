@@ -42,8 +42,8 @@ function orderedAfter(
   return rollbackWhileDiskFull(step, since, [{ kind: 'distribution', facts }])?.step ?? null
 }
 
-describe('a server whose disk rejects writes', () => {
-  test('falls back from a trial boot after the health deadline and the isolation timeout', async () => {
+describe('a server whose disk rejects writes after an OS upgrade', () => {
+  test('falls back to its previous image once the trial boot has timed out and a further waiting period has passed', async () => {
     const fixture = await onTrial()
     expect(orderedAfter(fixture, ISOLATED_MS - 1_000)).toBeNull()
     expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS)).toMatchObject({
@@ -53,7 +53,7 @@ describe('a server whose disk rejects writes', () => {
     expect(fixture.server.state.os.selfRollbackAt).not.toBeNull()
   })
 
-  test('does not fall back before the deadline, or outside a trial boot', async () => {
+  test('does not fall back to its previous image before the trial boot times out, or if it is not in a trial boot', async () => {
     const fixture = await onTrial()
     fixture.server.state.os.trialSince = (fixture.world.now + ISOLATED_MS) as typeof fixture.world.now
     expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS - 1_000)).toBeNull()
@@ -61,7 +61,7 @@ describe('a server whose disk rejects writes', () => {
     expect(orderedAfter({ ...fixture, server: other }, 10 * ISOLATED_MS)).toBeNull()
   })
 
-  test('does not fall back while the datastore’s quorum needs it or the datastore does not respond', async () => {
+  test('does not fall back to its previous image while the datastore needs it for quorum or does not respond', async () => {
     const fixture = await onTrial()
     const { server } = fixture
     const [lost] = planIn(server).plan.members.filter(({ id }) => id !== server.id)
@@ -71,7 +71,7 @@ describe('a server whose disk rejects writes', () => {
     expect(orderedAfter(fixture, late)?.kind).toBe('rollback')
   })
 
-  test('falls back once its datastore has had no leader for the isolation timeout', async () => {
+  test('falls back to its previous image once its datastore has been without a leader for long enough', async () => {
     const fixture = await onTrial()
     const orders = Array.from({ length: 20 }, (_, i) =>
       orderedAfter(fixture, DEADLINE_MS + i * 10_000, { healthy: false, leaderless: true }),
@@ -81,7 +81,7 @@ describe('a server whose disk rejects writes', () => {
     expect(first * 10_000).toBe(ISOLATED_MS)
   })
 
-  test('rolls back despite an unhealthy datastore if downtime was accepted', async () => {
+  test('falls back to its previous image despite an unhealthy datastore if the operator has accepted downtime', async () => {
     const fixture = await onTrial()
     const { os } = planIn(fixture.server).plan
     if (os === null) throw new Error('no rollout')
@@ -89,7 +89,7 @@ describe('a server whose disk rejects writes', () => {
     expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS, { healthy: false })?.kind).toBe('rollback')
   })
 
-  test('resends its OS instruction to the host after a fallback, once writes succeed again', async () => {
+  test('forgets which upgrade action it last requested when it falls back, so that the next request is not skipped as a duplicate', async () => {
     const fixture = await onTrial()
     fixture.server.state.lastOrders.os = 'the order of before'
     expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS)?.kind).toBe('rollback')

@@ -124,7 +124,7 @@ describe('a datastore restore', () => {
     expect(datastoreIn(world).backup).toBeUndefined()
   })
 
-  test('can supersede an abandoned restore whose rebuild is stuck', async () => {
+  test('can be started while the cluster is stuck rebuilding the datastore after an earlier, abandoned restore', async () => {
     const world = await running({ count: 3 })
     const [holder, other] = atLeast(2, world.actors)
     const hangs = (): object => ({ healthy: false, ready: false, running: false })
@@ -139,7 +139,7 @@ describe('a datastore restore', () => {
     expect(datastoreIn(world).members[0]).toBe(other.id)
   })
 
-  test('is accepted after a power cut, even without the node record of a lost server', async () => {
+  test('is accepted after a cluster-wide power cut, even if one server has not been seen since', async () => {
     const world = await running({ count: 3 })
     const [lost, ...left] = atLeast(1, world.actors)
     for (const actor of world.actors) world.switchOff(actor)

@@ -45,7 +45,7 @@ test('only the first of two concurrent changes that were based on the same setti
   expect(planIn(leaderOf(world)).plan.settings.operators).toEqual(['anna'])
 })
 
-test('a change to one app makes only concurrent commands for that app fail as outdated', async () => {
+test('a change to one app makes a concurrent command for the same app fail as outdated, but not commands for other apps', async () => {
   const answers = atOnce(
     await cluster(),
     [setApp('shop', '2'), { app: SHOP }],
@@ -55,7 +55,7 @@ test('a change to one app makes only concurrent commands for that app fail as ou
   expect(answers).toEqual(['ok', 'ok', 'outdated'])
 })
 
-test('a command is refused as outdated if its node name now belongs to another machine, or another OS rollout has started', async () => {
+test('a command is refused as outdated if, since it was prepared, the node name in it has passed to another machine or another OS rollout has started', async () => {
   const world = await cluster()
   const { name = '', id = '' } = planIn(leaderOf(world)).plan.members[0] ?? {}
   const bases = [{ member: { name, id: 'former' } }, { osRollout: 1 }, { member: { name, id }, osRollout: 0 }]

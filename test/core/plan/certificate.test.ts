@@ -10,7 +10,7 @@ import {
 import { atLeast } from '../../defined.ts'
 import { type Actor, formed, genesisIn, planIn } from '../harness.ts'
 
-describe('the servers’ signature certificate of a plan', () => {
+describe('the set of server signatures on a plan', () => {
   async function proven(): Promise<{
     actor: Actor
     certified: CertifiedPlan
@@ -27,7 +27,7 @@ describe('the servers’ signature certificate of a plan', () => {
   ): boolean =>
     verifyCertifiedPlan(actor.keys.crypto, genesisRoot(actor.keys.crypto, era.genesis, era.id), certified)
 
-  test('can be verified with only the genesis', async () => {
+  test('can be verified by a node that knows only the genesis', async () => {
     const it = await proven()
     expect(holds(it, it.certified)).toBe(true)
   })
@@ -44,7 +44,7 @@ describe('the servers’ signature certificate of a plan', () => {
     expect(holds(it, { ...it.certified, signatures: [one, one, one] })).toBe(false)
   })
 
-  test('is invalid for a different plan, position, base or cluster generation', async () => {
+  test('fails verification if the plan’s content, Raft term, Raft index, predecessor or cluster generation is altered', async () => {
     const it = await proven()
     const { certified } = it
     const plan: Plan = { ...certified.plan, nextAddress: certified.plan.nextAddress + 1 }
@@ -55,7 +55,7 @@ describe('the servers’ signature certificate of a plan', () => {
     expect(holds(it, { ...certified, plan: { ...certified.plan, era: certified.base } })).toBe(false)
   })
 
-  test('without signatures at index 0 is invalid for a plan other than the genesis', async () => {
+  test('may not be empty for a later plan that poses as the genesis by claiming Raft index 0', async () => {
     const world = await formed({ count: 3 })
     const actor = world.actor(0)
     const it = { actor, era: genesisIn(actor) }
@@ -63,7 +63,7 @@ describe('the servers’ signature certificate of a plan', () => {
     expect(holds(it, { ...planIn(actor), index: 0, signatures: [], plan })).toBe(false)
   })
 
-  test('for a voter change needs majorities of both the old and the new voters', async () => {
+  test('that adds or removes a server needs majorities of both the old and the new servers', async () => {
     const world = await formed({ count: 5, cluster: { servers: 5 } })
     const ids = world.actors.map(({ id }) => id).sort()
     const [a, b, c, d, e] = atLeast(5, ids)

@@ -72,7 +72,7 @@ describe('replacing', () => {
     expect(next.act).toMatchObject({ kind: 'remove', node: server.id, why: 'replaced', successor: agent.id })
   })
 
-  test('a server with a pending machine admits that machine with a new address', async () => {
+  test('a server with a machine that awaits approval admits that machine with a new mesh address', async () => {
     const { plan, server, record, causeOf, executed } = await setUp()
     const { id } = record.record
     const next = executed(
@@ -83,7 +83,7 @@ describe('replacing', () => {
     expect(next.nextAddress).toBe(plan.nextAddress + 1)
   })
 
-  test('an agent with a pending machine does not make that machine eligible as a server', async () => {
+  test('an agent with a machine that awaits approval does not make that machine eligible as a server', async () => {
     const { plan, agent, record, causeOf, executed } = await setUp()
     const members = plan.members.map((member) =>
       member.id === agent.id ? { ...member, mayServe: false } : member,
@@ -111,8 +111,8 @@ describe('replacing', () => {
   )
 })
 
-describe('a cluster command', () => {
-  test('is refused if the node that the leader selected does not match the name or ID in the command', async () => {
+describe('an operator’s command to change the cluster', () => {
+  test('is refused if the leader applies it to a node other than the one that the command names', async () => {
     const { plan, agent, server, causeOf, result } = await setUp()
     for (const word of [agent.name, agent.id.slice(0, 6)]) {
       expect(result(plan, causeOf({ verb: 'remove', node: word }, [agent.id]))).toHaveProperty('departed')
@@ -129,7 +129,7 @@ describe('a cluster command', () => {
     expect(result(plan, remove(INDEX + 1))).toHaveProperty('refused')
   })
 
-  test('is deduplicated until it expires, and forgotten afterwards', async () => {
+  test('is remembered until it expires, so that a duplicate does not run twice, and is then forgotten', async () => {
     const { plan, agent, causeOf, executed, result } = await setUp()
     const approve = causeOf({ verb: 'approve', node: agent.id, as: 'server' }, [agent.id])
     const members = plan.members.map((member) =>
@@ -160,7 +160,7 @@ describe('a cluster command', () => {
 })
 
 describe('revoking', () => {
-  test('a node makes new nodes require approval, and changes no other setting', async () => {
+  test('a node switches the cluster to requiring approval for new nodes, and changes no other setting', async () => {
     const { plan, agent, causeOf, executed } = await setUp()
     const open: Plan = { ...plan, settings: { ...plan.settings, admission: 'open', maxNodes: 7 } }
     const next = executed(open, causeOf({ verb: 'revoke', node: agent.id }, [agent.id]))
@@ -173,7 +173,7 @@ describe('revoking', () => {
     ])
   })
 
-  test('a server that is being removed continues the removal as a revocation', async () => {
+  test('a server that is already being removed lets the removal continue, and records the server as revoked', async () => {
     const { plan, server, causeOf, executed } = await setUp()
     const leaving = executed(plan, causeOf({ verb: 'remove', node: server.id }, [server.id]))
     const next = executed(leaving, causeOf({ verb: 'revoke', node: server.id }, [server.id]))
@@ -183,7 +183,7 @@ describe('revoking', () => {
     expect(next.departed).toMatchObject([{ id: server.id, why: 'revoked', server: true }])
   })
 
-  test('a departed node updates its existing entry, and keeps its name, address and successor', async () => {
+  test('a former member marks its existing record as revoked, and keeps its recorded name, address and replacement', async () => {
     const { plan, agent, server, causeOf, executed } = await setUp()
     const successor = nodeId('successor')
     const gone = {

@@ -41,8 +41,8 @@ async function four(cluster: object = {}, off: (index: number) => boolean = () =
   return world
 }
 
-describe('a cluster command', () => {
-  test('has tokens and text-direction characters removed from its recorded reason', async () => {
+describe('an operator’s command to change the cluster', () => {
+  test('has network tokens and Unicode text-direction characters stripped from the reason that is stored in the history', async () => {
     const world = await four()
     const server = defined(followersOf(world)[0])
     const token = `muster1${'a'.repeat(40)}`
@@ -55,7 +55,7 @@ describe('a cluster command', () => {
     expect(asOnDisk).not.toContain(token)
   })
 
-  test('sent to a follower reaches the leader, and the history records who, where and why', async () => {
+  test('that is sent to a follower reaches the leader, and the history records who issued it, on which machine and why', async () => {
     const world = await four()
     const [follower] = atLeast(1, followersOf(world))
     const agent = agentOf(world)
@@ -184,7 +184,7 @@ describe('approving a pending node', () => {
 })
 
 describe('revoking or removing a node', () => {
-  test('by revocation excludes it permanently, and makes new nodes require approval', async () => {
+  test('excludes a revoked node permanently, and makes new nodes require approval after a revocation', async () => {
     const world = await formed({ count: 5, expect: 4, cluster: { servers: 3 }, off: (index) => index === 4 })
     world.pass(5_000)
     const agent = agentOf(world)

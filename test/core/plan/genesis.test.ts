@@ -13,7 +13,7 @@ async function made(count = 5) {
 }
 
 describe('a genesis (a cluster’s initial plan)', () => {
-  test('can be verified with only its certificate', async () => {
+  test('can be verified from its attached signatures alone', async () => {
     const { genesis, certificate, id, holds } = await made()
     expect(holds({ genesis, certificate })).toBe(id)
   })
@@ -49,7 +49,7 @@ describe('a genesis (a cluster’s initial plan)', () => {
     [6, 3],
     [7, 5],
     [9, 5],
-  ])('of %i machines has %i servers', async (count, servers) => {
+  ])('for a %i-machine cluster assigns the server role to %i of the machines', async (count, servers) => {
     const { genesis } = await made(count)
     expect(genesis.voters).toHaveLength(servers)
     expect(genesis.members.filter(({ role }) => role === 'server').map(({ id }) => id)).toEqual(
@@ -66,7 +66,7 @@ describe('a genesis (a cluster’s initial plan)', () => {
     expect(nextAddress).toBe(7)
   })
 
-  test('selects servers by their preference before their size', async () => {
+  test('selects servers by each machine’s configured role preference first, and by its hardware size second', async () => {
     const world = await formed({
       count: 5,
       claim: (i) =>

@@ -11,27 +11,27 @@ const ids = (names: string) => [...names].map(nodeId)
 const outcome = (electorate: JointConfig, yes: string, no = '') =>
   voteOutcome(electorate, new Set(ids(yes)), new Set(ids(no)))
 
-describe('a majority vote (one letter for each voter)', () => {
+describe('a majority vote', () => {
   test.each([
-    ['abc', 'a', '', 'open'],
-    ['abc', 'ab', '', 'won'],
-    ['abc', 'a', 'b', 'open'],
-    ['abc', 'a', 'bc', 'lost'],
+    ['among 3 voters is undecided after 1 yes and 0 no votes', 'abc', 'a', '', 'open'],
+    ['among 3 voters is won after 2 yes and 0 no votes', 'abc', 'ab', '', 'won'],
+    ['among 3 voters is undecided after 1 yes and 1 no votes', 'abc', 'a', 'b', 'open'],
+    ['among 3 voters is lost after 1 yes and 2 no votes', 'abc', 'a', 'bc', 'lost'],
     // Exactly half of the votes is not a majority, but is enough to block one.
-    ['abcd', 'ab', '', 'open'],
-    ['abcd', 'ab', 'cd', 'lost'],
-    ['a', 'a', '', 'won'],
-    ['abc', 'axy', '', 'open'],
-  ])('among "%s", with yes from "%s" and no from "%s", is %s', (voters, yes, no, expected) => {
+    ['among 4 voters is undecided after 2 yes and 0 no votes', 'abcd', 'ab', '', 'open'],
+    ['among 4 voters is lost after 2 yes and 2 no votes', 'abcd', 'ab', 'cd', 'lost'],
+    ['among 1 voter is won after 1 yes and 0 no votes', 'a', 'a', '', 'won'],
+    ['ignores yes votes from non-voters', 'abc', 'axy', '', 'open'],
+  ])('%s', (_, voters, yes, no, expected) => {
     expect(outcome(simpleConfig(ids(voters)), yes, no)).toBe(expected)
   })
 
-  test('is never won if the set is empty', () => {
+  test('is never won if there are no voters', () => {
     expect(outcome(simpleConfig([]), 'abc')).not.toBe('won')
   })
 })
 
-describe('a joint-consensus vote', () => {
+describe('a Raft joint-consensus vote', () => {
   const joint = { outgoing: ids('abc'), incoming: ids('cde') }
 
   test('is won only with majorities of both voter sets', () => {

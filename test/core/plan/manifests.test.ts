@@ -38,7 +38,7 @@ describe('settings that change only manifests', () => {
     expect(planOf(world)).toMatchObject({ rollout, act })
   })
 
-  test('are refused if somebody has changed a manifest since they were read', async () => {
+  test('are refused if somebody else has changed a manifest since the client read the settings', async () => {
     const world = await running({ count: 1 }, WITH_SHOP)
     const { index, plan } = planIn(leaderOf(world))
     give(world, set(NEW_SHOP))
@@ -51,13 +51,13 @@ describe('settings that change only manifests', () => {
   })
 })
 
-test('a manifest change combined with other settings is refused entirely on a single server without accepted downtime', async () => {
+test('on a single server, a command that changes both manifests and other Kubernetes settings is refused as a whole unless the operator accepts downtime', async () => {
   const world = await running({ count: 1 }, WITH_SHOP)
   configure(world, { manifests: [NEW_SHOP], registry: true })
   expect(manifestsIn(world)).toEqual([SHOP])
 })
 
-describe('the command that sets one manifest', () => {
+describe('the command that sets or removes one Kubernetes manifest', () => {
   test('adds, replaces and removes the manifest without changing other settings', async () => {
     const world = await running({ count: 1 }, WITH_SHOP)
     const { manifests: _, ...others } = planOf(world).settings.k3s ?? { manifests: [] }
@@ -80,7 +80,7 @@ describe('the command that sets one manifest', () => {
     expect(manifestsIn(world)).toEqual([NEW_SHOP, BLOG])
   })
 
-  test('is refused on an agent, for an unknown name, and beyond the limit', async () => {
+  test('is refused on an agent, when it removes an unknown manifest, and when it would exceed the limit on manifests', async () => {
     const manifests = Array.from({ length: MANIFESTS_MAX }, (_, at) => manifest(`app-${at}`, '4'))
     const world = await running({ count: 4 }, { ...WITH_SHOP, manifests })
     expect(give(world, set(BLOG), agentsOf(world)[0])).toMatchObject({

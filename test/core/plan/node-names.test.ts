@@ -42,7 +42,7 @@ describe('an assigned node name', () => {
 })
 
 describe('mesh address allocation', () => {
-  test('returns the n-th address of the CIDR', () => {
+  test('maps allocation number n to the n-th address of the mesh CIDR', () => {
     expect(meshAddress('10.86.0.0/16', 1)).toBe('10.86.0.1')
     expect(meshAddress('10.86.0.0/16', 256)).toBe('10.86.1.0')
     expect(meshAddress('192.168.255.0/24', 254)).toBe('192.168.255.254')
@@ -67,7 +67,7 @@ describe('the number of servers', () => {
     ['auto', 100, 5],
     [3, 100, 3],
     [7, 100, 7],
-  ] as const)('with the setting %s and %i machines is %i', (target, nodes, count) => {
+  ] as const)('with `servers: %s` in a %i-machine cluster is %i', (target, nodes, count) => {
     expect(serverTarget(target, nodes)).toBe(count)
   })
 
@@ -77,7 +77,7 @@ describe('the number of servers', () => {
     [3, 2, 1],
     [7, 1, 1],
   ] as const)(
-    'with %i requested and %i machines is rounded down to the odd number %i',
+    'with `servers: %i` in a %i-machine cluster is %i, the largest odd number that fits',
     async (target, count, servers) => {
       const world: TestWorld = await createWorld({ count, expect: 9 })
       const ranked = world.actors.map(({ id, claim }) => ({ node: id, claim }))

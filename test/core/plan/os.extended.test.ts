@@ -56,7 +56,7 @@ describe('an OS upgrade of five machines', () => {
     expect(world.boots).not.toContain(agent)
   })
 
-  test('is not required for the status to report unreadable slots', async () => {
+  test('need not be running for the status to report that a machine cannot read its OS slots', async () => {
     const world = await slotted({ count: 5 })
     const actor = world.actor(0)
     const slot = defined(world.slots.get(actor))
@@ -128,7 +128,7 @@ describe('an OS upgrade of five machines', () => {
     expect(world.boots).toHaveLength(5)
   })
 
-  test('reboots a machine into its old image, with a majority’s permission, if it misses the health deadline', async () => {
+  test('reboots a machine into its old image, with the permission of a majority of the servers, if the machine does not become healthy in time', async () => {
     const world = await slotted({ count: 5 })
     upgrade(world, leaderOf(world), 'sick-1', { healthDeadlineMs: 60_000 })
     world.workUntil(() => world.boots.length === 1)
@@ -215,7 +215,7 @@ describe('an OS upgrade of five machines', () => {
     expect(world.boots).toHaveLength(5)
   })
 
-  test('never reboots a server under a disruption lock that it has declined, even after a daemon restart', async () => {
+  test('never reboots a server that has given its disruption lock back, even after a daemon restart', async () => {
     const world = await slotted({ count: 5 })
     const isTold = ({ id }: Actor): boolean => planIn(leaderOf(world)).plan.act?.node === id
     world.drop = (from, _to, message) =>
@@ -289,7 +289,7 @@ describe('an OS upgrade of five machines', () => {
     expect(planIn(first).plan.act).toBeNull()
   })
 
-  test('halts if the lock holder is lost, and keeps the disruption lock until an operator breaks it', async () => {
+  test('halts if the server that is upgrading goes down, and that server keeps the disruption lock until an operator breaks it', async () => {
     const world = await upgrading({ count: 5 })
     world.workUntil(() => planIn(leaderOf(world)).plan.act !== null)
     const { act } = planIn(leaderOf(world)).plan
@@ -305,7 +305,7 @@ describe('an OS upgrade of five machines', () => {
   })
 
   test.for(['server', 'agent'] as const)(
-    'halts with the reason if a machine (%s) cannot set up its trial boot, without ending its step',
+    'halts with the reason if a machine (%s) cannot set up its trial boot, and still counts that machine as upgrading',
     async (role) => {
       const world = await slotted({ count: 5 })
       const reason = 'the trial cannot be armed: no room for grubenv'
@@ -466,7 +466,7 @@ describe('the datastore snapshot before an OS upgrade', () => {
     expect(osIn(world)?.number).toBe(4)
   })
 
-  test('is refused if the cluster cannot take snapshots', async () => {
+  test('cannot be requested in a cluster that does not support snapshots', async () => {
     const world = await slotted({ count: 5 })
     expect(upgrade(world, leaderOf(world), 'good-1', { snapshot: true })).toMatch(/cannot take a snapshot/)
   })

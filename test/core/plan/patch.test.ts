@@ -44,8 +44,8 @@ const plans = fc
     }
   })
 
-describe('a plan patch', () => {
-  test('reproduces the target plan exactly after encoding and decoding', () => {
+describe('a diff between two plans', () => {
+  test('turns the old plan into exactly the new plan, even after the diff is encoded and decoded', () => {
     let made = 0
     fc.assert(
       fc.property(plans, plans, (base, plan) => {
@@ -77,7 +77,7 @@ describe('a plan patch', () => {
     )
   })
 
-  test('contains only the new member of a cluster with a thousand members', () => {
+  test('contains only the new member when one machine joins a cluster of a thousand members', () => {
     const base: Plan = { ...founded, members: Array.from({ length: 1_000 }, (_, i) => named(i)) }
     const plan: Plan = { ...base, members: [...base.members, named(1_000)] }
     const patch = patchBetween(crypto, base, 7, plan)
@@ -86,7 +86,7 @@ describe('a plan patch', () => {
     expect(encode(patch).length * 40).toBeLessThan(encode(plan).length)
   })
 
-  test('produces a different hash when applied to the wrong base', () => {
+  test('gives a result with the wrong hash if it is applied to a plan other than the one it was made from', () => {
     const base: Plan = { ...founded, members: [named(1)] }
     const plan: Plan = { ...founded, members: [named(1), named(2)] }
     const patch = defined(patchBetween(crypto, base, 7, plan))

@@ -112,14 +112,14 @@ describe('a plan change', () => {
     expect(next.history).toHaveLength(64)
   })
 
-  test('is rejected if its leader is not a voter', async () => {
+  test('is rejected if the leader that proposes it is not a voting server', async () => {
     const { plan, apply, agent } = await setUp()
     expect(apply(plan, { kind: 'lead' }, agent)).toBeNull()
   })
 })
 
 describe('admitting a node to the plan', () => {
-  test('makes it an agent with the next mesh address, whatever its preference', async () => {
+  test('makes it an agent with the next mesh address, whichever role it prefers', async () => {
     const { plan, must, world, newcomer } = await setUp()
     const claim = { ...newcomer.claim, serverPreference: 'prefer' as const, cpus: 64, memoryMiB: 1_048_576 }
     const next = must(plan, { kind: 'admit', record: recordOf(world, newcomer, { claim }) })
@@ -157,8 +157,8 @@ describe('admitting a node to the plan', () => {
   })
 })
 
-describe('a disruption lock for the datastore', () => {
-  test('lets only servers initialise the datastore, each attempt with a new number', async () => {
+describe('the disruption lock for initialising or joining the datastore', () => {
+  test('is granted for initialisation only to servers, and each grant gets a new sequence number', async () => {
     const { plan, apply, must, server, second, agent } = await setUp()
     expect(apply(plan, { kind: 'initialise', node: agent.id })).toBeNull()
     const first = must(plan, { kind: 'initialise', node: server.id })
@@ -181,7 +181,7 @@ describe('a disruption lock for the datastore', () => {
     expect(apply(done, { kind: 'join', node: server.id })).toBeNull()
   })
 
-  test('is released only by its holder’s signed result for the current lock number and initialisation attempt', async () => {
+  test('is released only by a result that its holder signed for the current attempt', async () => {
     const { plan, apply, must, server, second } = await setUp()
     const first = must(plan, { kind: 'initialise', node: server.id })
     expect(apply(first, outcomeOf(server, first))).not.toBeNull()
@@ -215,7 +215,7 @@ describe('a disruption lock for the datastore', () => {
     expect(must(joining, outcomeOf(second, joining)).datastore.members).toEqual([server.id, second.id])
   })
 
-  test('puts its holder at the end of the join queue when it is aborted', async () => {
+  test('moves its holder to the end of the queue of joining servers if the join is aborted', async () => {
     const { plan, apply, must, server, second } = await setUp()
     const first = must(plan, { kind: 'initialise', node: server.id })
     const abort = (node: NodeId, attempt: number): Cause['what'] => ({ kind: 'abort', node, attempt })

@@ -13,7 +13,7 @@ describe('a majority', () => {
     [4, 3],
     [5, 3],
     [7, 4],
-  ])('of %i voters is at least %i', (all, least) => {
+  ])('in a %i-server cluster requires a vote count of at least %i', (all, least) => {
     const ids = Array.from({ length: all }, (_, i) => i)
     expect(majorityOf(all)).toBe(least)
     expect(isMajority(ids, new Set(ids.slice(0, least)))).toBe(true)
@@ -25,24 +25,24 @@ describe('a majority', () => {
   })
 })
 
-describe('the quorum check for a reboot (one letter for each server, upper case if healthy)', () => {
+describe('the quorum check for a reboot', () => {
   test.each([
-    ['ABC', 'a', true],
-    ['ABc', 'a', false],
-    ['ABc', 'c', true],
+    ['allows rebooting a healthy server with 3 of 3 servers healthy', 'ABC', 'a', true],
+    ['refuses rebooting a healthy server with 2 of 3 servers healthy', 'ABc', 'a', false],
+    ['allows rebooting an unhealthy server with 2 of 3 servers healthy', 'ABc', 'c', true],
     // A cluster of one or two servers can never spare one.
-    ['AB', 'a', false],
-    ['A', 'a', false],
+    ['refuses rebooting a healthy server with 2 of 2 servers healthy', 'AB', 'a', false],
+    ['refuses rebooting a healthy server with 1 of 1 servers healthy', 'A', 'a', false],
     // An even number of servers tolerates no more failures than the odd number below it.
-    ['ABCD', 'a', true],
-    ['ABCd', 'a', false],
-    ['ABCDe', 'a', true],
-    ['ABCde', 'a', false],
-    ['ABCde', 'd', true],
+    ['allows rebooting a healthy server with 4 of 4 servers healthy', 'ABCD', 'a', true],
+    ['refuses rebooting a healthy server with 3 of 4 servers healthy', 'ABCd', 'a', false],
+    ['allows rebooting a healthy server with 4 of 5 servers healthy', 'ABCDe', 'a', true],
+    ['refuses rebooting a healthy server with 3 of 5 servers healthy', 'ABCde', 'a', false],
+    ['allows rebooting an unhealthy server with 3 of 5 servers healthy', 'ABCde', 'd', true],
     // The machine is not a server, but the servers must still have a quorum.
-    ['ABc', 'x', true],
-    ['Abc', 'x', false],
-  ])('with the servers "%s" allows rebooting "%s": %s', (all, name, mayGo) => {
+    ['allows rebooting an agent with 2 of 3 servers healthy', 'ABc', 'x', true],
+    ['refuses rebooting an agent with 1 of 3 servers healthy', 'Abc', 'x', false],
+  ])('%s', (_, all, name, mayGo) => {
     expect(quorumLackWithout(name, { voters: votersOf(all), datastore: null }) === null).toBe(mayGo)
     expect(quorumLackWithout(name, { voters: null, datastore: votersOf(all) }) === null).toBe(mayGo)
   })
@@ -61,23 +61,23 @@ describe('the quorum check for a reboot (one letter for each server, upper case 
   })
 })
 
-describe('the quorum check for a removal (one letter for each server, upper case if healthy)', () => {
+describe('the quorum check for a removal', () => {
   test.each([
     // The dead server of three can be removed, but neither healthy server can.
-    ['ABc', 'c', true],
-    ['ABc', 'a', false],
+    ['allows removing an unhealthy server with 2 of 3 servers healthy', 'ABc', 'c', true],
+    ['refuses removing a healthy server with 2 of 3 servers healthy', 'ABc', 'a', false],
     // The server signs its own removal, which gives three of four, then two of three.
-    ['ABCd', 'a', true],
-    ['ABcd', 'c', false],
-    ['AB', 'b', true],
-    ['Ab', 'b', false],
-    ['A', 'a', false],
-  ])('with the servers "%s" allows removing "%s": %s', (all, name, mayGo) => {
+    ['allows removing a healthy server with 3 of 4 servers healthy', 'ABCd', 'a', true],
+    ['refuses removing an unhealthy server with 2 of 4 servers healthy', 'ABcd', 'c', false],
+    ['allows removing a healthy server with 2 of 2 servers healthy', 'AB', 'b', true],
+    ['refuses removing an unhealthy server with 1 of 2 servers healthy', 'Ab', 'b', false],
+    ['refuses removing a healthy server with 1 of 1 servers healthy', 'A', 'a', false],
+  ])('%s', (_, all, name, mayGo) => {
     expect(quorumLackWithout(name, { voters: votersOf(all), datastore: null }, true) === null).toBe(mayGo)
   })
 })
 
-test('a downtime warning is produced for fewer than three servers only', () => {
+test('the warning that restarting a server causes downtime is given only in clusters with fewer than three servers', () => {
   expect(tooFewServers(1, 'nothing works')).toBe('with 1 server nothing works')
   expect(tooFewServers(2, 'nothing works')).toBe('with 2 servers nothing works')
   expect(tooFewServers(3, 'nothing works')).toBeNull()

@@ -85,7 +85,7 @@ describe('an OS rollback with a datastore restore', () => {
     },
   )
 
-  test('lets `muster run` take the lock while paused, and restores only after the lock is released', async () => {
+  test('lets `muster run` take the disruption lock while the rollback is paused, and restores only after that lock is released', async () => {
     const { world, holder } = await upgraded()
     const plan = () => planIn(leaderOf(world)).plan
     const run = { verb: 'act-run', node: holder.id, acceptDowntime: true } as const
@@ -172,7 +172,7 @@ describe('an OS rollback with a datastore restore', () => {
     go(world, () => isOver(world), told(world))
   })
 
-  test('keeps servers out of the datastore until they have rolled back, and must be completed for them', async () => {
+  test('keeps each server out of the restored datastore until it has rolled back, and cannot be aborted while such servers remain', async () => {
     const { world, holder } = await upgraded()
     expect(back(world)).toBe('ok')
     go(

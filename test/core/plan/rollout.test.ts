@@ -44,14 +44,14 @@ beforeAll(async () => {
 
 const rolloutIn = (kind: Rollout['kind']): Rollout => defined(rolloutOf(plans[kind], kind))
 
-describe.for([...ROLLOUT_KINDS])('a rollout of kind %s', (kind) => {
+describe.for([...ROLLOUT_KINDS])('a rollout (%s)', (kind) => {
   test('is unchanged after it is read from the plan and stored again', () => {
     const plan = plans[kind]
     expect({ ...plan, ...storeRollout(plan, rolloutIn(kind)) }).toEqual(plan)
     expect(rolloutOf(here.plan, kind)).toBeNull()
   })
 
-  test('can be resumed and paused, but not twice in a row', () => {
+  test('can be paused and resumed, but refuses a pause if already paused and a resume if already running', () => {
     const running = resumed(rolloutIn(kind))
     expect(running).toMatchObject({ state: 'running', reason: null, failed: [] })
     expect(running && resumed(running)).toBeNull()
@@ -60,7 +60,7 @@ describe.for([...ROLLOUT_KINDS])('a rollout of kind %s', (kind) => {
     expect(held && paused(held)).toBeNull()
   })
 
-  test('ends a machine’s step on success and on failure, and halts on failure', () => {
+  test('stops counting a machine as in progress once it succeeds or fails, and halts if it fails', () => {
     const running = resumed(rolloutIn(kind)) ?? rolloutIn(kind)
     const { agent: node } = here
     const hasStep = ({ holder, under }: Rollout) =>

@@ -83,7 +83,7 @@ async function setUp(count = 5) {
 }
 
 describe('new k3s settings', () => {
-  test('start a rollout, and apply to a machine only in its rollout step', async () => {
+  test('start a rollout, and take effect on a machine only when the rollout reaches that machine', async () => {
     const { plan, changed, first, agent } = await setUp()
     const next = changed(plan, { version: NEW })
     expect(next.rollout).toMatchObject({ number: 1, state: 'running', moved: [], under: [] })
@@ -109,7 +109,7 @@ describe('new k3s settings', () => {
     }
   })
 
-  test('cannot raise the minor version again while some machines may still run their preinstalled binary', async () => {
+  test('cannot raise the minor version a second time while some machines may still run the k3s that came with their OS', async () => {
     const { plan, change, changed, must, done, first } = await setUp()
     const unnamed = { ...plan, settings: { ...plan.settings, k3s: { ...plainKubernetes(), version: null } } }
     const one = must(changed(unnamed, { version: NEW }), { kind: 'upgrade', node: first.id })
@@ -154,7 +154,7 @@ describe('new k3s settings', () => {
     expect(revisionFor(next, first.id)).toMatchObject({ revision: 1 })
   })
 
-  test('replace a rollout in progress, keep its lock holder, and revert no machine', async () => {
+  test('supersede a rollout in progress, while the server being updated keeps the disruption lock and no machine reverts to older settings', async () => {
     const { plan, changed, must, done, first, second, leader, agent } = await setUp()
     const one = must(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
     const two = must(must(one, done(one, first)), { kind: 'upgrade', node: second.id })
@@ -173,8 +173,8 @@ describe('new k3s settings', () => {
   })
 })
 
-describe('a server’s step in a settings rollout', () => {
-  test('comes last for the leader', async () => {
+describe('in a rollout of k3s settings, the update of a server', () => {
+  test('that is the leader comes after those of all other servers', async () => {
     const { plan, changed, apply, must, done, first, second, leader } = await setUp()
     let next = changed(plan, { version: NEW })
     expect(apply(next, { kind: 'upgrade', node: leader.id })).toBeNull()
@@ -186,7 +186,7 @@ describe('a server’s step in a settings rollout', () => {
     expect(must(next, { kind: 'upgrade', node: leader.id }).act).toMatchObject({ node: leader.id })
   })
 
-  test('ends only with the server’s signed result for these settings', async () => {
+  test('finishes only when that server sends a signed result for the new settings', async () => {
     const { plan, changed, apply, must, done, first, second } = await setUp()
     const held = must(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
     expect(apply(held, done(held, first, { revision: 0 }))).toBeNull()
@@ -212,7 +212,7 @@ describe('a server’s step in a settings rollout', () => {
     expect(withoutNode(broken, second.id).rollout).toEqual(rollout)
   })
 
-  test('comes before all agents’ steps, which are limited by maxUnavailable', async () => {
+  test('comes before any agent is updated, and at most maxUnavailable agents then update at once', async () => {
     const { plan, changed, apply, must, done, first, second, leader, agent, other } = await setUp()
     let next = changed(plan, { version: NEW })
     for (const server of [first, second, leader]) {
@@ -230,7 +230,7 @@ describe('a server’s step in a settings rollout', () => {
     expect(must(next, { kind: 'rolled', number: 1 }).rollout).toMatchObject({ state: 'done', before: null })
   })
 
-  test('cannot start after a halt, but can finish if it has already started', async () => {
+  test('cannot start once the rollout has halted, but can finish if it has already started', async () => {
     const { plan, changed, apply, must, done, first, second } = await setUp()
     const held = must(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
     const halted = must(held, { kind: 'halt', node: first.id, number: 1, reason: 'it burns' })
@@ -241,8 +241,8 @@ describe('a server’s step in a settings rollout', () => {
   })
 })
 
-describe('during its step in a settings rollout, a server', () => {
-  test('downloads the binary and takes the snapshot before it asks the other servers for permission to restart', async () => {
+describe('when a rollout of k3s settings reaches a server, that server', () => {
+  test('downloads the k3s binary and takes a datastore snapshot before it asks the other servers for permission to restart', async () => {
     const world = await running({ count: 3 })
     configure(world, { version: NEW })
     workUntil(
@@ -263,7 +263,7 @@ describe('during its step in a settings rollout, a server', () => {
     expect(orderOf(holder)).toMatchObject({ revision: 1, version: NEW, action: 'run' })
   })
 
-  test('does not restart k3s while another server is unhealthy, because it cannot count itself towards the quorum', async () => {
+  test('does not restart k3s while another server is unhealthy, because the remaining servers would lack a quorum', async () => {
     const world = await running({ count: 3 })
     configure(world, { version: NEW })
     const isHeld = (): boolean => changing(world) !== undefined
@@ -280,7 +280,7 @@ describe('during its step in a settings rollout, a server', () => {
     workUntil(world, () => orderOf(holder).revision === 1)
   })
 
-  test('keeps its on-disk settings after a restart until the other servers permit the change again', async () => {
+  test('keeps using the settings on its disk after a daemon restart, until the other servers permit the update again', async () => {
     const world = await running({ count: 3 })
     configure(world, { version: NEW })
     workUntil(
@@ -396,7 +396,7 @@ describe('a k3s settings rollout', () => {
     expect(rolloutIn(world)).toMatchObject({ state: 'running', reason: null })
   })
 
-  test('restarts a machine’s deadline after a pause', async () => {
+  test('gives the machine being updated its full timeout again after a pause and resume', async () => {
     const world = await running({ count: 5 })
     const steer = (to: 'pause' | 'resume') => {
       const given = { request: `${to} ${world.now}`, who: 'root', why: null, operator: null }
@@ -416,7 +416,7 @@ describe('a k3s settings rollout', () => {
     expect(rolloutIn(world)?.state).toBe('halted')
   })
 
-  test('releases the disruption lock after a halt if the holder never started', async () => {
+  test('releases the disruption lock when it halts if the server that holds the lock has not begun its update', async () => {
     const world = await running({ count: 5 })
     configure(world, { version: NEW })
     workUntil(

@@ -24,7 +24,7 @@ async function changed(k3s: Partial<KubernetesSettings>): Promise<{ world: TestW
 }
 
 describe('a server that joins k3s during a rollout', () => {
-  test('starts with the existing members’ critical settings, and switches after it has joined', async () => {
+  test('starts with the old values of settings that k3s requires to match on all servers, and gets the new values after it has joined', async () => {
     const { world, late } = await changed(server('--disable', 'servicelb'))
     expect(orderOf(late)).toMatchObject({ revision: 0, settings: { server: { args: [] } } })
     expect(orderOf(late).members).toHaveLength(2)
@@ -44,14 +44,14 @@ describe('a server that joins k3s during a rollout', () => {
     workUntil(world, () => planIn(world.actor(0)).plan.rollout?.state === 'done')
   })
 
-  test('starts with the newest settings if k3s does not require them to match', async () => {
+  test('starts with the new settings if k3s does not require them to match on all servers', async () => {
     const { late } = await changed(server('--kubelet-arg=v=3'))
     expect(orderOf(late)).toMatchObject({ revision: 1, action: 'join' })
     expect(orderOf(late).members).toHaveLength(2)
   })
 
   test.each(['--secrets-encryption-provider=secretbox', '--flannel-ip-masq-disable-random-fully'])(
-    'starts without %s, which newer k3s releases require to match',
+    'starts without the newly added flag %s, because newer k3s releases require it to match the existing servers',
     async (flag) => {
       expect(orderOf((await changed(server(flag))).late)).toMatchObject({ revision: 0, action: 'join' })
     },

@@ -47,7 +47,7 @@ describe('removing a machine from the plan', () => {
     expect(removeMember(full, member, 'revoked', null)).toBeNull()
   })
 
-  test('can be completed or cancelled only for the machine that the disruption lock names', () => {
+  test('can be completed or cancelled only for the machine whose removal holds the disruption lock', () => {
     const { plan, server, other } = here
     const held = holding(plan, { kind: 'remove', node: other, attempt: 5, why: 'dead', successor: null })
     for (const kind of ['datastore-left', 'stay'] as const) {
@@ -57,8 +57,8 @@ describe('removing a machine from the plan', () => {
   })
 })
 
-describe('a rollout step', () => {
-  test('that succeeds or fails leaves other machines’ steps unchanged', () => {
+describe('the update of one machine in a rollout', () => {
+  test('does not change the progress of other machines, whether it succeeds or fails', () => {
     const { image, settings, agent, spare } = here
     const [own, others] = [
       { node: agent, attempt: 1 },
@@ -72,7 +72,7 @@ describe('a rollout step', () => {
     expect(applied([changing, { kind: 'turned', node: agent, number: 3 }]).rollout?.under).toEqual([spare])
   })
 
-  test('that succeeds on the last machine clears the halt, unless another machine failed', () => {
+  test('ends the rollout’s halt if it succeeds and was the last update, unless another machine has failed', () => {
     const { image, plan, agent: node } = here
     const moved = plan.members.flatMap(({ id }) => (id === node ? [] : [id]))
     const stateAfter = (failed: NonNullable<Plan['os']>['failed']) =>
@@ -82,7 +82,7 @@ describe('a rollout step', () => {
   })
 })
 
-test('a rollout command is rejected if it changes nothing, or if no current server has the snapshot that it would restore', () => {
+test('`muster rollout` is refused if it would change nothing, or if it would restore a snapshot that no current server has', () => {
   const { image, server: node, agent } = here
   const after = (changes: Parameters<PlanFixture['image']>[0], to: Parameters<typeof steered>[1]) =>
     steered(image(changes), to)

@@ -4,21 +4,18 @@
  */
 import { beforeAll, describe, expect, test } from 'vitest'
 import type { NodeId } from '../../../src/core/base/ids.ts'
-import type { Cause } from '../../../src/core/plan/causes.ts'
 import { SERVERS_MAX } from '../../../src/core/plan/changes/membership.ts'
 import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
 import type { DepartedMember, Plan } from '../../../src/core/plan/plan.ts'
 import { type Case, DEPARTED, holding, type PlanFixture, planFixture } from './full-plan.ts'
 
-type What = Cause['what']
-
 const gone = (changes: Partial<DepartedMember>): DepartedMember => ({ ...DEPARTED, ...changes })
 
 /** For each kind of change: one valid case, and invalid cases keyed by what is wrong with them. */
 const CASES: Readonly<
-  Partial<Record<What['kind'], (planFixture: PlanFixture) => readonly [Case, Readonly<Record<string, Case>>]>>
+  Record<string, (planFixture: PlanFixture) => readonly [Case, Readonly<Record<string, Case>>]>
 > = {
-  initialise: ({ datastore, server: node, other, agent }) => {
+  'initialise the datastore': ({ datastore, server: node, other, agent }) => {
     const none = datastore({ clusterId: null, members: [] })
     return [
       [none, { kind: 'initialise', node }],
@@ -36,7 +33,7 @@ const CASES: Readonly<
       },
     ]
   },
-  reset: ({ datastore, server: node, other, agent }) => {
+  'rebuild the datastore': ({ datastore, server: node, other, agent }) => {
     const from = (...nodes: NodeId[]): Plan =>
       datastore({ clusterId: null, members: [], remains: { clusterId: 'ds-1', nodes } })
     return [
@@ -47,7 +44,7 @@ const CASES: Readonly<
       },
     ]
   },
-  restore: ({ image, datastore, server: node, other, agent }) => {
+  'restore a snapshot in an OS rollback': ({ image, datastore, server: node, other, agent }) => {
     const restore = { name: 'before', node, isBegun: false }
     const back = { isBack: true, moved: [node], restore }
     const what = { kind: 'restore', node } as const
@@ -70,7 +67,7 @@ const CASES: Readonly<
       },
     ]
   },
-  join: ({ datastore, leader, server, other: node, agent }) => {
+  'join a server to the datastore': ({ datastore, leader, server, other: node, agent }) => {
     const two = datastore({ members: [leader, server] })
     return [
       [two, { kind: 'join', node }],
@@ -80,7 +77,7 @@ const CASES: Readonly<
       },
     ]
   },
-  abort: ({ plan, server: node, other }) => {
+  'abort a datastore join': ({ plan, server: node, other }) => {
     const held = holding(plan, { kind: 'join', node, attempt: 5 })
     return [
       [held, { kind: 'abort', node, attempt: 5 }],
@@ -91,7 +88,7 @@ const CASES: Readonly<
       },
     ]
   },
-  upgrade: ({ settings, datastore, leader, server: node, agent }) => [
+  'give a server new k3s settings': ({ settings, datastore, leader, server: node, agent }) => [
     [settings({}), { kind: 'upgrade', node }],
     {
       'an agent': [settings({}), { kind: 'upgrade', node: agent }],
@@ -107,7 +104,7 @@ const CASES: Readonly<
       ],
     },
   ],
-  turn: ({ settings, plan: { voters }, agent: node, spare }) => {
+  'give an agent new k3s settings': ({ settings, plan: { voters }, agent: node, spare }) => {
     const moved = [...voters]
     return [
       [settings({ moved }), { kind: 'turn', node }],
@@ -120,7 +117,7 @@ const CASES: Readonly<
       },
     ]
   },
-  turned: ({ settings, agent: node, spare }) => {
+  'record that an agent runs new k3s settings': ({ settings, agent: node, spare }) => {
     const plan = settings({ under: [node] })
     return [
       [plan, { kind: 'turned', node, number: 3 }],
@@ -130,7 +127,7 @@ const CASES: Readonly<
       },
     ]
   },
-  halt: ({ settings, agent: node }) => {
+  'halt a settings rollout': ({ settings, agent: node }) => {
     const reason = 'it fails'
     return [
       [settings({}), { kind: 'halt', node, number: 3, reason }],
@@ -140,7 +137,7 @@ const CASES: Readonly<
       },
     ]
   },
-  rolled: ({ settings, plan: { members }, server: node }) => {
+  'complete a settings rollout': ({ settings, plan: { members }, server: node }) => {
     const moved = members.map(({ id }) => id)
     const done = settings({ moved })
     return [
@@ -158,7 +155,7 @@ const CASES: Readonly<
       },
     ]
   },
-  reboot: ({ image, settings, leader, server: node, agent }) => [
+  'reboot a server into a new OS image': ({ image, settings, leader, server: node, agent }) => [
     [image({}), { kind: 'reboot', node }],
     {
       'an agent': [image({}), { kind: 'reboot', node: agent }],
@@ -175,7 +172,7 @@ const CASES: Readonly<
       ],
     },
   ],
-  'os-turn': ({ image, settings, server, agent: node, spare }) => {
+  'reboot an agent into a new OS image': ({ image, settings, server, agent: node, spare }) => {
     const other = { node: spare, attempt: 1 }
     return [
       [image({}), { kind: 'os-turn', node }],
@@ -202,7 +199,7 @@ const CASES: Readonly<
       },
     ]
   },
-  'os-moved': ({ image, agent: node }) => [
+  'record that a machine runs a new OS image': ({ image, agent: node }) => [
     [image({}), { kind: 'os-moved', node, number: 4 }],
     {
       'an earlier rollout': [image({}), { kind: 'os-moved', node, number: 3 }],
@@ -210,7 +207,7 @@ const CASES: Readonly<
       'no member': [image({}), { kind: 'os-moved', node: 'gone' as NodeId, number: 4 }],
     },
   ],
-  'os-failed': ({ image, agent: node, spare }) => {
+  'record a failed OS upgrade': ({ image, agent: node, spare }) => {
     const plan = image({ under: [{ node, attempt: 7 }] })
     const reason = 'it fell back'
     return [
@@ -221,7 +218,7 @@ const CASES: Readonly<
       },
     ]
   },
-  'os-halt': ({ image, agent: node }) => {
+  'halt an OS rollout': ({ image, agent: node }) => {
     const reason = 'it fails'
     return [
       [image({}), { kind: 'os-halt', node, number: 4, reason }],
@@ -231,7 +228,7 @@ const CASES: Readonly<
       },
     ]
   },
-  remove: ({ plan, server: node, agent }) => [
+  'start removing a server': ({ plan, server: node, agent }) => [
     [plan, { kind: 'remove', node, why: 'dead' }],
     {
       'nobody revoked it': [plan, { kind: 'remove', node, why: 'revoked' }],
@@ -242,7 +239,7 @@ const CASES: Readonly<
       ],
     },
   ],
-  'datastore-left': ({ plan, datastore, leader, server, other: node }) => {
+  'record that a server left the datastore': ({ plan, datastore, leader, server, other: node }) => {
     const lock = { kind: 'remove', node, attempt: 5, why: 'dead', successor: null } as const
     return [
       [holding(plan, lock), { kind: 'datastore-left', node, attempt: 5 }],
@@ -255,7 +252,7 @@ const CASES: Readonly<
       },
     ]
   },
-  left: ({ plan, datastore, leader, server, other: node }) => {
+  'finish removing a server': ({ plan, datastore, leader, server, other: node }) => {
     const lock = { kind: 'remove', node, attempt: 5, why: 'dead', successor: null } as const
     const out = holding(datastore({ members: [leader, server] }), lock)
     return [
@@ -271,7 +268,7 @@ const CASES: Readonly<
       },
     ]
   },
-  promote: ({ plan, server, other, agent: node }) => {
+  'promote an agent to server': ({ plan, server, other, agent: node }) => {
     const bytes = new Uint8Array(4)
     const what = { kind: 'promote', sealed: { node, sealed: bytes } } as const
     const members = plan.members.map((member) =>
@@ -288,7 +285,7 @@ const CASES: Readonly<
       },
     ]
   },
-  rename: ({ plan, server, agent: node }) => {
+  'give a machine its predecessor’s name': ({ plan, server, agent: node }) => {
     const after = (changes: Partial<DepartedMember>, of: Partial<Plan> = {}): Plan => ({
       ...plan,
       ...of,
@@ -306,7 +303,7 @@ const CASES: Readonly<
       },
     ]
   },
-  unguarded: ({ plan, server: node, other, agent }) => {
+  'record a server’s uncoordinated reboot': ({ plan, server: node, other, agent }) => {
     const line = { index: 80, term: 1, cause: 'unguarded', node, at: 0, by: null }
     const told: Plan = { ...plan, history: [line] }
     return [
@@ -326,7 +323,7 @@ describe('every voting server', () => {
   })
 
   test.each(Object.entries(CASES))(
-    'accepts a valid `%s` change to the plan, and rejects its invalid variants',
+    'accepts the leader’s proposal to %s, but rejects it if any one precondition is not met',
     (_kind, caseOf) => {
       const [valid, others] = caseOf(here)
       expect(here.apply(valid)).not.toBeNull()

@@ -72,7 +72,7 @@ const outOf = (plan: Plan, id: NodeId): Plan => ({
   members: plan.members.filter((member) => member.id !== id),
 })
 
-describe('servers accept a cluster command', () => {
+describe('servers accept an administrative command', () => {
   test('only from a server, or with an operator’s signature over that exact command and log index', () => {
     const { plan: bare, agent: origin, keys, other } = here
     const plan: Plan = { ...bare, settings: { ...bare.settings, operators: [keys.id] } }
@@ -94,7 +94,7 @@ describe('servers accept a cluster command', () => {
     expect(new Set(wrong)).toEqual(new Set(['no operator of this cluster signed the command']))
   })
 
-  test('only once, before it expires, and within the limit of recent commands', () => {
+  test('only once, only before it expires, and only while the list of recently run commands has room', () => {
     const { plan } = here
     const beside = (commands: Plan['commands']): Plan | string => execute({ ...plan, commands }, asked(CLOSE))
     expect(beside([{ id: NUMBER, index: AT - 1 }])).toBe('this command was already carried out')
@@ -120,7 +120,7 @@ describe('servers accept a cluster command', () => {
 })
 
 describe('servers’ validation of membership commands', () => {
-  test('allows revoking a known node once, but not a server during another server’s removal', () => {
+  test('allows revoking a known node only once, and refuses to revoke a server while another server is being removed', () => {
     const { plan, agent: node, server, other, recordOf } = here
     const revoke = asked({ verb: 'revoke', node }, [node])
     const stranger = outOf(plan, node)
@@ -162,7 +162,7 @@ describe('servers’ validation of membership commands', () => {
     ).toMatchObject({ attempt: 5 })
   })
 
-  test('gives a replacement the server eligibility of the node that it replaces', () => {
+  test('makes a replacement machine eligible to be a server if the machine that it replaces was eligible', () => {
     const { plan, agent, spare, server } = here
     const serving = (mayServe: boolean): Plan => ({
       ...plan,
@@ -179,7 +179,7 @@ describe('servers’ validation of membership commands', () => {
     )
   })
 
-  test('allows a promotion only with a secret encrypted for that node, and up to seven servers', () => {
+  test('allows a promotion to server only if it includes the server secret encrypted for that node, and only up to seven servers', () => {
     const { plan, agent: node, spare, server } = here
     const promote = (on: Plan, id = node, sealedTo = id): Plan | string =>
       execute(
@@ -197,7 +197,7 @@ describe('servers’ validation of membership commands', () => {
 describe('breaking the disruption lock', () => {
   const ended = (plan: Plan, attempt = 5) => execute(plan, asked({ verb: 'act-break', attempt }))
 
-  test('requires the current lock number, and cleans up the interrupted operation', () => {
+  test('succeeds only if the command names the lock that is currently held, and cleans up the interrupted operation', () => {
     const { plan, datastore, settings, server: node, other } = here
     expect(ended(holding(plan, { kind: 'join', node, attempt: 5 }), 4)).toMatch('lock 4 is not held')
     expect(ended(holding(plan, { kind: 'join', node, attempt: 5 }))).toMatchObject({
@@ -222,7 +222,7 @@ describe('breaking the disruption lock', () => {
     expect(ended(from(node))).toMatchObject({ datastore: { remains: { nodes: [node] } } })
   })
 
-  test('abandons a backup restore with k3s, but keeps it with k0s, which needs the backup', () => {
+  test('during a backup restore abandons the restore on k3s, but leaves it pending on k0s, which cannot rebuild its datastore without the backup', () => {
     const { datastore, server: node, other } = here
     const remains = { clusterId: 'ds-1', nodes: [node, other] }
     const plan = holding(datastore({ clusterId: null, members: [], remains, backup: OTHER as Digest }), {

@@ -47,7 +47,7 @@ describe('a rollout', () => {
     expect(world.now - begun).toBeLessThan(60_000)
   })
 
-  test('still tells an app that was broken before from one that broke later, after the leader changes', async () => {
+  test('still distinguishes apps that were broken before it began from apps that broke during it, after a leader change', async () => {
     const world = await rolling(['default/broken'])
     world.shortApps = ['default/broken', 'default/shop']
     workFor(world, 30_000)
@@ -82,7 +82,7 @@ describe('a rollout', () => {
     workUntil(world, isDone(world))
   })
 
-  test('waits for a volume rebuild that started earlier, even while Kubernetes does not respond', async () => {
+  test('waits for a storage volume that was already rebuilding its replicas, even while Kubernetes does not respond', async () => {
     const world = await running({ count: 3 })
     world.rebuilding = ['the volume default/till (rebuilding on rack-1)']
     configure(world, { version: 'v1.30.4+k3s1' })
@@ -95,13 +95,13 @@ describe('a rollout', () => {
     workUntil(world, isDone(world))
   })
 
-  test.each([null, 'silent'] as const)(
-    'continues if Kubernetes gives no replica counts (response: %s)',
-    async (answer) => {
-      const world = await rolling()
-      world.shortApps = answer
-      workUntil(world, isDone(world))
-      expect(rolloutIn(world)?.state).toBe('done')
-    },
-  )
+  test.each([
+    ['fails', null],
+    ['gets no response', 'silent'],
+  ] as const)('continues if its query to Kubernetes for the apps’ replica counts %s', async (_, answer) => {
+    const world = await rolling()
+    world.shortApps = answer
+    workUntil(world, isDone(world))
+    expect(rolloutIn(world)?.state).toBe('done')
+  })
 })

@@ -115,7 +115,7 @@ describe('a command rollout (`muster run --all`)', () => {
     for (const { disk } of world.actors) expect(durableSchema.parse(disk)).toEqual(disk)
   })
 
-  test('is shown in the status while it runs, and reconstructed from the history afterwards', async () => {
+  test('is shown in the status both while it runs and after it has finished', async () => {
     const world = await ready()
     give(world, leaderOf(world), RUN_ALL)
     let isHeld = true
@@ -149,7 +149,7 @@ describe('a command rollout (`muster run --all`)', () => {
     })
   })
 
-  test('is shown as done next to a halted OS upgrade, until that upgrade is resumed', async () => {
+  test('that has finished is shown in the status beside a halted OS upgrade, until that upgrade is resumed', async () => {
     const world = await slotted({ count: 3 })
     const shown = () => statusIn(world, leaderOf(world))
     world.bad.set('panics-1', 'it died')
@@ -228,7 +228,7 @@ describe('a command rollout (`muster run --all`)', () => {
     expect(guardedCommandIn(world)).toMatchObject({ failed: one.id, attempt: null })
   })
 
-  test('halts on a timeout, and the machine keeps the disruption lock until it has finished', async () => {
+  test('halts if the command times out on a machine, and that machine keeps the disruption lock until the command exits', async () => {
     const world = await ready()
     give(world, leaderOf(world), { ...RUN_ALL, timeoutMs: 60_000 })
     let isHeld = true
@@ -241,7 +241,7 @@ describe('a command rollout (`muster run --all`)', () => {
     expect(guardedCommandIn(world)).toMatchObject({ state: 'halted', moved: [began[0]?.id] })
   })
 
-  test('reports a missing reboot on every machine until the reboot happens, even after an abort', async () => {
+  test('reports in every machine’s status that an expected reboot has not happened, until it happens, even after an abort', async () => {
     const world = await ready()
     give(world, leaderOf(world), { ...RUN_ALL, reboots: true, timeoutMs: 60_000 })
     const { began, until } = hosts(world)
@@ -308,7 +308,7 @@ describe('a command rollout (`muster run --all`)', () => {
     expectHidden()
   })
 
-  test('does not start a command whose request arrives after the abort, and releases its lock', async () => {
+  test('does not start the command on a machine that asks to start it after the rollout was aborted, and releases that machine’s disruption lock', async () => {
     const world = await ready()
     give(world, leaderOf(world), RUN_ALL)
     world.until(() => world.actors.some((actor) => orderOf(actor) !== null))

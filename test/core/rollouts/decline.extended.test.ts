@@ -20,7 +20,7 @@ test('an unhealthy server keeps the disruption lock while it waits for permissio
   world.until(() => holder.disk?.declined !== null)
 })
 
-test('an agent never reboots for a rollout step that it gave up, unless it did so in another cluster generation', async () => {
+test('an agent that has declined its turn in an OS rollout does not reboot for that turn, unless it declined in another cluster generation', async () => {
   const world = await slotted({ count: 5 })
   const { voters } = planIn(leaderOf(world)).plan
   upgrade(world, leaderOf(world), 'good-1')
@@ -46,7 +46,7 @@ test('an agent never reboots for a rollout step that it gave up, unless it did s
   expect(stepAfter(base)).toBeUndefined()
 })
 
-test('a server rolls back an unhealthy OS image that it booted unplanned, even if it had declined to upgrade', async () => {
+test('a server that unexpectedly boots a new OS image and is unhealthy falls back to its previous image, even if it had declined its turn to upgrade', async () => {
   const world = await slotted({ count: 3 })
   const healthDeadlineMs = 600_000
   upgrade(world, leaderOf(world), 'good-1', { healthDeadlineMs })
@@ -71,7 +71,7 @@ test('a failing trial boot falls back even outside the maintenance window', asyn
   expect(osOrderOf(server)?.step.kind).toBe('rollback')
 })
 
-test('during an OS rollback, a machine that is recorded as rolled back but runs the rejected image does not mark it as good', async () => {
+test('during an OS rollback, a machine that still runs the image being rolled back does not mark it as good, even if the plan lists the machine as done', async () => {
   const world = await upgrading({ count: 3 })
   world.workUntil(() => planIn(leaderOf(world)).plan.os?.moved.length === 3)
   const server = world.actor(0)

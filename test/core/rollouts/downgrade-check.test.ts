@@ -33,8 +33,8 @@ async function cluster(k3s: Partial<KubernetesSettings>): Promise<TestWorld> {
 describe('the k3s downgrade check', () => {
   test.each([
     ['an older release', { version: OLD }],
-    ['no version and no download', UNNAMED],
-    ['another download without a version', { version: null, artefacts: binary('b') }],
+    ['settings that drop both the k3s version and its download URL', UNNAMED],
+    ['a different k3s binary of unstated version', { version: null, artefacts: binary('b') }],
   ])('accepts %s only with --allow-downgrade', async (_, k3s) => {
     const world = await cluster(UPGRADED)
     expect(ask(world, k3s)).toMatchObject(ASKS)
@@ -70,12 +70,12 @@ describe('the k3s downgrade check', () => {
 })
 
 test.each([
-  ['v1.30.4+k3s1', 'v1.30.4+k3s2', true],
-  ['v1.30.4-rc1+k3s1', 'v1.30.4+k3s1', true],
-  ['v1.30.4+k3s1', 'v1.30.4-rc1+k3s1', false],
-  ['v1.30.10+k3s1', 'v1.30.9+k3s1', false],
-  ['v1.31.0+k0s.0', 'v1.30.9+k0s.1', false],
-])('installing %s over %s counts as a downgrade: %s', (version, before, isOne) => {
+  ['a downgrade', 'v1.30.4+k3s1', 'v1.30.4+k3s2', true],
+  ['a downgrade', 'v1.30.4-rc1+k3s1', 'v1.30.4+k3s1', true],
+  ['no downgrade', 'v1.30.4+k3s1', 'v1.30.4-rc1+k3s1', false],
+  ['no downgrade', 'v1.30.10+k3s1', 'v1.30.9+k3s1', false],
+  ['no downgrade', 'v1.31.0+k0s.0', 'v1.30.9+k0s.1', false],
+])('the version check sees %s in installing %s over %s', (_, version, before, isOne) => {
   expect(downgradeIn({ ...UNNAMED, version: before }, { ...UNNAMED, version }, [before]) !== null).toBe(isOne)
 })
 
@@ -84,7 +84,7 @@ test('omitting only the k3s version or only its download URL from the settings d
     expect(downgradeIn(UPGRADED, { ...UPGRADED, ...half }, [NEW])).toBeNull()
 })
 
-test('the response and the history of a k3s upgrade name the new version', async () => {
+test('the reply to a k3s upgrade command and its entry in the cluster history both name the new version', async () => {
   const world = await cluster({ version: OLD })
   expect(ask(world, { version: NEW })).toMatchObject({
     message: `k3s ${NEW} goes to every machine, one after another`,

@@ -37,7 +37,7 @@ const osOf = (world: SlotWorld) => planIn(leaderOf(world)).plan.os
 
 const on = (offer: string, repositories = 'amd64'): ImageOrigin => ({ repositories, offer })
 
-test('an OS rollout halts before a machine boots an image built from changed package repositories', async () => {
+test('if machines build the OS image themselves, the rollout halts before one boots an image whose package repositories have changed since the first build', async () => {
   const world = await rolled((turn) => (turn === 0 ? on('monday') : on('tuesday')))
   expect(osOf(world)).toMatchObject({
     state: 'halted',
@@ -47,10 +47,16 @@ test('an OS rollout halts before a machine boots an image built from changed pac
 })
 
 test.each<[string, (turn: number) => ImageOrigin | null]>([
-  ['from the same sources', () => on('monday')],
-  ['from different repositories', (turn) => (turn === 1 ? on('theirs', 'arm64') : on('monday'))],
-  ['without reporting its origin', (turn) => (turn === 1 ? on('monday') : null)],
-])('an OS rollout completes if machines build the image %s', async (_, originOf) => {
-  const world = await rolled(originOf)
-  expect(osOf(world)?.moved).toHaveLength(3)
-})
+  ['from the same state of the same package repositories', () => on('monday')],
+  [
+    'from separate package repositories, such as for another architecture',
+    (turn) => (turn === 1 ? on('theirs', 'arm64') : on('monday')),
+  ],
+  ['without reporting which package repositories they used', (turn) => (turn === 1 ? on('monday') : null)],
+])(
+  'an OS rollout in which each machine builds the image itself completes if the machines build %s',
+  async (_, originOf) => {
+    const world = await rolled(originOf)
+    expect(osOf(world)?.moved).toHaveLength(3)
+  },
+)

@@ -37,7 +37,7 @@ test.each([
   ['server', serversOf],
   ['agent', agentsOf],
 ])(
-  'a k3s upgrade halts at the first %s that fails a check, every machine says why, and the rollback completes',
+  'a k3s upgrade halts at the first %s that fails a health check, every machine’s status gives the reason, and a rollback then completes',
   async (_, machinesOf) => {
     const world = await running({ count: 5, hasServingChecks: true })
     const broken = machinesOf(world)
@@ -61,7 +61,7 @@ test.each([
 )
 
 test.each([1, 3])(
-  'in an OS rollout to %i machines, only one boots an image on which no pod starts, and it falls back',
+  'in a %i-machine cluster, an OS image on which no pod starts is booted by only one machine, which then falls back',
   async (count) => {
     const policy = { ...DEFAULT_POLICY, healthDeadlineMs: 60_000, acceptDowntime: count === 1 }
     const faults = [{ kind: 'upgrade', at: 120_000, machine: 0, image: 'podless-1', policy } as const]

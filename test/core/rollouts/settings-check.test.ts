@@ -23,7 +23,7 @@ const withArgs = (...args: string[]): Partial<KubernetesSettings> => ({
 })
 
 describe('an upgrade to a k3s release with etcd 3.6', () => {
-  test('requires every server to run the intermediate release that repairs the member list', async () => {
+  test('is refused until every server runs an intermediate k3s release that repairs etcd’s member list', async () => {
     const world = await running({ count: 3 }, { version: OLD_ETCD })
     expect(ask(world, { version: NEW_ETCD })).toMatchObject({
       ok: false,
@@ -62,7 +62,7 @@ describe('a k3s flag that is fixed at cluster creation', () => {
     ['--cluster-cidr=10.52.0.0/16', '--cluster-cidr'],
     ['--service-cidr=10.53.0.0/16', '--service-cidr'],
     ['--secrets-encryption', '--secrets-encryption'],
-  ])('cannot be changed later: %s', async (argument, flag) => {
+  ])('cannot be changed later by adding %s to the settings', async (argument, flag) => {
     const world = await running({ count: 3 })
     const reply = ask(world, withArgs(argument))
     expect(reply).toMatchObject({

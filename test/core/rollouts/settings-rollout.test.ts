@@ -7,7 +7,7 @@ import { agentsOf, configure, factsOf, running, workUntil } from '../k3s-harness
 
 const NEW = 'v1.31.0+k3s1'
 
-test('an agent’s rollout step ends only when its k3s is ready and runs the requested version', async () => {
+test('a rollout counts an agent as updated only when its k3s is ready and runs the requested version', async () => {
   const world = await running({ count: 4, cluster: { servers: 3 } })
   const [agent] = agentsOf(world)
   if (agent === undefined) throw new Error('no agent')
@@ -23,7 +23,7 @@ test('an agent’s rollout step ends only when its k3s is ready and runs the req
   workUntil(world, () => rollout()?.state === 'done')
 })
 
-test('a distribution error is reported as a reason to halt a rollout, but a warning is not', async () => {
+test('a k3s problem on a machine is a reason to halt a rollout if its severity is error, but not if it is warning', async () => {
   const world = await running({ count: 1 })
   const server = world.actor(0)
   const reasonFor = (severity: 'warning' | 'error'): string | null => {

@@ -59,7 +59,7 @@ describe('the shared address', () => {
     expect(holders(world)).toEqual(before)
   })
 
-  it('moves within six seconds of a power cut, and never earlier than the lease ends', async () => {
+  it('moves to another server within six seconds of its holder losing power, but never before the holder’s lease expires', async () => {
     const { world, holder } = await held()
     const hold = orderOf(holder)?.hold
     world.switchOff(holder)
@@ -90,7 +90,7 @@ describe('the shared address', () => {
     expect(holders(world)).not.toContain(holder)
   })
 
-  it('is not released for a healthier server that could not obtain the lease', async () => {
+  it('stays with its holder if a healthier server asks for it but would be unable to acquire it', async () => {
     const { world, holder } = await held()
     const other = defined(world.actors.find((actor) => actor !== holder))
     const request = {
@@ -106,7 +106,7 @@ describe('the shared address', () => {
     expect(holders(world)).toEqual([holder])
   })
 
-  it('is retaken by a server that released it and recovered only after the other servers had time to take it', async () => {
+  it('returns to a server that gave it up while unhealthy only after the other servers have had time to claim it', async () => {
     const { world, holder } = await held()
     world.pass(3_000)
     const isDropped = () => orderOf(holder)?.hold === 'no'
@@ -143,7 +143,7 @@ describe('the shared address', () => {
     }
   })
 
-  it('is requested at most once a second by a healthier server', async () => {
+  it('is requested from its current holder at most once a second by a healthier server', async () => {
     const { world, holder } = await held()
     world.pass(3_000)
     const other = world.actors.find((actor) => actor !== holder)
@@ -159,7 +159,7 @@ describe('the shared address', () => {
     expect(asked.length).toBeLessThanOrEqual(3 * (world.actors.length - 1))
   })
 
-  it('is dropped as soon as its holder detects that it was suspended', async () => {
+  it('is removed from its holder as soon as that server detects that it has been suspended', async () => {
     const { world, holder } = await held()
     holder.state.wallOffsetMs += 60_000
     world.drop = () => true
@@ -167,7 +167,7 @@ describe('the shared address', () => {
     expect(orderOf(holder)?.hold).toBe('no')
   })
 
-  it('is held permanently by a single server, even across a daemon restart', async () => {
+  it('is held without interruption in a single-server cluster, even across a daemon restart', async () => {
     const { world, holder } = await held(1)
     expect(orderOf(holder)?.hold).toEqual({ until: NEVER })
     const before = holder.effects.length
@@ -178,7 +178,7 @@ describe('the shared address', () => {
     expect(orders).not.toContain('no')
   })
 
-  it('does not move while a previous daemon run may have left it on the network interface', async () => {
+  it('does not move to another server while its holder’s restarted daemon may still have it on the network interface', async () => {
     const { world, holder } = await held()
     world.pass(3_000)
     const hold = orderOf(holder)?.hold
@@ -195,7 +195,7 @@ describe('the shared address', () => {
     world.until(() => others().length > 0)
   })
 
-  it('gets an address.dhcp warning if it lies between the machines’ LAN addresses', async () => {
+  it('gets a warning about a possible DHCP conflict if it lies between the machines’ LAN addresses', async () => {
     const problems = async (address: string) => {
       const world = await formed({
         count: 3,

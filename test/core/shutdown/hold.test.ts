@@ -23,7 +23,7 @@ describe('during a cluster shutdown or restart', () => {
     world.until(() => !planOf(world).voters.includes(off.id))
   })
 
-  test('no failover probes are sent', async () => {
+  test('the leader does not probe unreachable machines for failover', async () => {
     const world = await running({ count: 4, cluster: { failoverAfterMs: 6_000 } }, plainKubernetes())
     const probes = (): number => sent(leaderOf(world), 'probe').length
     const before = probes()
@@ -35,7 +35,7 @@ describe('during a cluster shutdown or restart', () => {
     world.until(() => probes() > before)
   })
 
-  test('a rollout starts no step, and continues automatically afterwards', async () => {
+  test('a rollout starts on no further machine, and continues automatically afterwards', async () => {
     const world = await running({ count: 3 })
     const { acts } = planOf(world)
     hold(world, 'going')

@@ -15,37 +15,34 @@ const take = (record: ShutdownRecord | null, changes: Partial<ShutdownOrder> = {
   takeOrder(record, { ...ORDER, ...changes }, uptime, ['a'])
 
 describe('a cluster shutdown request to a machine', () => {
-  test('is valid for one boot only, and until its deadline', () => {
+  test('is ignored if the machine has rebooted since it was issued, or if its deadline has passed', () => {
     expect(take(null, {}, at(TIMEOUT_MS - 1))).toEqual(GOING)
     expect(take(null, {}, at(TIMEOUT_MS))).toBeNull()
     expect(take(null, {}, at(0, 'boot 2'))).toBeNull()
   })
 
-  test('can only move the shutdown to a later stage, and never directly to power-off', () => {
+  test('cannot move a shutdown in progress back to an earlier phase, or skip straight to powering off', () => {
     const backingUp = { ...GOING, stage: 'backup' } as const
     expect(take(backingUp, { stage: 'apps' })?.stage).toBe('backup')
     expect(take(backingUp, { stage: 'off' })?.stage).toBe('servers')
   })
 
-  test('can shorten the deadline if it is a new request, but never extend it', () => {
+  test('can bring forward the deadline of a shutdown in progress, but never postpone it', () => {
     expect(take(GOING, { until: 50_000 })).toEqual(GOING)
     expect(take(GOING, { ids: ['new'], until: 50_000 })).toMatchObject({ ids: ['old', 'new'], until: 50_000 })
     expect(take(GOING, { ids: ['new'], until: 500_000 })?.until).toBe(TIMEOUT_MS)
   })
 
   test.each([
-    ['off', 'returning'],
-    ['servers', 'going'],
-  ] as const)(
-    'that is repeated after a reboot resumes the shutdown only if it had not reached power-off (stage "%s")',
-    (stage, phase) => {
-      const again = at(0, 'boot 2')
-      expect(take(recordAt({ ...GOING, stage }, again), { boot: 'boot 2' }, again)?.phase).toBe(phase)
-    },
-  )
+    ['does not shut it down again if it had already powered off', 'off', 'returning'],
+    ['resumes the shutdown if the reboot interrupted it', 'servers', 'going'],
+  ] as const)('that is repeated after the machine has rebooted %s', (_, stage, phase) => {
+    const again = at(0, 'boot 2')
+    expect(take(recordAt({ ...GOING, stage }, again), { boot: 'boot 2' }, again)?.phase).toBe(phase)
+  })
 })
 
-test('failover stays suspended until ten minutes after the boot that follows a shutdown, and not on later boots', () => {
+test('after a cluster shutdown, failover stays suspended for the first ten minutes of the next boot, but not after later boots', () => {
   const back = recordAt(GOING, at(0, 'boot 2'))
   const over = recordAt(back, at(RETURN_MS, 'boot 2'))
   const records = [
@@ -59,11 +56,11 @@ test('failover stays suspended until ten minutes after the boot that follows a s
 })
 
 test.each([
-  ['off', 'kept running'],
-  ['apps', 'was frozen'],
+  ['trying to power off', 'off', 'kept running'],
+  ['stopping its apps', 'apps', 'was frozen'],
 ] as const)(
-  'a machine that misses the shutdown deadline in the stage "%s" stays on, and reports that it %s',
-  (stage, why) => {
+  'a machine that is still %s after the deadline of a cluster shutdown stays on, and reports why',
+  (_, stage, why) => {
     const record = { ...GOING, stage }
     expect(recordAt(record, at(TIMEOUT_MS + OVERDUE_MS - 1))).toEqual(record)
     expect(recordAt(record, at(TIMEOUT_MS + OVERDUE_MS))).toMatchObject({

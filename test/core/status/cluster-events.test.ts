@@ -367,7 +367,7 @@ it('every member gives a cluster-wide event the same ID', () => {
   expect(new Set(all).size).toBe(3)
 })
 
-it('a cluster-wide problem is one shared event, even if members notice it at slightly different times', () => {
+it('a cluster-wide problem produces one event, even if members notice it at slightly different times', () => {
   const codes = ['datastore-lost', 'genesis.conflict', 'era.conflict', 'node.cloned.rack-3']
   const [one, two] = [new Watcher(), new Watcher()]
   two.change({ self: { ...two.status.self, id: 'other', name: 'rack-2' } })

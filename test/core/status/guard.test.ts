@@ -6,7 +6,7 @@ const planted = (): never => {
   throw new Error('planted')
 }
 
-test('an exception in one section of the status loses only that section, and members are still listed', async () => {
+test('an exception while building one section of the status omits only that section, and members are still listed', async () => {
   const world = await formed({ count: 3 })
   const leader = leaderOf(world)
   const whole = statusIn(world, leader)
@@ -37,7 +37,7 @@ test('a history entry that cannot be formatted is shown by its kind, without aff
   expect(entries).toEqual([...before, expect.objectContaining({ index: 99, text: 'lead' })])
 })
 
-test('without the daemon’s error handler, an exception in a problem check propagates to the caller', async () => {
+test('an exception during the status checks propagates to the caller if no error handler is installed', async () => {
   const world = await formed({ count: 3 })
   const leader = leaderOf(world)
   Object.defineProperty(leader.state.settings.cluster, 'operators', { get: planted })

@@ -35,8 +35,8 @@ function follow(world: TestWorld, hint: string): unknown {
 
 const NONE = { distribution: 'none' } as const
 
-describe('following a problem’s hint', () => {
-  test('admits a pending node, which reports no error while it waits', async () => {
+describe('following the fix that the status suggests', () => {
+  test('admits a node that awaits approval, and that node reports no error while it waits', async () => {
     const cluster = { ...NONE, admission: 'approve' } as const
     const world = await formed({ count: 4, expect: 3, off: (i) => i === 3, cluster })
     const [server, newcomer] = [world.actor(0), world.actor(3)]
@@ -51,7 +51,7 @@ describe('following a problem’s hint', () => {
     expect(found(world, server, 'node.pending')).toBeUndefined()
   })
 
-  test('provides a missing spare by approving an existing or new machine', async () => {
+  test('resolves the lack of an agent to promote to server, by approving an existing or new machine', async () => {
     const cluster = { ...NONE, promote: 'founders' } as const
     const world = await formed({ count: 4, expect: 3, off: (i) => i === 3, cluster })
     const lost = defined(followersOf(world)[0])
@@ -67,7 +67,7 @@ describe('following a problem’s hint', () => {
     world.until(() => hint() === undefined)
   })
 
-  test('lowers the secrets.exposed warning about a revoked server to a note', async () => {
+  test('downgrades the warning that a revoked server knows cluster secrets to a note', async () => {
     const world = await formed({ count: 4, cluster: NONE })
     const server = world.actors.find(
       (actor) => actor !== leaderOf(world) && planIn(actor).plan.voters.includes(actor.id),
@@ -83,7 +83,7 @@ describe('following a problem’s hint', () => {
     expect(found(world, leaderOf(world), 'secrets.exposed')?.severity).toBe('info')
   })
 
-  test('leads a removed machine to `muster token pin` and `muster reset`', async () => {
+  test('on a removed machine means running `muster token pin` and `muster reset`', async () => {
     const world = await formed({ count: 4, expect: 3, cluster: NONE })
     const agent = defined(world.actors.find(({ id }) => !planIn(world.actor(0)).plan.voters.includes(id)))
     follow(world, 'first `muster token rotate`')
@@ -110,7 +110,7 @@ describe('following a problem’s hint', () => {
     for (const actor of world.actors) expect(statusIn(world, actor).problems).toEqual([])
   })
 
-  test('resolves a bootstrap that orphaned datastore data blocked', async () => {
+  test('lets bootstrap proceed after leftover datastore data had blocked it', async () => {
     let data = { ...NO_DATASTORE, dataPresent: true, dataEpoch: 1 }
     const world = await createWorld({
       count: 3,

@@ -24,19 +24,22 @@ const problem = (world: TestWorld, actor: Actor, code: string) => {
 }
 const waits = (world: TestWorld, actor: Actor): string => statusIn(world, actor).waitingFor.join('; ')
 
-describe('the status field waitingFor', () => {
+describe('the status field that says what a node is waiting for', () => {
   test.each([
     [1, 3, '2 more machines: 1 of 3 are here'],
     [2, 3, '1 more machine: 2 of 3 are here'],
     [3, 5, '2 more machines: 3 of 5 are here'],
     [4, 5, 'late machines: 4 of 5 are here, enough to form a cluster soon'],
-  ])('describes the missing machines when %i of %i are present', async (count, expected, text) => {
-    const world = await createWorld({ count, expect: expected })
-    world.pass(1_500)
-    expect(waits(world, world.actor(0))).toContain(text)
-  })
+  ])(
+    'says that bootstrap waits for more machines with %i of %i expected machines present',
+    async (count, expected, text) => {
+      const world = await createWorld({ count, expect: expected })
+      world.pass(1_500)
+      expect(waits(world, world.actor(0))).toContain(text)
+    },
+  )
 
-  test('includes a start time that stays constant', async () => {
+  test('includes the time at which the wait began, which does not change during the wait', async () => {
     const world = await createWorld({ count: 1, expect: 3 })
     world.pass(2_000)
     const before = waits(world, world.actor(0))
@@ -152,7 +155,7 @@ describe('the problem list in the status', () => {
     expect(hint).toContain('allow TCP in both directions')
   })
 
-  test('reports a visible cluster that does not send its genesis, until it does', async () => {
+  test('reports a discovered cluster that does not answer requests for its genesis, until it answers', async () => {
     const world = await createWorld({ count: 3, expect: 2, off: (i) => i === 2 })
     world.until(() => world.actor(0).state.genesisId !== null)
     const late = world.actor(2)
@@ -168,7 +171,7 @@ describe('the problem list in the status', () => {
     expect(codes(world, late)).not.toContain('genesis.not-given')
   })
 
-  test('reports that the cluster of a pinned token cannot be found', async () => {
+  test('reports that the cluster to which the network token is restricted cannot be found', async () => {
     const pin = digest('ab'.repeat(32))
     const world = await createWorld({ count: 1, expect: 1, settings: () => ({ pin }) })
     world.pass(DISCOVERY_MS + 2_000)
@@ -211,7 +214,7 @@ describe('the problem list in the status', () => {
     for (const actor of world.actors.slice(1)) expect(codes(world, actor)).not.toContain('config.differs')
   })
 
-  test('includes problems that the host reports', async () => {
+  test('includes a problem of the local machine, such as missing WireGuard support', async () => {
     const world = await formed({ count: 3 })
     const actor = world.actor(0)
     const named = { code: 'mesh.no-wireguard', severity: 'error', message: 'm', hint: 'h' } as const
