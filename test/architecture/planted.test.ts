@@ -15,7 +15,7 @@ const errorsOf = (
   text: string,
 ): RuleViolation[] => rule(parseSource(path, `/** Planted. */\n${text}\n`))
 
-it('the cycle check follows type imports and dynamic imports', () => {
+it('the architecture check finds import cycles that go through type imports or dynamic imports', () => {
   const sources = [
     parseSource('a.ts', "import type { B } from './b.ts'"),
     parseSource('b.ts', "import('./a.ts')"),
@@ -81,7 +81,7 @@ describe('the architecture check of imports', () => {
     expect(violations[0]?.message).toContain(message)
   })
 
-  it('accepts allowed imports', () => {
+  it('reports nothing for files that import only from the directories that they may depend on', () => {
     const core = "import * as z from 'zod'\nimport { sha256 } from '@noble/hashes/sha2.js'\nimport './ids.ts'"
     expect(errorsOf(importErrors, 'src/core/planted.ts', core)).toEqual([])
     expect(errorsOf(importErrors, 'src/host/net/planted.ts', "import '../../core/ids.ts'")).toEqual([])
@@ -197,7 +197,7 @@ describe('the code style check reports', () => {
   })
 })
 
-describe('the check for broken references', () => {
+describe('the check for broken references in comments and docs', () => {
   const known = {
     files: ['src/core/plan/os.ts', 'docs/protocol.md'],
     headings: new Set(['docs/protocol.md#words']),

@@ -131,7 +131,7 @@ describe('npm run check', () => {
     expect(output.get(UNUSED)).toContain(UNUSED_PACKAGE)
   })
 
-  it('the linter and the compiler see the whole tree', async () => {
+  it('runs the linter and the compiler on more than 200 files, so that neither silently skips the repository', async () => {
     const checked = /Checked (\d+) files/.exec(output.get(LINT) ?? '')?.[1]
     expect(Number(checked)).toBeGreaterThan(200)
     const { stdout } = await run(join(BIN, 'tsc'), ['--noEmit', '--listFilesOnly'], { cwd: ROOT })

@@ -17,7 +17,7 @@ describe('the source tree', () => {
   const sources = readSources(ROOT, ['src', 'test', 'sim', 'lab', 'scripts'])
   const core = sources.filter(({ path }) => COMPONENTS.core?.files.test(path))
 
-  it('is parsed completely, with files in every component', () => {
+  it('is parsed by the architecture checks, which find files in every component', () => {
     for (const [name, { files }] of Object.entries(COMPONENTS))
       expect(
         sources.some(({ path }) => files.test(path)),
@@ -28,7 +28,7 @@ describe('the source tree', () => {
     expect(sources.flatMap(({ module }) => module.staticImports).length).toBeGreaterThan(800)
   })
 
-  it('has only allowed imports', () => {
+  it('has no import that crosses a forbidden boundary between components', () => {
     expect(sources.flatMap(importErrors)).toEqual([])
   })
 
@@ -44,7 +44,7 @@ describe('the source tree', () => {
     expect(sources.flatMap(featureErrors)).toEqual([])
   })
 
-  it('uses the program runner and the injected clock, apart from the listed exceptions', () => {
+  it('starts programs and timers only through muster’s own wrappers, except in explicitly exempted files', () => {
     expect(sources.flatMap(sharedToolErrors)).toEqual([])
     expect(unusedExceptions(sources)).toEqual([])
   })
@@ -53,7 +53,7 @@ describe('the source tree', () => {
     expect(core.flatMap(purityErrors)).toEqual([])
   })
 
-  it('follows the style rules', () => {
+  it('passes the code style check, which forbids skipped tests and suppressed type errors, among others', () => {
     expect(sources.flatMap(styleErrors)).toEqual([])
   })
 

@@ -77,7 +77,7 @@ itIfLong('three consecutive upgrades each keep the previous image in the passive
   expect((await on.reboot()).version).toBe('v2')
 })
 
-it('an upgrade falls back and reports the reason if the new image’s init exits', async () => {
+it('a machine falls back to its previous OS image, and reports why, if the new image’s init exits', async () => {
   await using on = await machine()
   await armed(on, panics)
   const { version, status } = await on.reboot()
@@ -90,7 +90,7 @@ it('an upgrade falls back and reports the reason if the new image’s init exits
   expect({ version: next.version, slot: next.status.booted.slot }).toEqual({ version: 'v2', slot: 'active' })
 })
 
-it('an upgrade falls back and reports the reason if GRUB cannot load the image', async () => {
+it('a machine falls back to its previous OS image, and reports why, if GRUB cannot load the new image', async () => {
   await using on = await machine()
   await armed(on, withoutKernel)
   const { version, status } = await on.reboot()
@@ -122,42 +122,51 @@ itIfLong('an OS rollback persists across reboots', async () => {
   }
 })
 
-itIfLong('damaged slots fall back to passive and then recovery, which can install an image', async () => {
-  await using on = await machine()
-  await on.order({ verb: 'spoil', slot: 'active', how: 'unreadable' })
-  const passive = await on.reboot()
-  expect(passive.status.booted.slot).toBe('passive')
-  await on.order({ verb: 'spoil', slot: 'passive', how: 'unreadable' })
-  const recovery = await on.reboot()
-  expect(recovery.status.booted.slot).toBe('recovery')
-  await armed(on, v2)
-  const { version, status } = await on.reboot()
-  expect({ version, slot: status.booted.slot }).toEqual({ version: 'v2', slot: 'active' })
-})
+itIfLong(
+  'a machine with a damaged active slot boots the passive slot, and if that is damaged too, a recovery system that can install an OS image',
+  async () => {
+    await using on = await machine()
+    await on.order({ verb: 'spoil', slot: 'active', how: 'unreadable' })
+    const passive = await on.reboot()
+    expect(passive.status.booted.slot).toBe('passive')
+    await on.order({ verb: 'spoil', slot: 'passive', how: 'unreadable' })
+    const recovery = await on.reboot()
+    expect(recovery.status.booted.slot).toBe('recovery')
+    await armed(on, v2)
+    const { version, status } = await on.reboot()
+    expect({ version, slot: status.booted.slot }).toEqual({ version: 'v2', slot: 'active' })
+  },
+)
 
 /** The slots whose kernels started since the machine was saved. */
 const started = (on: QemuMachine): string =>
   [...on.console.matchAll(/\] Command line: .*?\/cOS\/(\w+)\.img/g)].map(([, slot]) => slot).join(' ')
 
-itIfLong('a confirmed system that panics falls back to passive, and a missing root to recovery', async () => {
-  await using on = await machine()
-  await on.order({ verb: 'spoil', slot: 'active', how: 'panics' })
-  const { version, status } = await on.reboot()
-  expect({ version, active: status.slots[0]?.state }).toEqual({ version: 'v0', active: 'bad' })
-  const toPassive = 'active active active passive active passive'
-  expect(started(on)).toBe(toPassive)
-  await on.order({ verb: 'spoil', slot: 'passive', how: 'rootless' })
-  expect((await on.reboot()).status.booted.slot).toBe('recovery')
-  expect(started(on)).toBe(`${toPassive} active passive passive passive recovery active passive recovery`)
-})
+itIfLong(
+  'a machine boots the passive slot if its confirmed OS image panics, and the recovery system if the root file system is missing',
+  async () => {
+    await using on = await machine()
+    await on.order({ verb: 'spoil', slot: 'active', how: 'panics' })
+    const { version, status } = await on.reboot()
+    expect({ version, active: status.slots[0]?.state }).toEqual({ version: 'v0', active: 'bad' })
+    const toPassive = 'active active active passive active passive'
+    expect(started(on)).toBe(toPassive)
+    await on.order({ verb: 'spoil', slot: 'passive', how: 'rootless' })
+    expect((await on.reboot()).status.booted.slot).toBe('recovery')
+    expect(started(on)).toBe(`${toPassive} active passive passive passive recovery active passive recovery`)
+  },
+)
 
-itIfLong('three power cuts during the boot end in the active system', async () => {
-  await using on = await machine()
-  await on.cutPower()
-  for (let i = 0; i < 3; i++) await on.bootHalfway()
-  expect((await on.boot()).status.booted.slot).toBe('active')
-  expect(started(on)).toBe('active active active passive active')
-})
+itIfLong(
+  'a machine whose boot is interrupted by three consecutive power cuts still ends up running the OS image in its active slot',
+  async () => {
+    await using on = await machine()
+    await on.cutPower()
+    for (let i = 0; i < 3; i++) await on.bootHalfway()
+    expect((await on.boot()).status.booted.slot).toBe('active')
+    expect(started(on)).toBe('active active active passive active')
+  },
+)
 
 /** Steps of stage and arm from a machine that was never upgraded, in their order. */
 const STEPS = [
@@ -180,7 +189,7 @@ const STEPS = [
 const PASSIVE = [9, 12] as const
 const RISKIEST_STEP = 12
 
-describe('after a power cut in an upgrade', () => {
+describe('after a power cut during an OS upgrade,', () => {
   const chosen = STEPS.map((step, i) => ({ step, i })).filter(({ i }) => TEST_LONG || i === RISKIEST_STEP)
 
   it.each(chosen)(

@@ -98,19 +98,22 @@ describe('netplan and cloud-init in the built OS image', () => {
     return () => execa('umount', ['--lazy', root()])
   }, SLOW_MS)
 
-  it.each(VALIDATED_FILES)('report no error or only the expected error for %j', async (text, fault) => {
-    const file = join(directory, 'judged.yaml')
-    writeFileSync(file, HEAD + text)
-    const { review, machineErrors } = readDiskConfig(file, true, {})
-    const { faults, warnings } = await judge(review, root())
-    expect([...machineErrors, ...warnings]).toEqual([])
-    expect(faults.map(errorLine)).toEqual(fault === null ? [] : [expect.stringMatching(fault)])
-    expect(JSON.stringify(faults)).not.toContain('s3cret')
-  })
+  it.each(VALIDATED_FILES)(
+    'report no error, or only the error that the test expects, when they validate the files for %j',
+    async (text, fault) => {
+      const file = join(directory, 'judged.yaml')
+      writeFileSync(file, HEAD + text)
+      const { review, machineErrors } = readDiskConfig(file, true, {})
+      const { faults, warnings } = await judge(review, root())
+      expect([...machineErrors, ...warnings]).toEqual([])
+      expect(faults.map(errorLine)).toEqual(fault === null ? [] : [expect.stringMatching(fault)])
+      expect(JSON.stringify(faults)).not.toContain('s3cret')
+    },
+  )
 })
 
 it(
-  'a failed rebuild keeps the image, and a successful rebuild replaces it and reuses the key',
+  'a failed second `image build` keeps the existing OS image, and a successful one replaces it and reuses the operator key',
   async () => {
     const [text, key] = [cloudConfig, join(directory, 'lab.pem')].map((path) => readFileSync(path, 'utf8'))
     const { ino } = statSync(built.file)

@@ -43,7 +43,7 @@ describe('a machine whose network interfaces are listed in the cloud-config', ()
     )
   })
 
-  it('has its static address, bond and VLAN, and nothing of another machine’s', async () => {
+  it('configures its own static address, bond and VLAN, but not those listed for another machine', async () => {
     const addresses = await site.ssh('ip -brief address')
     expect(addresses).toMatch(/^lan0 +UP +192\.0\.2\.3\/24/m)
     expect(addresses).toMatch(/^till1@bond1 +UP +198\.51\.100\.1\/24/m)
@@ -98,7 +98,7 @@ describe('a machine whose network interfaces are listed in the cloud-config', ()
     await site.waitFor('ip -brief address show wlan0 | grep "UP .*172.16.0.1/24"')
   })
 
-  it('has the token in no other file, and in no log', async () => {
+  it('stores the network token in no file other than the cloud-config, and in no log', async () => {
     const everywhere = '/etc /run /var/lib/cloud /var/log /tmp /oem /usr/local/muster'
     const found = `grep -rlsF -D skip --exclude-dir=initramfs ${site.token} ${everywhere}`
     expect(await site.ssh(`${found}; journalctl | grep -cF ${site.token}; true`)).toBe(

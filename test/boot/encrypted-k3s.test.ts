@@ -47,7 +47,7 @@ function runScenario(program: string, archives: string): void {
   }, SLOW_MS)
   afterAll(() => site[Symbol.asyncDispose]())
 
-  step('an app from the configured manifests writes to its volume', async () => {
+  step('on an encrypted disk, an app from the configured manifests can write to its volume', async () => {
     await a.powerOn()
     await a.shows('login:')
     await a.eventually(`[ -s ${BOOKS} ]`, POLL_MS)
@@ -55,12 +55,15 @@ function runScenario(program: string, archives: string): void {
     expect(sold).toMatch(/^[\da-f-]{36}$/)
   })
 
-  step('the kubelet unmounts the volumes of the provisioner’s helper pod', async () => {
-    await a.eventually('[ $(ls /var/lib/kubelet/pods | wc -l) = 2 ]', POLL_MS)
-    expect(await a.run('grep -c kube-api-access /proc/1/mountinfo')).toBe('2')
-  })
+  step(
+    'on an encrypted disk, the kubelet unmounts the volumes of the local-path provisioner’s helper pod',
+    async () => {
+      await a.eventually('[ $(ls /var/lib/kubelet/pods | wc -l) = 2 ]', POLL_MS)
+      expect(await a.run('grep -c kube-api-access /proc/1/mountinfo')).toBe('2')
+    },
+  )
 
-  step('the raw disk exposes no Kubernetes key, Secret or volume data', async () => {
+  step('the raw bytes of an encrypted disk expose no Kubernetes key, Secret or volume data', async () => {
     const keys = await a.run(
       `cd /var/lib/rancher/k3s/server; grep -rq ${PASSWORD} db && sed -sn 2p tls/server-ca.key tls/client-admin.key &&
       sed -n 's/.*client-key-data: //p' /etc/rancher/k3s/k3s.yaml && cat token /etc/rancher/node/password && sync`,

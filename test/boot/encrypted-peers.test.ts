@@ -54,25 +54,28 @@ beforeAll(async () => {
 }, SLOW_MS)
 afterAll(() => site[Symbol.asyncDispose]())
 
-step('machines survive power cuts while their disks are being encrypted or bound', async () => {
-  const moments = new Map([
-    [a, '[ -e /dev/mapper/muster-data ]'],
-    [b, '[ ! -e /oem/encrypted/new ]'],
-  ])
-  await all(async (box) => {
-    await box.powerOn()
-    await box.shows('disk: erasing and encrypting')
-    if (moments.has(box)) await box.until(moments.get(box) ?? '').then(() => box.powerOn())
-    await box.shows('login:')
-  })
-  await a.until(`${HEADER} | grep -aq '"9":'`)
-  await a.powerOn()
-  await a.shows('login:')
-  await all((box) => boundTo(2, box))
-  await ready('a', 'b', 'c')
-})
+step(
+  'machines still form a cluster after power cuts while their disks are being encrypted or bound to unlock servers',
+  async () => {
+    const moments = new Map([
+      [a, '[ -e /dev/mapper/muster-data ]'],
+      [b, '[ ! -e /oem/encrypted/new ]'],
+    ])
+    await all(async (box) => {
+      await box.powerOn()
+      await box.shows('disk: erasing and encrypting')
+      if (moments.has(box)) await box.until(moments.get(box) ?? '').then(() => box.powerOn())
+      await box.shows('login:')
+    })
+    await a.until(`${HEADER} | grep -aq '"9":'`)
+    await a.powerOn()
+    await a.shows('login:')
+    await all((box) => boundTo(2, box))
+    await ready('a', 'b', 'c')
+  },
+)
 
-step('the data partition fills the disk, and no unit has failed', async () => {
+step('the encrypted data partition grows to fill the disk, and no systemd unit has failed', async () => {
   expect(await c.run('dmesg | grep -i "secure boot"')).toContain('enabled')
   expect(await a.run('systemctl --failed --no-legend; cat /run/muster-cloud-config/faults')).toBe('')
   expect(Number(await a.run('df --output=size -m /var/lib/rancher | tail -n 1'))).toBeGreaterThan(6_000)
@@ -94,25 +97,35 @@ step('no secret is readable on the raw encrypted disks', async () => {
   for (const box of [a, b, c]) expect(await box.qemu.readableOf([harmless, ...secrets])).toEqual([harmless])
 })
 
-step('all three disks unlock after a power cut, with new IP addresses', async () => {
-  await site.renumber()
-  await all((box) => box.powerOn().then(() => box.shows('disk: unlocked')))
-  await all((box) => box.until('[ ! -e /run/muster-disk/shut ]'))
-  await all(async (box) => expect(await box.run(`cat ${VOLUME}`)).toBe(SECRETS.volume))
-  expect(await a.run(`journalctl --directory=/var/log/journal --grep=${SECRETS.log}`)).toContain(SECRETS.log)
-})
-
-step('a lone machine stays locked, names its unlock servers, and counts no failed boot', async () => {
-  await cutAll()
-  await a.powerOn()
-  await a.shows('The disk of a is locked. It waits for')
-  await a.shows(site.addressOf('a'))
-  expect(await a.run('cat /run/initramfs/cos-state/boot_assessment')).not.toContain('muster_active')
-  expect(await site.ssh('root', 'a', 'id', `${newRecoveryKey()}\n`)).toMatch(/^(?!.*uid=).*this disk needs/s)
-})
+step(
+  'three machines unlock each other’s encrypted disks after a power cut, even with new IP addresses',
+  async () => {
+    await site.renumber()
+    await all((box) => box.powerOn().then(() => box.shows('disk: unlocked')))
+    await all((box) => box.until('[ ! -e /run/muster-disk/shut ]'))
+    await all(async (box) => expect(await box.run(`cat ${VOLUME}`)).toBe(SECRETS.volume))
+    expect(await a.run(`journalctl --directory=/var/log/journal --grep=${SECRETS.log}`)).toContain(
+      SECRETS.log,
+    )
+  },
+)
 
 step(
-  'two machines unlock each other without the third, and the last unlock server cannot be removed',
+  'an encrypted machine that boots while its unlock servers are off stays locked, names them on its console, and does not count the boot as failed',
+  async () => {
+    await cutAll()
+    await a.powerOn()
+    await a.shows('The disk of a is locked. It waits for')
+    await a.shows(site.addressOf('a'))
+    expect(await a.run('cat /run/initramfs/cos-state/boot_assessment')).not.toContain('muster_active')
+    expect(await site.ssh('root', 'a', 'id', `${newRecoveryKey()}\n`)).toMatch(
+      /^(?!.*uid=).*this disk needs/s,
+    )
+  },
+)
+
+step(
+  'two of three machines unlock each other’s encrypted disks while the third is off, and the last unlock server cannot be removed',
   async () => {
     await b.powerOn()
     await ready('a', 'b')
@@ -123,7 +136,7 @@ step(
 )
 
 step(
-  'a revoked machine stays locked on its own LAN, until the recovery key is typed at its console',
+  'the encrypted disk of a revoked machine stays locked even on the cluster’s LAN, until the recovery key is typed at its console',
   async () => {
     await site.person.order('node', 'revoke', 'c', '--yes')
     for (const box of [a, b]) await boundTo(1, box)
@@ -139,18 +152,23 @@ step(
   },
 )
 
-step('the status reports a locked-out machine, and the recovery key unlocks it over SSH', async () => {
-  await b.qemu.cutPower()
-  await site.person.until('a warning', ({ problems }) =>
-    problems.some(({ code }) => code === 'disk.locked-out.a'),
-  )
-  await a.powerOn()
-  await a.shows('It waits for b.')
-  expect(await site.ssh('root', 'a', '', `${site.read('recovery-key')}\n`)).toContain('the disk is unlocked')
-})
+step(
+  'the status reports a machine that cannot unlock its encrypted disk, and the recovery key unlocks that disk over SSH',
+  async () => {
+    await b.qemu.cutPower()
+    await site.person.until('a warning', ({ problems }) =>
+      problems.some(({ code }) => code === 'disk.locked-out.a'),
+    )
+    await a.powerOn()
+    await a.shows('It waits for b.')
+    expect(await site.ssh('root', 'a', '', `${site.read('recovery-key')}\n`)).toContain(
+      'the disk is unlocked',
+    )
+  },
+)
 
 step(
-  'a machine that is installed later binds its disk automatically, and again after a factory reset',
+  'a machine that is installed later binds its encrypted disk to unlock servers automatically, and again after a factory reset',
   async () => {
     c = await site.install('c', 'shop', { time })
     const joins = async (): Promise<string> => {

@@ -26,14 +26,17 @@ beforeAll(async () => {
 }, SLOW_MS)
 afterAll(() => site[Symbol.asyncDispose]())
 
-step('the status reports the disk as unprotected until the Tang server responds', async () => {
-  await site.person.meet([site.addressOf('a')])
-  await site.untilDiskProblems('a', ['disk.unprotected.a'])
-  endTang = site.startTang()
-  await site.untilDiskProblems('a', [])
-  expect(await a.run(`echo sold >${VOLUME}; sync; muster disk check`)).toContain(`${TANG} unlocks it`)
-  await a.run('test -e /etc/ssl/certs/cloud-init-ca-cert-1.pem')
-})
+step(
+  'the status reports an encrypted disk as unprotected until the configured Tang server has responded',
+  async () => {
+    await site.person.meet([site.addressOf('a')])
+    await site.untilDiskProblems('a', ['disk.unprotected.a'])
+    endTang = site.startTang()
+    await site.untilDiskProblems('a', [])
+    expect(await a.run(`echo sold >${VOLUME}; sync; muster disk check`)).toContain(`${TANG} unlocks it`)
+    await a.run('test -e /etc/ssl/certs/cloud-init-ca-cert-1.pem')
+  },
+)
 
 step(
   'an encrypted machine boots after a shutdown, even if netplan rejects its new network configuration',

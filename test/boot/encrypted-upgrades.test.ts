@@ -34,26 +34,32 @@ beforeAll(async () => {
 }, SLOW_MS)
 afterAll(() => site[Symbol.asyncDispose]())
 
-step('an image with a private file is rejected, even if it does not configure encryption', async () => {
-  const system = site.path('private.img')
-  await site.person.muster('image', 'extract', site.path('shop.img'), system)
-  appendFileSync(system, trailerOf({ write_files: [PRIVATE] }))
-  await site.person.order('upgrade', system, '--accept-downtime', '--yes')
-  await site.person.until('the refusal', (status) => JSON.stringify(status).includes('is private'))
-  await site.person.order('rollout', 'abort', '--yes')
-  await a.run('sync')
-  expect(await a.qemu.readableOf([PRIVATE.content])).toEqual([])
-})
+step(
+  'an encrypted machine rejects an OS upgrade whose cloud-config writes a file that is not world-readable, even if the new image does not configure encryption',
+  async () => {
+    const system = site.path('private.img')
+    await site.person.muster('image', 'extract', site.path('shop.img'), system)
+    appendFileSync(system, trailerOf({ write_files: [PRIVATE] }))
+    await site.person.order('upgrade', system, '--accept-downtime', '--yes')
+    await site.person.until('the refusal', (status) => JSON.stringify(status).includes('is private'))
+    await site.person.order('rollout', 'abort', '--yes')
+    await a.run('sync')
+    expect(await a.qemu.readableOf([PRIVATE.content])).toEqual([])
+  },
+)
 
-step('an upgrade does not reboot the machine while the Tang server is down', async () => {
-  await endTang()
-  await site.untilDiskProblems('a', ['disk.locked-out.a'])
-  expect(await upgrade('--with-config')).toMatchObject({
-    state: 'halted',
-    reason: expect.stringContaining('no unlock server could unlock'),
-  })
-  endTang = site.startTang()
-})
+step(
+  'an OS upgrade does not reboot an encrypted machine while the Tang server that unlocks it is down',
+  async () => {
+    await endTang()
+    await site.untilDiskProblems('a', ['disk.locked-out.a'])
+    expect(await upgrade('--with-config')).toMatchObject({
+      state: 'halted',
+      reason: expect.stringContaining('no unlock server could unlock'),
+    })
+    endTang = site.startTang()
+  },
+)
 
 step('a new image that reaches no unlock server falls back to the previous image', async () => {
   await site.person.order('rollout', 'resume', '--yes')

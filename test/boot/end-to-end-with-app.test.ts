@@ -85,7 +85,7 @@ function runScenario(program: string, archives: string): void {
   const typeSlowly = (line: string): Promise<string> =>
     until(line, () => laptop.type(`${time.inside([]).map(shellWord).join(' ')} ${line}`), LONG_WAIT)
 
-  step('the image is built, with k3s and the app', async () => {
+  step('`image build` produces an OS image that contains k3s and an app', async () => {
     const shown = await laptop.type(filled(SCENARIO.newToken.text, { '--expect 3': '--expect 1' }))
     const sshKey = await laptop.shell(
       'ssh-keygen -q -t ed25519 -N "" -f ~/.ssh/id_ed25519 && cat ~/.ssh/*.pub',
@@ -97,7 +97,7 @@ function runScenario(program: string, archives: string): void {
     laptop.pluggedInto = lan.pid
   })
 
-  step('the machine installs itself from the laptop', async () => {
+  step('a blank machine installs the OS image that the operator’s laptop serves', async () => {
     const blank = join(directory, 'blank.img')
     await execa('truncate', ['-s', '32G', blank])
     await using serving = laptop.begin(SCENARIO.serve.text)

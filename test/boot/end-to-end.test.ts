@@ -84,7 +84,7 @@ async function build(line: string): Promise<string> {
   return shown
 }
 
-step('the build creates an image and a key that the user owns', async () => {
+step('`image build` creates an OS image and an operator key that belong to the invoking user', async () => {
   const shown = await laptop.type(filled(SCENARIO.newToken.text, { '--expect 3': '--expect 1' }))
   const sshKey = await laptop.shell('ssh-keygen -q -t ed25519 -N "" -f ~/.ssh/id_ed25519 && cat ~/.ssh/*.pub')
   await laptop.shell('umask 077 && cat >machines.yaml', shopFile(/muster1\w+/.exec(shown)?.[0] ?? '', sshKey))
@@ -116,13 +116,16 @@ step('after a network installation, the laptop’s CLI reaches the cluster witho
   expect(await laptop.shell(`find . ! -user ${USER}`)).toBe('')
 })
 
-step('the machine accepts an SSH login, and Secure Boot is on', async () => {
-  const login = `${SSH} 'id -un && cat /sys/kernel/security/lockdown && sudo dmesg | grep -i "secure boot"'`
-  const shown = await until('a login', () => laptop.type(login), LONG_WAIT)
-  expect(shown).toMatch(new RegExp(`^${USER}$[\\s\\S]*Secure boot enabled`, 'm'))
-  expect(machine.console).not.toMatch(/FAILED|ordering cycle/)
-  await machine.screenshot(join(RECORDS, 'installed.png'))
-})
+step(
+  'a machine that was installed over the network accepts an SSH login, and has Secure Boot enabled',
+  async () => {
+    const login = `${SSH} 'id -un && cat /sys/kernel/security/lockdown && sudo dmesg | grep -i "secure boot"'`
+    const shown = await until('a login', () => laptop.type(login), LONG_WAIT)
+    expect(shown).toMatch(new RegExp(`^${USER}$[\\s\\S]*Secure boot enabled`, 'm'))
+    expect(machine.console).not.toMatch(/FAILED|ordering cycle/)
+    await machine.screenshot(join(RECORDS, 'installed.png'))
+  },
+)
 
 step('a rebuilt image upgrades the machine, which keeps its name, keys and files', async () => {
   const [before] = (await status()).nodes

@@ -90,7 +90,7 @@ function ownLayer(version: string): Buffer {
 }
 
 it(
-  'machines with the same disk form one cluster, and upgrade themselves one after another',
+  'machines that boot copies of one disk image form one cluster, and upgrade their OS one after another',
   async () => {
     onTestFailed(() => void process.stderr.write(rack.screens))
     await rack.powerOn()

@@ -225,7 +225,7 @@ it('the network installer prompts for each machine, and only the confirmed disk 
   expect(laptop.text.split('\n').filter((row) => row.split('52:54:').length > 2)).toEqual([])
 })
 
-it('with --dhcp, blank and --wipe machines are installed, and another boots its existing system', async () => {
+it('`image serve --dhcp` installs blank machines and those named with --wipe, and lets any other machine boot its existing OS', async () => {
   await using lan = await InstallLan.of(directory, 3)
   lan.endDhcp()
   await using laptop = await lan.serve(

@@ -117,7 +117,7 @@ it('the recovery system repairs a lost superblock, and the system restarts with 
   expect(await login.run(`systemctl start muster; ${COUNTS}`)).toBe('')
 })
 
-it('a hanging boot times out into recovery, which keeps the machine’s identity', async () => {
+it('a machine whose boot hangs starts the recovery system after a timeout, and keeps its identity there', async () => {
   const shown = watchConsole()
   // Simulate two hung boots, of which the recovery system requested the last.
   const counts = '# GRUB Environment Block\\nmuster_active=2\\nmuster_stood_in=recovery\\n'

@@ -91,7 +91,7 @@ it('a Secure Boot machine installs from a USB stick that also boots on BIOS', as
   await expectInstalled(older, IS_UP)
 })
 
-it('the firmware rejects an unsigned GRUB, and the laptop reports it', async () => {
+it('Secure Boot firmware rejects the GRUB from `image serve --unsigned`, and the command reports that GRUB is not signed', async () => {
   await using lan = await InstallLan.of(directory, 1)
   await using laptop = await lan.serve(image, '--unsigned')
   expect(laptop.text).toContain('machines need Secure Boot off')

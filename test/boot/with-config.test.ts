@@ -118,7 +118,7 @@ describe('with `upgrade --with-config`, a server and an agent', { timeout: SLOW_
     return await start(pair, 'next')
   }, SLOW_MS)
 
-  it('receive only the delta of a rebuild, and the command lists the changes', async () => {
+  it('receive only the changed parts of a rebuilt OS image, and the command lists the cloud-config changes', async () => {
     await rack.ready()
     const { stdout, stderr } = await operator.run([
       '--cluster',
@@ -136,7 +136,7 @@ describe('with `upgrade --with-config`, a server and an agent', { timeout: SLOW_
     expect(Number(/sent (\d+) MiB of changes .*\(100 %\)/.exec(stderr)?.[1])).toBeLessThan(50)
   })
 
-  it('fall back from a network configuration that disconnects them', async () => {
+  it('fall back to the previous OS image if the new network configuration disconnects them', async () => {
     const rollout = await operator.rollOut('upgrade', disk('offline'), ...UPGRADE, '--health-deadline', '5m')
     expect(rollout).toMatchObject({
       state: 'halted',

@@ -16,7 +16,7 @@ it('`muster adopt` sends the request to the daemon and prints the result', async
   expect(lab().daemon.commands).toEqual(['adopt', 'adopt'])
 })
 
-it('`muster adopt` exits with 1 if there is nothing to adopt', async () => {
+it('`muster adopt` exits with 1 if the state on the disk already belongs to this machine', async () => {
   await lab().start()
   lab().daemon.answer = {
     ok: false,

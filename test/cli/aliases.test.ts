@@ -19,7 +19,7 @@ describe.each([
     `--cluster shop ${former} --help`,
     `--cluster=shop ${former} --help`,
     `${former.replace(/ |$/, ' --cluster shop$&')} --help`,
-  ])(`resolves to ${current} in: %s`, async (line) => {
+  ])(`prints the help of its replacement \`${current}\` for the arguments "%s"`, async (line) => {
     expect(await run(line.split(' '))).toEqual({
       code: 0,
       stdout: expect.stringContaining(`Usage: muster ${current} [options]`),
@@ -27,7 +27,7 @@ describe.each([
     })
   })
 
-  it('is listed in the help', async () => {
+  it('is listed in `muster help` next to the command that replaces it', async () => {
     expect((await run(['help'])).stdout).toMatch(new RegExp(`^  ${former} +muster ${current}$`, 'm'))
   })
 })

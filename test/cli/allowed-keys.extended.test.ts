@@ -34,7 +34,7 @@ describe('a read-only key', () => {
       expect([words, (await type(['--cluster', 'guest', ...words])).code]).toEqual([words, 0])
   })
 
-  it('gets the keys and the settings in their redacted form', async () => {
+  it('can list the authorized keys and print the redacted cluster settings', async () => {
     const { type } = await withOperators()
     expect((await type(['--cluster', 'guest', 'operator', 'list'])).stdout).toMatch(/boss +read-write/)
     expect((await type(['--cluster', 'guest', 'config', 'print', '--plan'])).stdout).toBe('muster: {}\n')
@@ -79,7 +79,7 @@ describe('a remote operator', () => {
     expect((await type(['--cluster', 'guest', 'status'])).stderr).toMatch(/was removed/)
   })
 
-  it('gets an error before the prompt if --why is too long or the signing key is invalid', async () => {
+  it('gets an error before the confirmation prompt if the reason in --why is too long or the signing key is invalid', async () => {
     const { type, member, guest } = await withOperators()
     await lab().start()
     lab().daemon.planSettings = member.daemon.planSettings

@@ -68,12 +68,15 @@ describe('a misplaced or missing CLI option', () => {
       '--socket=/run/x must come after the command name',
       '`muster node list --socket <path>`',
     ],
-  ])('in %j exits with 2 and shows the correct order', async (argv, message, hint) => {
-    const { code, stderr } = await run(argv)
-    expect(code).toBe(2)
-    expect(stderr).toContain(message)
-    expect(stderr).toContain(hint)
-  })
+  ])(
+    'in the arguments %j makes muster exit with 2 and show the correct argument order',
+    async (argv, message, hint) => {
+      const { code, stderr } = await run(argv)
+      expect(code).toBe(2)
+      expect(stderr).toContain(message)
+      expect(stderr).toContain(hint)
+    },
+  )
 
   it('in `muster run` gets a hint to put -- before the command', async () => {
     const { code, stderr } = await run(['act', 'run', '--all', 'sh', '-c', 'true'])
@@ -91,7 +94,7 @@ describe('a misplaced or missing CLI option', () => {
   })
 })
 
-describe('the help text', () => {
+describe('the CLI’s help text', () => {
   it('exists for every command, lists the exit codes, and exits with 0', async () => {
     const commands = [
       'up',
@@ -136,7 +139,7 @@ describe('the help text', () => {
     expect(stdout.match(/^.*commands:$/gim)).toEqual(Object.values(HELP_GROUPS))
   })
 
-  it('lists a subcommand that a feature adds to a base command', async () => {
+  it('includes the subcommands that feature modules add to built-in commands', async () => {
     expect((await run(['node', '--help'])).stdout).toMatch(/^ {2}list .*^ {2}reset /ms)
   })
 

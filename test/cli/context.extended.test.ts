@@ -44,7 +44,7 @@ const contextOf = (key: string, addresses: readonly string[], members: readonly 
 }
 
 describe('the CLI with a remote cluster', () => {
-  it('saves a private context, and then shows the same status as locally', async () => {
+  it('saves a context in a file that only the user can read, and then shows the same status as on a member', async () => {
     const { type, added, member, contexts } = await met()
     expect(added.stdout).toContain(member.id)
     expect(added.stdout).toContain('Network shop-12')
@@ -177,7 +177,7 @@ describe('the CLI with a remote cluster', () => {
     expect([ran.code, ran.stderr]).toEqual([3, expect.stringMatching(/the connection broke/)])
   })
 
-  it('adds a context only if the server matches --member', async () => {
+  it('adds a context only if the responding server has the ID given with --member', async () => {
     const { type, key, member } = await met()
     const add = (id: string) =>
       type(['context', 'add', 'pinned', member.address, '--key', key.file, '--member', id])
@@ -263,7 +263,7 @@ describe('the shared address of a remote cluster', () => {
   })
 })
 
-describe('the selected cluster', () => {
+describe('the remote cluster that the CLI uses by default', () => {
   it('is set and cleared by `context use`, and overridden by --socket', async () => {
     const { type } = await met()
     await lab().start()
@@ -312,7 +312,7 @@ describe('the selected cluster', () => {
   })
 })
 
-describe('contexts.yaml', () => {
+describe('the CLI’s contexts.yaml', () => {
   it('may have a BOM and CRLF line endings, and keeps its comments when updated', async () => {
     const { type, contexts } = await met()
     const text = `# mine\n${readFileSync(contexts, 'utf8')}`.replaceAll('\n', '\r\n')
@@ -339,13 +339,16 @@ describe('contexts.yaml', () => {
       'contexts:\n  shop: {addresses: [a], key: b}\n  shop: {addresses: [c], key: b}',
       /line 3: contexts\.shop: appears twice/,
     ],
-  ])('errors name the file and the location: %s', async (text, message) => {
-    const { type, contexts } = laptop(lab().directory)
-    writeFileSync(contexts, text, { mode: 0o600 })
-    const ran = await type(['--cluster', 'shop', 'status'])
-    expect([ran.code, ran.stderr]).toEqual([2, expect.stringMatching(message)])
-    expect(ran.stderr).toContain(contexts)
-  })
+  ])(
+    'makes the CLI exit with 2, naming the file and the mistake, if it has the invalid content %s',
+    async (text, message) => {
+      const { type, contexts } = laptop(lab().directory)
+      writeFileSync(contexts, text, { mode: 0o600 })
+      const ran = await type(['--cluster', 'shop', 'status'])
+      expect([ran.code, ran.stderr]).toEqual([2, expect.stringMatching(message)])
+      expect(ran.stderr).toContain(contexts)
+    },
+  )
 
   it('stays usable if one context is invalid, and keeps that context’s lines', async () => {
     const { type, contexts } = await met()

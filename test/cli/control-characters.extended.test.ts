@@ -63,7 +63,7 @@ describe('untrusted text from peers', () => {
     ['\ud800x', '\ufffdx'],
     ['größer 名前 🙂', 'größer 名前 🙂'],
     [`token muster1${'z'.repeat(60)}.`, 'token [secret].'],
-  ])('%j is sanitised to %j', (text, expected) => {
+  ])('such as %j is printed on the terminal as %j', (text, expected) => {
     expect(plain(text)).toBe(expected)
   })
 

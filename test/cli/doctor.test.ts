@@ -142,7 +142,7 @@ describe('muster doctor', () => {
     expect(stdout).not.toContain('ports')
   })
 
-  it('does not call the path to an unreachable machine ok', async () => {
+  it('shows the connection to an unreachable machine as "unreachable" instead of as a passed check', async () => {
     await lab().start()
     const status = readyStatus()
     lab().daemon.current = { ...status, nodes: status.nodes.map((node) => ({ ...node, alive: false })) }

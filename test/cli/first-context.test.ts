@@ -34,7 +34,7 @@ async function adviceAfter(...members: readonly ConnectedMember[]): Promise<stri
 
 const site = () => readContexts(contexts).all.get('shop-12')
 
-it('`image serve` adds the machines that it installed to the context, but no other machine with the token', async () => {
+it('`image serve` makes the CLI context trust the machines that it installed, but not other machines that have the network token', async () => {
   await changeContexts(contexts, () => ({
     sites: new Map([['shop-12', { addresses: ['192.0.2.10:7948'], key }]]),
   }))
@@ -52,7 +52,7 @@ it('`image serve` prints a complete `context add` command for machines that it d
   expect(site()).toBeUndefined()
 })
 
-it('`image serve` does not change a context that trusts other machines', async () => {
+it('`image serve` does not overwrite an existing CLI context that belongs to other machines, and suggests `context add`', async () => {
   await adviceAfter(member(1))
   const before = site()
   expect(await adviceAfter(member(2))).toMatch(
@@ -74,7 +74,7 @@ it('`image serve` reports an invalid contexts.yaml and continues', async () => {
   expect(await adviceAfter(member(1))).toMatch(/could not be added.*contexts\.yaml[\s\S]*muster context add/)
 })
 
-it('`image serve` warns that the image allows no remote access once the first member appears', async () => {
+it('when the first machine has joined, `image serve` warns if the OS image allows no remote access', async () => {
   cluster = { ...cluster, port: 0 }
   expect(await adviceAfter()).toBe('')
   expect(await adviceAfter(member(1))).toContain('lacks `remote` or `operators`')

@@ -135,14 +135,16 @@ describe('the cloud-config for an image build', () => {
   })
 })
 
-describe('`image make` warns early about an inaccessible image', () => {
+describe('`image make` warns that nobody could access the installed machines', () => {
   const warning = async (more: string): Promise<string | undefined> => {
     const { stderr } = await run(['image', 'make', join(directory, 'os.tar'), saved(`${MUSTER}${more}`)])
     expect(stderr).toContain('os.tar does not exist')
     return /^warning: .*nobody can get into.*/m.exec(stderr)?.[0]
   }
 
-  it('unless it has remote access for an operator, or a login account', { tags: ['root'] }, async () => {
+  it('unless the cloud-config enables remote access for an operator key or has a login account', {
+    tags: ['root'],
+  }, async () => {
     const operators = `  operators: [${makeOperatorKey(join(directory, 'me.pem')).operator}]\n`
     expect(await warning('')).toContain('muster operator new')
     expect(await warning(operators)).toContain('add `remote: {}`')

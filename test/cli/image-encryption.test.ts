@@ -37,7 +37,7 @@ describe('the disk recovery key in an image build', () => {
     return { publicHalf, key: shown(), output: stderr.text }
   }
 
-  it('must be retyped correctly, is not stored, and is not requested in the next build', async () => {
+  it('must be confirmed by typing it back, is not stored, and is not requested again in the next build', async () => {
     const mistype = (key: string) => `${key.startsWith('c') ? 'b' : 'c'}${key.slice(1)}`
     const { publicHalf, key, output } = await build([
       () => '',
@@ -71,7 +71,7 @@ describe('the disk recovery key in an image build', () => {
 })
 
 describe('the image setting disk_encryption', () => {
-  it('is required for copying S3 credentials into /oem', () => {
+  it('must be enabled before S3 credentials may be copied into the disk image’s /oem partition', () => {
     files.write('secrets/s3', 'keys')
     expect([...read(ON, bucket('./secrets/s3')).oemFiles]).toEqual([['secrets/s3', 'keys']])
     expect(() => read('disk_encryption: no', bucket('secrets/s3'))).toThrow('not copied into the disk image')
@@ -84,9 +84,12 @@ describe('the image setting disk_encryption', () => {
     ['', bucket('missing'), 'does not exist'],
     ['users: [{name: anna, passwd: open}]', '', 'password of anna in clear text'],
     ['chpasswd: {list: "root:open"}', '', 'password of root in clear text'],
-  ])('rejects %s%s with the error "%s"', (top, muster, words) => {
-    expect(() => read(`${ON}${top}`, muster)).toThrow(words)
-  })
+  ])(
+    'makes the image build reject the cloud-config entry `%s%s` with the error "%s"',
+    (top, muster, words) => {
+      expect(() => read(`${ON}${top}`, muster)).toThrow(words)
+    },
+  )
 
   it.each([
     ['disk_encryption: luks', 'neither true nor false'],
@@ -97,12 +100,15 @@ describe('the image setting disk_encryption', () => {
     ['disk_encryption: {tang: ["https://a"]}', 'needs no https'],
     ['disk_encryption:', 'is empty'],
     ['disk_encrytion: true', 'nothing reads this key'],
-  ])('fails instead of building an unencrypted disk for %s', async (top, words) => {
-    expect(await run(['image', 'build', saved(top)])).toMatchObject({
-      code: 2,
-      stderr: expect.stringContaining(words),
-    })
-  })
+  ])(
+    'makes the image build fail, instead of producing an unencrypted disk, if it is mistakenly written as `%s`',
+    async (top, words) => {
+      expect(await run(['image', 'build', saved(top)])).toMatchObject({
+        code: 2,
+        stderr: expect.stringContaining(words),
+      })
+    },
+  )
 
   it('is rejected for third-party OS images, and is required for --recovery-key', async () => {
     expect((await run(['image', 'make', 'os.tar', saved(ON)])).stderr).toContain(

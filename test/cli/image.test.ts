@@ -39,7 +39,7 @@ it.each([
     /replace token_file with the token itself/,
   ],
   [
-    'another file that exists only on this computer',
+    'a reference to a non-token file that exists only on this computer',
     () => {
       writeFileSync(join(directory, 'password'), 'secret', { mode: 0o600 })
       const registry = '{host: registry.example.org, username: shop, password_file: password}'
@@ -49,7 +49,7 @@ it.each([
     /into the operating system/,
   ],
   [
-    'a token for one machine',
+    'a token for a single-machine cluster, if --one-machine is not given',
     () => `#cloud-config\nmuster:\n  token: ${tokenFor(1)}\n`,
     /shop\.yaml:3: muster\.token: is for one machine/,
     /muster token new --expect 3 --network shop-12.*--one-machine/,
@@ -63,7 +63,7 @@ it.each([
   expect(ran.stderr).toMatch(hint)
 })
 
-it('`image make --one-machine` accepts a token for one machine', {
+it('`image make --one-machine` accepts a token for a single-machine cluster', {
   tags: ['root'],
 }, async () => {
   const ran = await run(['image', 'make', join(directory, 'os.tar'), usual(1), '--one-machine'])

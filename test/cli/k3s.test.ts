@@ -65,7 +65,7 @@ describe('muster k3s upgrade', () => {
     expect(stderr).not.toContain('undoes it')
   })
 
-  it('changes nothing if the machines already run that version', async () => {
+  it('changes nothing if the machines already run the requested version', async () => {
     const version = 'v1.36.3+k3s1'
     const status = readyStatus()
     lab().daemon.status = () => ({
@@ -118,7 +118,7 @@ describe('muster k3s upgrade', () => {
       'k3s release binary',
     ],
     [
-      'another program',
+      'a binary that is not k3s',
       () => file('kubectl', '#!/bin/sh\necho kubectl v1\n'),
       'does not report a k3s version',
       'kubectl v1',
@@ -184,7 +184,7 @@ describe('muster rollout rollback', () => {
     },
   )
 
-  it('allows the downgrade implicitly, and does not offer to undo the rollback', async () => {
+  it('returns to an older k3s version without requiring --allow-downgrade, and does not offer to undo the rollback', async () => {
     const k3s = { ...before, version: 'v1.36.4+k3s1' }
     lab().daemon.planSettings = { index: 4, settings: { ...settings, k3s }, before }
     const order = lab().daemon.order.bind(lab().daemon)

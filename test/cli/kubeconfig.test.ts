@@ -18,12 +18,15 @@ it.each([
   [[], 'lan'],
   [['--address', 'mesh'], 'mesh'],
   [['--address', 'api.shop-12.example:8443/&x=1'], 'api.shop-12.example:8443/&x=1'],
-])('`muster kubeconfig` with %j requests the address %s', async (words, address) => {
-  await lab().start()
-  lab().daemon.kubeconfigAnswer = { ok: true, kubeconfig: TEXT }
-  await run(['kubeconfig', ...words, '--socket', lab().socket])
-  expect(lab().daemon.addresses).toEqual([address])
-})
+])(
+  '`muster kubeconfig` with the arguments %j asks the daemon for a kubeconfig with the API server address "%s"',
+  async (words, address) => {
+    await lab().start()
+    lab().daemon.kubeconfigAnswer = { ok: true, kubeconfig: TEXT }
+    await run(['kubeconfig', ...words, '--socket', lab().socket])
+    expect(lab().daemon.addresses).toEqual([address])
+  },
+)
 
 it('`muster kubeconfig` exits with 1 and a hint if the daemon refuses, and with 3 without a daemon', async () => {
   const argv = ['kubeconfig', '--socket', lab().socket]

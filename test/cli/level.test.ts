@@ -33,7 +33,7 @@ beforeEach(async () => {
   atLevel(15)
 })
 
-it('`level raise` lists the OS slots that would become too old, and requires confirmation', async () => {
+it('`level raise` lists the OS slots whose muster would be too old for the new format level, and requires confirmation', async () => {
   const { code, stderr } = await muster('level raise', 'n\n')
   expect(stderr).toMatch(
     /from 15 to 16\. This cannot be undone.*other slot of rack-2 may.*recovery system of rack-1 may/s,
@@ -71,11 +71,14 @@ it.each([
   [15, 0, { k3s: { server: { env: { MUSTER_FAILOVER_AFTER_MS: '6000' } } } }],
   [16, 20_000, { failoverAfterMs: 6_000 }],
   [16, undefined, { failoverAfterMs: 6_000 }],
-])('at format level %i, `config unset` resets failover_after from %s to 6 s', async (level, ms, settings) => {
-  atLevel(level, ms)
-  await muster('config unset failover_after --yes')
-  expect(carriedOut()).toMatchObject([{ settings }])
-})
+])(
+  'at format level %i, `config unset failover_after` restores the default of 6 s (previous value in ms: %s)',
+  async (level, ms, settings) => {
+    atLevel(level, ms)
+    await muster('config unset failover_after --yes')
+    expect(carriedOut()).toMatchObject([{ settings }])
+  },
+)
 
 it('`config set` refuses MUSTER_FAILOVER_AFTER_MS as a k3s variable, and suggests failover_after', async () => {
   const { stderr } = await muster('config set distribution.env.MUSTER_FAILOVER_AFTER_MS 3600000 --yes')

@@ -104,9 +104,12 @@ it.each([
   ['node approve rack --server', null],
   ['run -- reboot --force', null],
   ['rollout …', null],
-])('the docs check of `muster %s` reports the unknown word %j', async (mention, unknown) => {
-  expect(await unknownIn(mention)).toBe(unknown)
-})
+])(
+  'the check for nonexistent commands and flags in the docs, given `muster %s`, reports %j (null if all exist)',
+  async (mention, unknown) => {
+    expect(await unknownIn(mention)).toBe(unknown)
+  },
+)
 
 const KEYS = musterKeys().map((key) => `muster.${key}.`)
 const isKey = (name: string): boolean =>

@@ -58,7 +58,7 @@ it('`operator remove` of an absent key succeeds, unless it is mistyped or no lea
   expect(await muster(absent)).toMatchObject({ code: 1 })
 })
 
-it('a CLI context moves to another cluster only with --replace, and a running command does not move it back', async () => {
+it('an existing CLI context can be pointed at another cluster only with --replace, and a command that is still running does not undo that', async () => {
   const { muster, own, saved, contexts } = await shop()
   const before = saved()
   const depot = await startMember()
@@ -98,7 +98,7 @@ it('a settings edit keeps a concurrent change of another setting, and is refused
   expect(() => mergeSettings(base, ours, { ...base, maxNodes: 30 })).toThrow('the same setting')
 })
 
-it('prompts and status hints name the default cluster', async () => {
+it('confirmation prompts and status hints name the remote cluster that the CLI uses by default', async () => {
   const { type, muster, daemon } = await shop()
   expect((await type(['token', 'rotate'], { isInteractive: true })).stderr).toContain(
     'Cluster shop: Continue?',

@@ -12,7 +12,7 @@ import { documentOf, run } from './run.ts'
 const lab = useDaemon({ isStarted: true })
 const at = (...words: string[]): string[] => [...words, '--socket', lab().socket]
 
-describe('muster node', () => {
+describe('the CLI for managing machines and rollouts', () => {
   it.each([
     [['node', 'approve', 'rack-4'], { verb: 'approve', node: 'rack-4', as: 'agent' }],
     [['node', 'approve', 'rack-4', '--server'], { verb: 'approve', node: 'rack-4', as: 'server' }],
@@ -30,16 +30,19 @@ describe('muster node', () => {
       { verb: 'rollout', to: 'rollback', limits: { acceptDowntime: true } },
     ],
     [['rollout', 'abort', '--os'], { verb: 'rollout', to: 'abort', kind: 'os' }],
-  ])('sends the matching command and --why to the daemon for %j', async (words, command) => {
-    const ran = await run(at(...words, '--why', 'a new shop'))
-    expect(ran).toEqual({ code: 0, stdout: 'done\n', stderr: '' })
-    expect(lab().daemon.orders).toEqual([
-      { command, by: { who: expect.stringContaining('@'), why: 'a new shop', operator: null } },
-    ])
-  })
+  ])(
+    'forwards the command %j to the daemon, together with the reason given in --why',
+    async (words, command) => {
+      const ran = await run(at(...words, '--why', 'a new shop'))
+      expect(ran).toEqual({ code: 0, stdout: 'done\n', stderr: '' })
+      expect(lab().daemon.orders).toEqual([
+        { command, by: { who: expect.stringContaining('@'), why: 'a new shop', operator: null } },
+      ])
+    },
+  )
 
   it.each([['revoke'], ['remove'], ['reset'], ['replace', 'rack-4']])(
-    '%s warns about encrypted disks before it changes anything',
+    'warns about affected encrypted disks before `node %s` changes anything',
     async (action, ...more) => {
       lab().daemon.departureWarnings = ({ leaving }) => ({ warnings: [`unprotected without ${leaving}`] })
       const words = at('node', action, 'rack-1', ...more)
@@ -68,12 +71,15 @@ describe('muster node', () => {
     })
   })
 
-  it.each([['remove'], ['revoke'], ['demote']])('%s requires --yes when it cannot prompt', async (action) => {
-    const { code, stderr } = await run(at('node', action, 'rack-1'))
-    expect(code).toBe(2)
-    expect(stderr).toContain('add --yes')
-    expect(lab().daemon.orders).toEqual([])
-  })
+  it.each([['remove'], ['revoke'], ['demote']])(
+    'requires --yes for `node %s` when it cannot prompt for confirmation',
+    async (action) => {
+      const { code, stderr } = await run(at('node', action, 'rack-1'))
+      expect(code).toBe(2)
+      expect(stderr).toContain('add --yes')
+      expect(lab().daemon.orders).toEqual([])
+    },
+  )
 
   it('reports an unknown machine before it prompts', async () => {
     for (const words of [
@@ -97,7 +103,7 @@ describe('muster node', () => {
     expect((await run(at('node', 'revoke', 'nuc-x'), { isInteractive: true, stdin: 'y\n' })).code).toBe(0)
   })
 
-  it('promote prompts for a high-latency machine, but only in an interactive terminal', async () => {
+  it('asks for confirmation before `node promote` makes a high-latency machine a server, but only in an interactive terminal', async () => {
     const status = readyStatus()
     const far = node(3, { role: 'agent', rttMs: 170 })
     lab().daemon.become({ ...status, nodes: [...status.nodes.slice(0, 3), far] })
@@ -112,7 +118,7 @@ describe('muster node', () => {
     expect(lab().daemon.orders).toHaveLength(3)
   })
 
-  it('rejects a blank or overlong --why', async () => {
+  it('rejects a blank or overlong reason in --why', async () => {
     for (const [why, message] of [
       ['', '--why is blank'],
       ['   ', '--why is blank'],
@@ -154,13 +160,13 @@ describe('muster lock', () => {
     expect((await run(at('act', 'break', 'five', '--yes'))).code).toBe(2)
   })
 
-  it('shows a settings change as "reconfigure", and keeps the kind "upgrade" in JSON', async () => {
+  it('lists a disruption lock held for a settings change as "reconfigure" in text, but as "upgrade" in JSON', async () => {
     lab().daemon.become({ ...readyStatus(), act: { ...act, kind: 'upgrade' } })
     expect((await run(at('act', 'list'))).stdout).toMatch(/^5: reconfigure on rack-2, for /)
     expect(JSON.parse((await run(at('act', 'list', '--json'))).stdout).acts[0].kind).toBe('upgrade')
   })
 
-  it('lists agents’ OS rollout steps, and breaks the step with the given number', async () => {
+  it('lists the agents that are in the middle of an OS upgrade, and `lock break` cancels the entry with the given number', async () => {
     const turns = [6, 7].map((attempt) => ({ ...act, kind: 'reboot', node: `rack-${attempt}`, attempt }))
     lab().daemon.become({ ...readyStatus(), turns })
     expect((await run(at('act', 'list'))).stdout).toMatch(/^6: reboot on rack-6, .*\n7: reboot on rack-7,/)
@@ -201,7 +207,7 @@ describe('muster config apply', () => {
     ['another network', makeToken(otherSecret, 3, 'shop-2', null)],
     ['another network with the same name', makeToken(otherSecret, 3, 'shop-12', null)],
     ['another cluster of this network', pinToken(own, 'b'.repeat(64))],
-  ])('refuses the token of %s', async (_, token) => {
+  ])('refuses a configuration file with the token of %s', async (_, token) => {
     expect(await applyWith(`token: ${encodeToken(token)}`)).toMatchObject({
       code: 1,
       stderr: expect.stringContaining('but this cluster is shop-12'),
@@ -214,9 +220,12 @@ describe('muster config apply', () => {
   })
 
   it.each([
-    ['the original token', `token: ${text}`],
-    ['a rotated token', `token: ${encodeToken(rotatedToken(own, otherSecret, id, networkId))}`],
-    ['no token', ''],
+    ['a file with the token that the cluster was formed with', `token: ${text}`],
+    [
+      'a file with a token from a later token rotation',
+      `token: ${encodeToken(rotatedToken(own, otherSecret, id, networkId))}`,
+    ],
+    ['a file without a token', ''],
   ])('accepts %s', async (_, token) => {
     const { code, stderr } = await applyWith(token)
     expect([code, stderr.includes('token')]).toEqual([0, false])
@@ -258,7 +267,7 @@ describe('muster config apply', () => {
     )
   })
 
-  it('has nothing to change for the output of `config print --plan`', async () => {
+  it('changes nothing when given the cluster’s current settings, as printed by `config print --plan`', async () => {
     lab().daemon.planSettings = { index: 4, settings: { ...settings, admission: 'approve', servers: 3 } }
     const own = file('')
     const printed = await run(at('config', 'print', '--plan', '--config', own))

@@ -61,27 +61,30 @@ describe('an operator key', () => {
   })
 })
 
-describe('the CLI option --key', () => {
+describe('the CLI option --key, which names an operator key file,', () => {
   it.each<readonly [string[], Command]>([
     [['node', 'revoke', 'rack-3', '--yes'], { verb: 'revoke', node: 'rack-3' }],
     [['node', 'approve', 'rack-3', '--server'], { verb: 'approve', node: 'rack-3', as: 'server' }],
     [['act', 'break', '7', '--yes'], { verb: 'act-break', attempt: 7 }],
-  ])('signs the command %j for this cluster and plan revision only', async (words, command) => {
-    await lab().start()
-    const act = { kind: 'join', node: 'rack-3', attempt: 7, ageMs: 65_000, by: null }
-    lab().daemon.become({ ...readyStatus(), act })
-    const { path, operator } = await newKey()
-    const { code } = await run([...words, '--key', path, '--socket', lab().socket])
-    expect(code).toBe(0)
-    const [order] = lab().daemon.orders
-    expect(order).toMatchObject({ command, by: { operator: { operator, index: 14 } } })
-    const signature = order?.by.operator?.signature ?? new Uint8Array()
-    expect(isSigned(operator, order?.command ?? command, 14, signature)).toBe(true)
-    expect(isSigned(operator, order?.command ?? command, 15, signature)).toBe(false)
-    expect(isSigned(operator, { verb: 'remove', node: 'rack-3' }, 14, signature)).toBe(false)
-  })
+  ])(
+    'signs the command %j so that the signature is valid only for this cluster and its current plan revision',
+    async (words, command) => {
+      await lab().start()
+      const act = { kind: 'join', node: 'rack-3', attempt: 7, ageMs: 65_000, by: null }
+      lab().daemon.become({ ...readyStatus(), act })
+      const { path, operator } = await newKey()
+      const { code } = await run([...words, '--key', path, '--socket', lab().socket])
+      expect(code).toBe(0)
+      const [order] = lab().daemon.orders
+      expect(order).toMatchObject({ command, by: { operator: { operator, index: 14 } } })
+      const signature = order?.by.operator?.signature ?? new Uint8Array()
+      expect(isSigned(operator, order?.command ?? command, 14, signature)).toBe(true)
+      expect(isSigned(operator, order?.command ?? command, 15, signature)).toBe(false)
+      expect(isSigned(operator, { verb: 'remove', node: 'rack-3' }, 14, signature)).toBe(false)
+    },
+  )
 
-  it('signs the full node ID when given an ID suffix', async () => {
+  it('expands an abbreviated node ID to the full ID in the signed command', async () => {
     await lab().start()
     const { path } = await newKey()
     const words = ['node', 'remove', '…Charlie', '--yes', '--key', path, '--socket', lab().socket]

@@ -70,7 +70,7 @@ describe('muster recover', () => {
   it.each([
     [' ', '--why is blank'],
     ['x'.repeat(257), '--why has 257 characters'],
-  ])('fails with "$1" before it contacts the daemon', async (why, message) => {
+  ])('rejects an invalid reason with the error "$1" before it contacts the daemon', async (why, message) => {
     await lab().start()
     const { code, stderr } = await run(at('--yes', '--why', why))
     expect([code, stderr]).toEqual([2, expect.stringContaining(message)])

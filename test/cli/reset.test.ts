@@ -43,7 +43,7 @@ describe('muster reset with a daemon', () => {
   })
 
   it.each(['n\n', '\n', '', 'yesterday\n', 'no\nyes\n'])(
-    'does nothing when the answer is %j',
+    'resets nothing if the user answers the confirmation prompt with %j',
     async (stdin) => {
       await lab().start()
       const { code, stderr } = await run(['reset', '--socket', lab().socket], { stdin, isInteractive: true })

@@ -108,7 +108,7 @@ describe('muster rollout limit', () => {
     [['--max-unavailable', '0'], '--max-unavailable: '],
     [['--window', 'at night'], '--window: must be hours such as'],
     [['--window', '02:00-02:00'], '--window: must not begin and end'],
-  ])('exits with a usage error for %j', async (words, why) => {
+  ])('exits with a usage error for the missing or invalid options %j', async (words, why) => {
     const { code, stderr } = await limit(...words)
     expect(code).toBe(2)
     expect(stderr).toContain(why)
@@ -129,7 +129,7 @@ describe('muster rollout status --watch', () => {
 
   const act = { kind: 'reboot', node: 'rack-2', attempt: 4, ageMs: 12_000, by: null }
 
-  it('exits with 1 on a halt, even while a lost machine holds the disruption lock', async () => {
+  it('exits with 1 when the rollout halts, even while a lost machine holds the disruption lock', async () => {
     lab().daemon.current = { ...withRollout({ state: 'halted', reason: 'rack-2: silent' }), act }
     const { code, stdout, stderr } = await run(status('--watch'))
     expect(code).toBe(1)
@@ -140,22 +140,25 @@ describe('muster rollout status --watch', () => {
   it.each([
     ['server', { act }],
     ['agent', { turns: [act] }],
-  ])('exits with 1 after an abort, once no reachable %s is mid-step', async (_, way) => {
-    const failingRequests = (lastSeenMs: number, reason: string | null): StatusDocument => ({
-      ...withRollout({ state: 'aborted', reason }),
-      ...way,
-      nodes: readyStatus().nodes.map((node) => ({ ...node, name: 'rack-2', lastSeenMs })),
-    })
-    lab().daemon.current = failingRequests(60_000, null)
-    const stdout = new Screen()
-    const watching = run(status('--watch'), { stdout })
-    await expect.poll(() => stdout.text).toContain('aborted, 1 of 4 done')
-    lab().daemon.become(failingRequests(OS_ROLLOUT_STEP_MS + 1, 'rack-2 is lost'))
-    const { code, stderr } = await watching
-    expect(code).toBe(1)
-    expect(stdout.text).toContain('rack-2 is lost')
-    expect(stderr).toContain('the rollout is aborted')
-  })
+  ])(
+    'exits with 1 after the rollout is aborted, once no reachable %s is still being changed',
+    async (_, way) => {
+      const failingRequests = (lastSeenMs: number, reason: string | null): StatusDocument => ({
+        ...withRollout({ state: 'aborted', reason }),
+        ...way,
+        nodes: readyStatus().nodes.map((node) => ({ ...node, name: 'rack-2', lastSeenMs })),
+      })
+      lab().daemon.current = failingRequests(60_000, null)
+      const stdout = new Screen()
+      const watching = run(status('--watch'), { stdout })
+      await expect.poll(() => stdout.text).toContain('aborted, 1 of 4 done')
+      lab().daemon.become(failingRequests(OS_ROLLOUT_STEP_MS + 1, 'rack-2 is lost'))
+      const { code, stderr } = await watching
+      expect(code).toBe(1)
+      expect(stdout.text).toContain('rack-2 is lost')
+      expect(stderr).toContain('the rollout is aborted')
+    },
+  )
 
   it('cannot be combined with --json', async () => {
     expect((await run(status('--watch', '--json'))).code).toBe(2)

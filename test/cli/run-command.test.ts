@@ -216,18 +216,21 @@ describe('muster run', () => {
   it.each([
     [0, 123],
     [7, 7],
-  ])('turns the exit code %i into %i if a health check fails afterwards', async (exitCode, expected) => {
-    await giving()
-    const { daemon } = lab()
-    const failed = 'the dns check fails: timeout'
-    const nodes = readyStatus().nodes.map((node) => ({ ...node, serving: { failed } }))
-    daemon.onGuardedCommand = (report) => {
-      if ('code' in report) daemon.current = { ...readyStatus(), nodes }
-    }
-    const ran = await lockRun(script(`exit ${exitCode}`), {}, '--json')
-    expect(ran).toMatchObject({ code: expected, stderr: expect.stringContaining(failed) })
-    expect(documentOf(ran)).toEqual({ act: 7, exitCode, returned: true, failedCheck: failed })
-  })
+  ])(
+    'given a command that exits with %i, itself exits with %i if a health check fails afterwards',
+    async (exitCode, expected) => {
+      await giving()
+      const { daemon } = lab()
+      const failed = 'the dns check fails: timeout'
+      const nodes = readyStatus().nodes.map((node) => ({ ...node, serving: { failed } }))
+      daemon.onGuardedCommand = (report) => {
+        if ('code' in report) daemon.current = { ...readyStatus(), nodes }
+      }
+      const ran = await lockRun(script(`exit ${exitCode}`), {}, '--json')
+      expect(ran).toMatchObject({ code: expected, stderr: expect.stringContaining(failed) })
+      expect(documentOf(ran)).toEqual({ act: 7, exitCode, returned: true, failedCheck: failed })
+    },
+  )
 
   it('times out and reports the held lock if the node stays unhealthy after the command', async () => {
     await giving()

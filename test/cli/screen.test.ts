@@ -27,7 +27,7 @@ function withProblems(...given: readonly Partial<StatusProblem>[]): Partial<Scre
   return { muster: { kind: 'running', status: { ...readyStatus(), problems } } }
 }
 
-describe('the console screen', () => {
+describe('the status screen on a machine’s console', () => {
   it('shows the host name, the network interfaces, and what the cluster waits for', () => {
     const links = [
       nic('enp4s0', [], { isConnected: false }),

@@ -9,8 +9,8 @@ const at = (...words: string[]): string[] => ['node', ...words, '--yes', '--sock
 const BUSY = no('another server is leaving', 'wait', true)
 
 it.each([
-  ['remove', 'the machine that it first resolved', node(0).id],
-  ['promote', 'the machine that now has the name', 'rack-1'],
+  ['remove', 'the machine that had the given name before the wait', node(0).id],
+  ['promote', 'the machine that has the given name after the wait', 'rack-1'],
 ])('`node %s` waits while the cluster is busy, and then applies to %s', async (verb, _, target) => {
   const order = vi.spyOn(lab().daemon, 'order').mockResolvedValueOnce(BUSY).mockResolvedValue(yes('done'))
   const stderr = 'Waiting (at most 5 min): another server is leaving\n'

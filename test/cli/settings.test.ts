@@ -64,7 +64,7 @@ describe('muster config set', () => {
     expect(ordered()).toMatchObject({ settings: { k3s: { ...k3s, registry: true } } })
   })
 
-  it('says that certificates get a new shared address with the next start of k3s', async () => {
+  it('says that the API certificates will include a new shared address only after k3s restarts', async () => {
     const { stderr } = await config(['set', '--yes', 'address', '192.0.2.10'])
     expect(stderr).toContain('certificates will include 192.0.2.10 once k3s has restarted')
     expect(ordered()).toMatchObject({ settings: { address: '192.0.2.10' } })
@@ -128,7 +128,7 @@ describe('muster config set', () => {
     expect(lab().daemon.orders.map(({ command }) => 'dryRun' in command)).toEqual([true, true])
   })
 
-  it('hides secrets, and still says that one changes', async () => {
+  it('says that a secret setting changes without printing its value', async () => {
     const { stdout } = await config(['set', '--dry-run', 'distribution.env.DB_PASSWORD', 'open'])
     expect(stdout).toBe('  distribution.env.DB_PASSWORD: a different secret\n')
   })
@@ -149,12 +149,15 @@ describe('muster config set', () => {
     [['distribution.args', '--disable=traefik'], 'write it in [ ]', 'hint'],
     [['distribution.args', '[--disable'], 'the value is not valid YAML', 'write a list as [a, b]'],
     [['distribution.args', '[--token=x]'], 'distribution.args', 'hint'],
-  ])('rejects %j with a hint', async (words, message, hint) => {
-    const { code, stderr } = await config(['set', '--yes', '--', ...words])
-    expect([code, stderr]).toEqual([2, expect.stringContaining(message)])
-    expect(stderr).toContain(hint)
-    expect(ordered()).toBeUndefined()
-  })
+  ])(
+    'exits with 2 and a hint, and changes nothing, for the invalid key and value arguments %j',
+    async (words, message, hint) => {
+      const { code, stderr } = await config(['set', '--yes', '--', ...words])
+      expect([code, stderr]).toEqual([2, expect.stringContaining(message)])
+      expect(stderr).toContain(hint)
+      expect(ordered()).toBeUndefined()
+    },
+  )
 
   it('accepts a value that looks like an option, but rejects an unknown option', async () => {
     await config(['set', 'distribution.env.FLAGS', '--verbose', '--yes'])
@@ -283,7 +286,7 @@ describe('muster config apply', () => {
   const asked = (answer: string): Promise<CommandResult> =>
     config(['apply', file(', registry: true')], { isInteractive: true, stdin: `${answer}\n` })
 
-  it('lists the keys that would be reset, and asks about them separately', async () => {
+  it('lists the settings that would be reset because the file omits them, and asks about them separately', async () => {
     const { stderr } = await asked('n')
     expect(stderr).toContain(
       'For all machines:\n  distribution.registry: false → true\nThe file does not set these keys',
@@ -313,7 +316,7 @@ describe('muster config apply', () => {
     expect(ordered()).toMatchObject({ settings: { k3s: { ...k3s, server } } })
   })
 
-  it('with --yes resets and lists all omitted keys except the version', async () => {
+  it('with --yes resets and lists all settings that the file omits, except the k3s version', async () => {
     const { code, stderr } = await config(['apply', '--yes', file('')])
     expect([code, stderr]).toEqual([
       0,
@@ -323,7 +326,7 @@ describe('muster config apply', () => {
     expect(ordered()).toMatchObject({ settings: { k3s: PROGRAM_ALONE } })
   })
 
-  it('resets the version only with --allow-downgrade', async () => {
+  it('resets a k3s version that the file omits only with --allow-downgrade', async () => {
     await config(['apply', '--yes', '--allow-downgrade', file('')])
     expect(ordered()).toMatchObject({ settings: { k3s: plainKubernetes() } })
   })
@@ -363,7 +366,7 @@ describe('muster config apply', () => {
     })
   })
 
-  it('warns about a k3s restart only for the prompt option that causes one', async () => {
+  it('warns that resetting omitted settings would restart k3s, but gives no such warning with --keep', async () => {
     const images = `, images: [{name: shop.tar, checksum: ${OTHER}}]`
     const kept = await config(['apply', '--keep', file(images)], { isInteractive: true, stdin: 'n\n' })
     expect(kept.stderr).toContain('distribution.images')
@@ -401,7 +404,7 @@ describe('the cluster setting failover_after', () => {
     return putFile(path, `muster:\n  token: ${token}\n${more}`, 0o600)
   }
 
-  it('is changed under its own key, with no mention of a restart or rollout', async () => {
+  it('is changed by `config set failover_after`, which announces no restart or rollout', async () => {
     const words = ['set', 'failover_after', '30s']
     const { stderr } = await config(words, { isInteractive: true, stdin: 'y\n' })
     expect(stderr).toContain('failover_after: not set → 30s')
@@ -410,7 +413,7 @@ describe('the cluster setting failover_after', () => {
   })
 
   it.each([null, 0, 6_000])(
-    'keeps the value %s when the k3s environment changes or an applied file omits it',
+    'keeps its current value (%s ms) when the k3s environment variables change, or when `config apply` gets a file without it',
     async (ms) => {
       await config(['set', '--yes', 'distribution.env', '{A: b}'], undefined, planned(ms))
       expect(orderedMs()).toBe(ms)
@@ -432,8 +435,11 @@ describe('the cluster setting failover_after', () => {
   it.each([
     ['10m', settings, 'from 0s to 5m'],
     ['6s', { ...settings, distribution: 'etcd', k3s: null }, 'cannot be used when distribution.kind is etcd'],
-  ] as const)('rejects the value %s, and says why', async (value, cluster, why) => {
-    const { code, stderr } = await config(['set', '--yes', 'failover_after', value], undefined, cluster)
-    expect([code === 0, stderr]).toEqual([false, expect.stringContaining(why)])
-  })
+  ] as const)(
+    'is rejected with the reason if it exceeds 5m or the cluster runs only etcd (given value: %s)',
+    async (value, cluster, why) => {
+      const { code, stderr } = await config(['set', '--yes', 'failover_after', value], undefined, cluster)
+      expect([code === 0, stderr]).toEqual([false, expect.stringContaining(why)])
+    },
+  )
 })

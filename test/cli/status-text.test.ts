@@ -60,7 +60,7 @@ const degradedStatus = (): StatusDocument => {
   }
 }
 
-describe('the status text', () => {
+describe('the output of `muster status`', () => {
   it('shows the discovered and missing machines before bootstrap', () => {
     const status = {
       ...formingStatus(),
@@ -86,7 +86,7 @@ waiting for  1 more machine: 2 of 3 are here, for 40 s
     )
   })
 
-  it('does not show the datastore as unformed before the members have reported their stage', () => {
+  it('describes etcd as "not reachable from this machine yet" while the other members have not reported their startup progress', () => {
     const status = readyStatus()
     const distribution = { ...status.distribution, healthy: false, members: [] }
     const nodes = status.nodes.map((node) => ({
@@ -273,12 +273,15 @@ rack  …ooWBravo            alive
     ['ready', 'is ready'],
     ['blocked', 'is blocked until an operator decides'],
     ['leaving', 'is leaving'],
-  ] as const)('has a description for the node stage "%s"', (stage, words) => {
-    const ready = readyStatus()
-    expect(shown({ ...ready, self: { ...ready.self, stage } }).split('\n')[1]).toMatch(
-      new RegExp(`; this machine rack-1 \\(server, 10\\.86\\.0\\.1\\) ${words}$`),
-    )
-  })
+  ] as const)(
+    'describes this machine’s state in plain words if its lifecycle stage is "%s"',
+    (stage, words) => {
+      const ready = readyStatus()
+      expect(shown({ ...ready, self: { ...ready.self, stage } }).split('\n')[1]).toMatch(
+        new RegExp(`; this machine rack-1 \\(server, 10\\.86\\.0\\.1\\) ${words}$`),
+      )
+    },
+  )
 
   it('is coloured only on a terminal, and only if colours are not disabled', () => {
     const plainText = shown(degradedStatus())

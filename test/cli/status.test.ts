@@ -55,7 +55,7 @@ describe('muster status', () => {
     )
   })
 
-  it('exits with 0 even if the node is blocked', async () => {
+  it('exits with 0 even if a problem blocks the node from starting', async () => {
     lab().daemon.current = { ...formingStatus(), self: { ...formingStatus().self, stage: 'blocked' } }
     expect((await run(status())).code).toBe(0)
   })
@@ -94,7 +94,7 @@ describe('muster status', () => {
 })
 
 describe('muster status --wait', () => {
-  it('returns immediately if the node has reached or passed the stage', async () => {
+  it('returns immediately if the node has already reached or passed the requested lifecycle stage', async () => {
     for (const stage of ['ready', 'meshing', 'discovering']) {
       const ran = await run(status('--wait', stage, '--json'))
       expect(ran).toMatchObject({ code: 0, stderr: '' })
@@ -106,12 +106,15 @@ describe('muster status --wait', () => {
     ['ready', 'blocked'],
     ['blocked', 'ready'],
     ['blocked', 'leaving'],
-  ] as const)('does not return for a node in the stage "%s" when waiting for "%s"', async (stage, wanted) => {
-    const ready = readyStatus()
-    lab().daemon.current = { ...ready, self: { ...ready.self, stage } }
-    expect((await waitInVain(['--wait', wanted])).code).toBe(1)
-    expect((await run(status('--wait', stage))).code).toBe(0)
-  })
+  ] as const)(
+    'times out with exit code 1 if the node stays "%s" while the command waits for it to become "%s"',
+    async (stage, wanted) => {
+      const ready = readyStatus()
+      lab().daemon.current = { ...ready, self: { ...ready.self, stage } }
+      expect((await waitInVain(['--wait', wanted])).code).toBe(1)
+      expect((await run(status('--wait', stage))).code).toBe(0)
+    },
+  )
 
   it('does not count the node as ready during a restore, and names the pending machines', async () => {
     lab().daemon.current = { ...readyStatus(), restore: { waitsFor: ['rack-2', 'rack-3'] } }
@@ -121,7 +124,7 @@ describe('muster status --wait', () => {
     expect((await run(status())).stdout).toMatch(/^shop-12: a restore is under way, /)
   })
 
-  it('waits for the daemon to start and then for the stage', async () => {
+  it('waits for the daemon to start, and then for the node to reach the requested lifecycle stage', async () => {
     await lab().stop()
     const waiting = run(status('--wait', 'ready'))
     const asked = vi.spyOn(lab().daemon, 'status')
@@ -281,7 +284,7 @@ describe('muster status with invalid options', () => {
     [['--watch', '--json'], 'muster status --json'],
     [['--jsno'], 'Did you mean --json?'],
     [['extra'], 'too many arguments'],
-  ])('%j exits with 2 and the reason', async (options, words) => {
+  ])('such as %j exits with 2 and explains the mistake', async (options, words) => {
     const { code, stderr } = await run(status(...options))
     expect(code).toBe(2)
     expect(stderr).toContain(words)

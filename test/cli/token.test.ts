@@ -54,7 +54,7 @@ describe('muster token new', () => {
     [['--expect', '3', '--network', 'Shop 12'], 'is not a DNS label'],
     [['--expect', '3', '--network', ''], 'is not a DNS label'],
     [['--expect', '3', '--network', 'a', 'b'], 'too many arguments'],
-  ])('with %j exits with 2 and prints no token', async (options, words) => {
+  ])('exits with 2 and prints no token for the missing or invalid options %j', async (options, words) => {
     const { code, stdout, stderr } = await run(['token', 'new', ...options])
     expect([code, stdout]).toEqual([2, ''])
     expect(stderr).toContain(words)
@@ -133,15 +133,18 @@ version  1
     [['--file', '/'], '', '/'],
     [['hello', '--file', '-'], '', 'there are two tokens'],
     [['--config', '/nonexistent.yaml'], '', '/nonexistent.yaml'],
-  ])('exits with 2 and the error "$2" for invalid input in %j', async (options, stdin, words) => {
-    const { code, stdout, stderr } = await run(['token', 'inspect', ...options], { stdin })
-    expect([code, stdout]).toEqual([2, ''])
-    expect(stderr).toContain(words)
-  })
+  ])(
+    'exits with 2 and an error containing "$2" if the arguments %j do not supply exactly one valid token',
+    async (options, stdin, words) => {
+      const { code, stdout, stderr } = await run(['token', 'inspect', ...options], { stdin })
+      expect([code, stdout]).toEqual([2, ''])
+      expect(stderr).toContain(words)
+    },
+  )
 })
 
 describe('muster token pin', () => {
-  it("pins the configured token to the daemon's cluster", async () => {
+  it('prints a version of the configured token that can join only the daemon’s cluster', async () => {
     await lab().start()
     const token = await newToken()
     const ran = await run(['token', 'pin', '--socket', lab().socket], configured(token))
@@ -153,7 +156,7 @@ describe('muster token pin', () => {
     expect(ran.stderr).not.toContain(ran.stdout.trim())
   })
 
-  it('needs no daemon with --genesis, and is idempotent', async () => {
+  it('needs no daemon if --genesis gives the cluster ID, and leaves an already pinned token unchanged', async () => {
     const stdin = await newToken()
     const argv = ['token', 'pin', '--token-file', '-', '--genesis', OTHER]
     const { stdout } = await run(argv, { stdin })

@@ -140,7 +140,7 @@ describe('muster --cluster NAME upgrade FILE', () => {
     expect(readdirSync(join(work, 'os/uploads'))).toEqual(['boot'])
   })
 
-  it('skips an image that a dry run already uploaded, even with different compression', async () => {
+  it('does not upload an OS image again that a dry run already uploaded, even if it is compressed differently', async () => {
     expect((await upgrade(written('os.img.gz', gzipSync(system)), '--dry-run')).code).toBe(0)
     expect(targets()).toEqual([])
     offsets = []
@@ -240,7 +240,7 @@ describe('muster --cluster NAME upgrade FILE', () => {
     expect(offsets).toEqual([])
   })
 
-  it('`image extract` makes a file for a web server', async () => {
+  it('has a companion command, `image extract`, that writes the OS image to a file for hosting on a web server', async () => {
     const file = join(work, 'system.img')
     const { stdout } = await computer.type(['image', 'extract', at('shop-12.img'), file])
     expect(stdout).toContain(`http://SERVER/system.img@sha256:${sumOf(system)}`)

@@ -82,7 +82,7 @@ describe('muster upgrade', () => {
     expect(ordered()).toMatchObject([{ target: { version: 'v7', images: [made] } }])
   })
 
-  it('reports a refusal before it downloads anything', async () => {
+  it('reports that the cluster cannot be upgraded before it downloads the OS image', async () => {
     const message = 'no machine in this cluster has A/B slots to upgrade'
     lab().daemon.answer = { ok: false, message, hint: 'see `muster doctor`', later: false }
     expect((await upgrade('docker://r.test/os:latest', '--yes')).stderr).toContain(message)
@@ -90,7 +90,7 @@ describe('muster upgrade', () => {
   })
 
   it.each(['oci:r.test/os:1', 'ocifile:/os.tar', 'ocidir:/os:v1', 'dir:/root', 'file:/os.img', 'ref:dup'])(
-    'accepts %s as an image source, and starts no rollout if the conversion fails',
+    'accepts %s as an image source, and starts no rollout if converting that source into an OS image fails',
     async (source) => {
       const { code, stderr } = await upgrade(source, '--yes')
       expect(code).toBe(1)
@@ -119,7 +119,7 @@ describe('muster upgrade', () => {
     ])
   })
 
-  it('with --dry-run lists canaries first, and prints the leader’s verdict', async () => {
+  it('with --dry-run lists canary machines first, and prints whether the leader would accept the upgrade', async () => {
     lab().daemon.answer = {
       ok: true,
       message: 'nothing stands in the way of the upgrade',
@@ -203,7 +203,7 @@ nothing stands in the way of the upgrade
 })
 
 describe('`muster upgrade` with the same image again', () => {
-  it('changes nothing while that rollout is in progress, and fails if the options differ', async () => {
+  it('changes nothing while the image’s rollout is in progress, and fails if the options differ from that rollout’s', async () => {
     const target = { version: 'v2', images: [parseImage(IMAGE, null)] }
     lab().daemon.pastUpgrades = () => ({
       underWay: { target, policy: DEFAULT_POLICY, isPaused: false, isChanging: true },
@@ -221,7 +221,7 @@ describe('`muster upgrade` with the same image again', () => {
     expect(lab().daemon.orders).toEqual([])
   })
 
-  it('needs --retry if the image has failed', async () => {
+  it('requires --retry if the earlier rollout of that image has failed', async () => {
     lab().daemon.pastUpgrades = () => ({
       underWay: null,
       failed: [{ digest: SUM, reason: 'rack-2: no boot' }],
@@ -252,7 +252,7 @@ describe('muster upgrade in a script', () => {
     ['done', false],
     ['halted', true],
   ] as const)(
-    'with the running image after a rollout that is %s reports changed: %s',
+    'given the OS image that the machines already run, whose last rollout is %s, prints JSON with "changed": %s',
     async ([state, changed]) => {
       report(1, state, SUM)
       expect(documentOf(await upgrade(IMAGE, '--yes', '--json'))).toMatchObject({ changed })
@@ -265,7 +265,7 @@ describe('muster upgrade in a script', () => {
     ['halted', 'old', 1, 'is halted: no disk'],
     ['done', 'another', 1, 'not all machines report this image'],
   ] as const)(
-    'with --wait, a rollout that is %s on the image %s exits with %i',
+    'with --wait succeeds only if the rollout completes with the requested image (rollout: %s, running digest: %s, exit code: %i)',
     async ([state, digest, code, text]) => {
       lab().daemon.onOrder = () => report(1, state, digest)
       expect(await upgrade(IMAGE, '--yes', '--wait', '--json')).toMatchObject({

@@ -51,7 +51,7 @@ describe('muster user-data', () => {
     ).toBe(3)
   })
 
-  it('keeps the meaning of the user’s own keys', async () => {
+  it('preserves the values of the user’s own cloud-config keys in the generated user data', async () => {
     const own = `#cloud-config
 ssh_pwauth: no
 growpart: {mode: "off"}
@@ -91,11 +91,14 @@ write_files:
     ['only partly checked', 'muster:\n  token: {{ token }}\n'],
     ['covers only the installation', `#cloud-config\napt: {proxy: "http://proxy.example"}\n${BLOCK}`],
     ['no-break spaces', BLOCK.replaceAll(' ', '\u00a0')],
-  ])('succeeds for questionable input, with a warning that contains "%s"', async (warning, text) => {
-    expect(await userData(text)).toMatchObject({ code: 0, stderr: expect.stringContaining(warning) })
-  })
+  ])(
+    'generates user data from a usable but risky cloud-config, and prints a warning that contains "%s"',
+    async (warning, text) => {
+      expect(await userData(text)).toMatchObject({ code: 0, stderr: expect.stringContaining(warning) })
+    },
+  )
 
-  it('passes the URL to the shell as text, and finds the checksum in a list', async () => {
+  it('quotes the package URL for the shell, and finds the package’s checksum in a checksum list', async () => {
     const url = "https://files.example/it's$(false)/m.deb?a=1&b=$HOME"
     const list = files.write('SUMS', `${SHA256}  other.deb\n${'cd'.repeat(32)}  dist/m.deb\n`)
     const ran = await userData(BLOCK, '--url', url, '--checksum', list, '--retry-for', '2m', '--json')
@@ -104,13 +107,13 @@ write_files:
     expect(execFileSync('sh', { input, encoding: 'utf8' })).toBe(`${url} ${'cd'.repeat(32)} 120\n`)
   })
 
-  it('accepts a manifest that only the machines have', async () => {
+  it('accepts the path of a manifest that exists only on the target machines', async () => {
     expect(await userData(`${BLOCK}  distribution: {manifests: [/srv/none/shop.yaml]}\n`)).toMatchObject({
       code: 0,
     })
   })
 
-  it('warns about a token for one machine', async () => {
+  it('warns if the token is for a single-machine cluster', async () => {
     expect((await userData(`muster: {token: ${tokenFor(1)}}`)).stderr).toContain('only one machine')
   })
 
@@ -143,10 +146,13 @@ write_files:
     ['more than one YAML document', `#cloud-config\n${BLOCK}---\nhostname: a\n`, []],
     ['Kairos block', `#cloud-config\nk3s: {enabled: true}\n${BLOCK}`, []],
     ['cannot share YAML anchors', `#cloud-config\nx: &t ${TOKEN}\nmuster: {token: *t}\n`, []],
-  ])('rejects invalid input with an error that contains "%s"', async (message, text, options) => {
-    const { code, stdout, stderr } = await userData(text, ...options)
-    expect({ code, stdout }).toEqual({ code: 2, stdout: '' })
-    expect(stderr).toContain(message)
-    expect(stderr).not.toContain(TOKEN)
-  })
+  ])(
+    'exits with 2 and prints no user data for the invalid cloud-config or option that it reports as "%s"',
+    async (message, text, options) => {
+      const { code, stdout, stderr } = await userData(text, ...options)
+      expect({ code, stdout }).toEqual({ code: 2, stdout: '' })
+      expect(stderr).toContain(message)
+      expect(stderr).not.toContain(TOKEN)
+    },
+  )
 })

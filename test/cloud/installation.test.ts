@@ -32,22 +32,25 @@ it.each<[string, () => string[], RegExp]>([
     /muster: download failed: curl: .*Failed to connect/,
   ],
   [
-    'the tarball’s URL',
+    'the URL of the tarball instead of the Debian package',
     () => ['--url', cloud().tarball.url, '--checksum', cloud().tarball.checksum],
     /muster: wrong package: expected muster for \w+, downloaded no Debian package/,
   ],
   ['a missing dependency', () => ['--retry-for', '1s'], /muster: installation failed: E: .*iputils-arping/],
-])('%s fails `cloud-init status` with the cause, and installs nothing', async (_, options, cause) => {
-  // A later command that succeeds must not hide the failure.
-  const userData = `${await cloud().userData(MESH_ONLY, ...options())}runcmd: [echo done]\n`
-  const machine = await cloud().boot({ userData, machineId: '', customize: ': >/etc/apt/sources.list' })
-  const { exitCode, stdout } = await cloudInitStatus(machine)
-  expect(stdout).toMatch(cause)
-  expect(exitCode).toBe(1)
-  expect(await shell(machine, 'command -v muster || echo missing')).toBe('missing')
-})
+])(
+  'when user data installs muster, %s makes `cloud-init status` fail with the cause, and nothing is installed',
+  async (_, options, cause) => {
+    // A later command that succeeds must not hide the failure.
+    const userData = `${await cloud().userData(MESH_ONLY, ...options())}runcmd: [echo done]\n`
+    const machine = await cloud().boot({ userData, machineId: '', customize: ': >/etc/apt/sources.list' })
+    const { exitCode, stdout } = await cloudInitStatus(machine)
+    expect(stdout).toMatch(cause)
+    expect(exitCode).toBe(1)
+    expect(await shell(machine, 'command -v muster || echo missing')).toBe('missing')
+  },
+)
 
-it('the installation waits for the network and for the lock of apt', async () => {
+it('installing muster from user data waits for the network and for apt’s lock', async () => {
   const route = `unreachable ${cloud().origin.host.address}`
   const lock =
     'import fcntl, signal; f = open("/var/lib/dpkg/lock-frontend", "w"); fcntl.lockf(f, fcntl.LOCK_EX); signal.pause()'

@@ -47,7 +47,7 @@ it.each([
     gzipSync(`## template: jinja\n${TOP_LEVEL.replace('none', '{{ "none" }} ')}`),
   ],
 ] as const)(
-  'a VM template with muster’s %s and the machine ID "%s" forms a cluster with %s as user data',
+  'a VM template with muster’s %s preinstalled and "%s" in /etc/machine-id forms a cluster with %s as user data',
   async (form, machineId, _, userData) => {
     const machine = await cloud().boot({ userData, machineId, customize: INSTALL[form]() })
     expect((await cloudInitStatus(machine)).stdout).toContain('status: done')

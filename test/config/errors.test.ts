@@ -47,7 +47,7 @@ describe('a configuration error', () => {
     expect(errorsIn(text)).toContain('4 muster.vpn.mode: must be wireguard or none, not "tunnel"')
   })
 
-  it('has a hint that points to the reference file', () => {
+  it('has a hint that points to the reference of all configuration keys', () => {
     const [path = ''] = hintIn(muster('expect: three'))?.split(' explains every key') ?? []
     expect(readFileSync(path, 'utf8')).toContain('expect: 3')
   })
@@ -71,15 +71,18 @@ describe('an unknown configuration key', () => {
     ['k3s: {version: v1.33.10+k3s1}', 'did you mean muster.distribution?'],
     ['name: rack-1', 'muster uses the machine’s host name: leave this out'],
     ['vpn: {on: true}', 'known keys here: mode, cidr, interface, port, names'],
-  ])('in %s is an error that suggests the closest known key', (line, hint) => {
+  ])('in `%s` is an error that suggests the closest known key', (line, hint) => {
     expect(hintIn(muster(line))).toBe(hint)
   })
 
-  it.each(['image', 'packages', 'users'])('named %s gets a hint to add the #cloud-config header', (key) => {
-    expect(hintIn(`${key}: []\n${muster()}`)).toMatch(
-      /^a file with .* must begin with the line #cloud-config$/,
-    )
-  })
+  it.each(['image', 'packages', 'users'])(
+    'named `%s`, which is valid in a cloud-config, gets a hint to add the #cloud-config header',
+    (key) => {
+      expect(hintIn(`${key}: []\n${muster()}`)).toMatch(
+        /^a file with .* must begin with the line #cloud-config$/,
+      )
+    },
+  )
 
   it('outside `muster:` is an error in a plain muster configuration file', () => {
     expect(errorsIn(`token: ${TOKEN}\n${muster()}`)).toEqual([
@@ -186,7 +189,7 @@ describe('configuration validation', () => {
   })
 })
 
-describe('distribution.kind', () => {
+describe('the configuration key distribution.kind', () => {
   const without = `muster:\n  token: ${TOKEN}\n`
 
   it('defaults to k3s', () => {
@@ -203,7 +206,7 @@ describe('distribution.kind', () => {
   })
 
   it.each(['etcd', 'none'])(
-    '"%s" rejects k3s keys, and still reserves the Kubernetes address ranges',
+    'set to "%s" makes k3s-only keys an error, and the mesh CIDR must still avoid the Kubernetes address ranges',
     (kind) => {
       const text = (line: string): string => `${without}  distribution: {kind: ${kind}${line}}\n`
       expect(errorsIn(text(', version: v1.33.10+k3s1, args: []'))).toEqual([
@@ -236,7 +239,7 @@ describe('a configuration file', () => {
   it.each([
     ['no content', '', '- -: is empty'],
     ['only comments', '# nothing\n', '- -: is empty'],
-    ['a list', '- muster\n', '1 -: is not a map of settings'],
+    ['a YAML list at the top level', '- muster\n', '1 -: is not a map of settings'],
     ['two documents', `${muster()}---\n${muster()}`, '4 -: contains more than one YAML document'],
     ['invalid UTF-8', new Uint8Array([0x6d, 0xff, 0xfe, 0x00]), '- -: is not UTF-8 text'],
     ['more than a mebibyte', `${muster()}# ${'x'.repeat(1_048_576)}`, '- -: has more than 1048576 bytes'],

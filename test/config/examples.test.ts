@@ -93,7 +93,7 @@ describe('the example configurations', () => {
   })
 })
 
-describe('reference.yaml', () => {
+describe('the example configuration reference.yaml', () => {
   const usual = (name: string): unknown => {
     const { warnings: _warnings, sources: _sources, unsaid: _unsaid, ...config } = read([path(name)])
     return config

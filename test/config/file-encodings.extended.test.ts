@@ -43,7 +43,7 @@ describe('a configuration file', () => {
       muster('discovery: {mdns: Yes, dht: "true"}', 'admission: Open '),
     ],
     ['with spaces inside of quotes', muster('vpn: {cidr: "10.86.0.0/16 "}')],
-  ])('%s is read', (_how, text) => {
+  ])('%s is parsed to the intended settings', (_how, text) => {
     expect(networkOf(text)).toBe(network)
   })
 
@@ -134,12 +134,15 @@ describe('a cloud-config', () => {
       'this key points to a remote configuration, but kairos-agent has not passed that configuration to muster',
     ],
     ['etc/muster/muster.yaml.txt', muster(), 'this file is ignored: its name does not end in .yaml'],
-  ])('%s that is ignored is named in the "no configuration" error', (name, text, message) => {
-    const { machine, root } = inPlaces(name, text)
-    const [none, why] = errorsOf([], root)
-    expect(none?.message).toMatch(/^no configuration/)
-    expect(why).toMatchObject({ file: machine.path(name), message })
-  })
+  ])(
+    'at %s that muster cannot use is named, with the reason, in the "no configuration" error',
+    (name, text, message) => {
+      const { machine, root } = inPlaces(name, text)
+      const [none, why] = errorsOf([], root)
+      expect(none?.message).toMatch(/^no configuration/)
+      expect(why).toMatchObject({ file: machine.path(name), message })
+    },
+  )
 
   it.each([
     [`networktoken: ${EDGEVPN}`, 'this is not a Kairos key: did you mean `p2p.network_token`?'],
@@ -194,7 +197,7 @@ describe('the hint for a configuration typo', () => {
   })
 })
 
-describe('a pasted token', () => {
+describe('a network token pasted with extra text or formatting', () => {
   const wrapped = EDGEVPN.replace(/.{76}/g, '$&\n')
   const kept = (text: string | Uint8Array): string => {
     files.write('token', text)
@@ -248,7 +251,7 @@ describe('a pasted token', () => {
     )
   })
 
-  it('from EdgeVPN with several lines keeps the network ID that an earlier release derived from its first line', () => {
+  it('from EdgeVPN that spans several lines still identifies the cluster that an earlier release formed from only its first line', () => {
     files.write('token', wrapped)
     const config = read([files.write('member.yaml', 'muster: {token_file: token, expect: 3}\n')])
     const first = kept(wrapped.split('\n')[0] ?? '')
@@ -296,7 +299,7 @@ describe('a secret in a key file', () => {
     ['below a comment', `# for the receiver\r\n\r\n${KEY}\r\n`],
     ['as a variable', `WEBHOOK_KEY=${KEY}\n`],
     ['as an exported variable in quotes', `export MUSTER_SECRET="${KEY}"\n`],
-  ])('is read correctly %s', (_how, text) => {
+  ])('is extracted without surrounding text if it is written %s', (_how, text) => {
     expect(keyOf(text)).toBe(KEY)
   })
 
@@ -323,8 +326,8 @@ describe('a configuration file with thousands of unknown keys', () => {
       `${muster()}${keys.join('\n')}\n`,
       'and 9980 more keys from here on are outside the `muster:` block',
     ],
-    ['within it', muster(...keys), 'and 9980 more unknown keys from here on'],
-  ])('%s reports only the first twenty', (_where, text, last) => {
+    ['inside the muster block', muster(...keys), 'and 9980 more unknown keys from here on'],
+  ])('%s produces errors for only the first twenty', (_where, text, last) => {
     const errors = errorsOf([files.write('large.yaml', text)])
     expect(errors).toHaveLength(21)
     expect(errors.at(-1)?.message).toBe(last)

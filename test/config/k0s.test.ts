@@ -30,7 +30,7 @@ describe('the k0s configuration', () => {
     expect(k3s.dataDirectory).toBeNull()
   })
 
-  it('accepts the supported keys, and survives printing and re-reading', () => {
+  it('accepts the supported keys, and is unchanged after it is printed and parsed again', () => {
     const original = withKeys(
       'version: v1.36.1+k0s.0',
       `download: {amd64: {checksum: ${HASH}}}`,
@@ -52,7 +52,7 @@ describe('the k0s configuration', () => {
     expect(again.k3s).toEqual(original.k3s)
   })
 
-  it('finds the checksum by the release’s file name', () => {
+  it('finds the binary’s checksum in a checksum list by the file name of the k0s release', () => {
     files.write(
       'sha256sums.txt',
       `${HASH} *k0s-v1.36.1+k0s.0-amd64\n${'b'.repeat(64)} *k0s-v1.36.1+k0s.0-arm64\n`,
@@ -84,7 +84,7 @@ describe('the k0s configuration', () => {
     expect(found[0]).toContain(`muster.distribution.${error}`)
   })
 
-  it('is required for a k0s version, which k3s rejects', () => {
+  it('must be selected with distribution.kind, or a k0s version is rejected as not being a k3s release', () => {
     const text = ['muster:', `  token: ${TOKEN}`, '  distribution:', '    version: v1.36.1+k0s.0', ''].join(
       '\n',
     )

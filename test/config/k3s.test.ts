@@ -152,7 +152,7 @@ describe('the k3s configuration', () => {
   })
 })
 
-describe('k3s arguments', () => {
+describe('the configured k3s arguments', () => {
   it.each([
     ['--cluster-init', 'muster decides which server initialises the cluster, and who joins it'],
     ['--server=https://other:6443', 'muster decides which server initialises the cluster, and who joins it'],
@@ -169,13 +169,16 @@ describe('k3s arguments', () => {
     ['--with-node-id', 'muster sets it from the cluster’s plan'],
     ['--https-listen-port=7443', 'muster needs the default port'],
     ['--supervisor-port=9345', 'muster needs the default port'],
-  ])('reject the reserved %s with its line and the reason', (argument, why) => {
-    const flag = argument === '-t' ? 'token' : /^--([a-z-]+)/.exec(argument)?.[1]
-    expect(errorsIn('args:', '  - --disable=traefik', `  - ${argument}`)).toEqual([
-      `6 muster.distribution.args.1: --${flag} cannot be set here: ${why}`,
-    ])
-    expect(errorsIn(`agent: {args: ["${argument}"]}`)).toHaveLength(1)
-  })
+  ])(
+    'must not include %s, which muster manages, and the error gives the line and the reason',
+    (argument, why) => {
+      const flag = argument === '-t' ? 'token' : /^--([a-z-]+)/.exec(argument)?.[1]
+      expect(errorsIn('args:', '  - --disable=traefik', `  - ${argument}`)).toEqual([
+        `6 muster.distribution.args.1: --${flag} cannot be set here: ${why}`,
+      ])
+      expect(errorsIn(`agent: {args: ["${argument}"]}`)).toHaveLength(1)
+    },
+  )
 
   it('cannot set reserved options indirectly through --kubelet-arg', () => {
     const why = 'cannot be set here: muster sets it from the cluster’s plan'
@@ -261,7 +264,7 @@ describe('k3s arguments', () => {
     expect(settings.cluster.k3s?.server.args).toEqual(['--with-node-id'])
   })
 
-  it('that are reserved are also rejected as environment variables', () => {
+  it('that muster manages itself are also rejected in the form of environment variables', () => {
     expect(errorsIn('env: {K3S_URL: "https://other:6443"}')).toEqual([
       errorAt('4 muster.distribution.env.K3S_URL', 'cannot be set', 'initialises'),
     ])
@@ -295,11 +298,14 @@ describe('the pod and service CIDRs', () => {
       '10.86.0.0/24 for services',
       1,
     ],
-  ])('in %s are reported with their line if they overlap the mesh', (args, what, index) => {
-    expect(errorsOf([withVpn('10.86.0.0/16', `    args: ${args}`)]).map(short)).toContainEqual(
-      errorAt(`5 muster.distribution.args.${index}`, what, 'overlaps', '10.86.0.0/16', 'mesh'),
-    )
-  })
+  ])(
+    'in the k3s arguments %s overlap the mesh CIDR, which is reported with the line number',
+    (args, what, index) => {
+      expect(errorsOf([withVpn('10.86.0.0/16', `    args: ${args}`)]).map(short)).toContainEqual(
+        errorAt(`5 muster.distribution.args.${index}`, what, 'overlaps', '10.86.0.0/16', 'mesh'),
+      )
+    },
+  )
 
   it('can be moved so that the mesh can use k3s’ default range', () => {
     const args = '    args: ["--cluster-cidr=10.52.0.0/16", "--service-cidr=10.53.0.0/16"]'
@@ -392,7 +398,7 @@ describe('a download checksum', () => {
       `{url: "ftp://get.example/k3s", checksum: ${HASH}}`,
       '5 muster.distribution.download.amd64.url: must begin with https:// or http://',
     ],
-  ])('that is missing or invalid is rejected: %s', (amd64, error) => {
+  ])('or URL that is missing or invalid causes a configuration error, as in %s', (amd64, error) => {
     expect(errorsIn('version: v1.33.10+k3s1', `download: {amd64: ${amd64}}`)).toEqual([error])
   })
 
@@ -402,7 +408,7 @@ describe('a download checksum', () => {
     ])
   })
 
-  it('is stored under a sanitised archive name if the URL’s file name contains a +', () => {
+  it('for an image archive whose URL has a + in its file name is stored under a sanitised archive name', () => {
     const url = 'https://get.example/k0s-airgap-bundle-v1.36.1+k0s.0-linux-amd64.tar'
     expect(k3sOf(`images: [{url: "${url}", checksum: ${HASH}}]`)?.images).toEqual([
       { name: 'k0s-airgap-bundle-v1.36.1-k0s.0-linux-amd64.tar', url, sha256: HASH },
@@ -460,7 +466,7 @@ describe('the URL of an external datastore', () => {
       /^5 .*external_db_file: this key names a file with the database URL, but a URL is also set in/,
     ],
     [['external_db_file: missing'], /missing does not exist$/],
-  ])('is rejected for %j', (lines, error) => {
+  ])('is rejected if it is set twice or its file is missing, as in %j', (lines, error) => {
     expect(errorsIn(...lines)).toEqual([expect.stringMatching(error)])
   })
 

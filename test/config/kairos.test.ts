@@ -164,9 +164,12 @@ const CASES: readonly (readonly [key: string, value: string, effect: Readonly<Re
 ]
 
 describe('translating a Kairos cloud-config', () => {
-  it.each(CASES)('maps `%s: %s` to its muster settings and warnings', (key, value, what) => {
-    expect(effect(key, value)).toEqual(what)
-  })
+  it.each(CASES)(
+    'with `%s: %s` yields the equivalent muster settings, if any, and warns only where muster behaves differently',
+    (key, value, what) => {
+      expect(effect(key, value)).toEqual(what)
+    },
+  )
 
   it('has a test case for every Kairos key', () => {
     expect([...new Set(CASES.map(([key]) => key))].sort()).toEqual(KAIROS_TABLE.map(({ key }) => key).sort())
@@ -240,7 +243,7 @@ describe('Kairos’ p2p block', () => {
     ])
   })
 
-  it('is rejected if it contradicts the size or network of its muster token', () => {
+  it('is rejected if it contradicts the cluster size or network name encoded in its muster token', () => {
     const text = (line: string): string => write(`p2p:\n  network_token: ${TOKEN}\n  ${line}\n${KIND}`)
     expect(errorsOf([text('minimum_nodes: 5')])[0]).toMatchObject({
       line: 4,
@@ -329,10 +332,10 @@ describe('Kairos’ current cloud-config keys', () => {
   })
 })
 
-describe('Kairos’ Kubernetes blocks', () => {
+describe('the k3s, k0s and kubevip blocks of a Kairos cloud-config', () => {
   const p2p = `p2p: {network_token: ${EDGEVPN}}`
 
-  it('apply k3s-agent if it is enabled', () => {
+  it('pass the k3s-agent settings on to agents if k3s-agent is enabled', () => {
     const { settings } = readText(
       `${p2p}\nk3s-agent: {enabled: true, args: [--x], env: {A: b}, replace_args: true, replace_env: true}`,
     )
@@ -396,12 +399,12 @@ describe('Kairos’ Kubernetes blocks', () => {
   })
 })
 
-describe('an EdgeVPN token', () => {
+describe('an EdgeVPN token (base64-encoded YAML, as used by Kairos)', () => {
   const idOf = (yaml: string, id = 'prod'): string =>
     readText(`p2p: {network_token: ${Buffer.from(yaml).toString('base64')}, network_id: ${id}}\n${KIND}`)
       .settings.networkId
 
-  it('gives the same network ID if only non-secret fields differ', () => {
+  it('identifies the same muster network if only its non-secret fields change', () => {
     const flow = EDGEVPN_YAML.replaceAll('9223372036854775807', '360').replace(
       'max_message_size: 20971520\n',
       '',
@@ -410,14 +413,14 @@ describe('an EdgeVPN token', () => {
   })
 
   it.each(['key: a', 'key: A', 'room: ', 'rendezvous: ', 'mdns: '])(
-    'gives a different network ID if the YAML value after "%s" differs',
+    'identifies a different muster network if its secret field that starts with "%s" changes',
     (part) => {
       expect(EDGEVPN_YAML).toContain(part)
       expect(idOf(EDGEVPN_YAML.replace(part, `${part}x`))).not.toBe(idOf(EDGEVPN_YAML))
     },
   )
 
-  it('gives a different network ID for each network_id, even if they normalise to the same label', () => {
+  it('identifies a different muster network for each p2p.network_id, even for similar IDs such as prod-1 and prod_1', () => {
     expect(new Set(['prod-1', 'prod_1', 'Prod.1', 'test'].map((id) => idOf(EDGEVPN_YAML, id))).size).toBe(4)
   })
 

@@ -75,7 +75,7 @@ describe('a manifest in the configuration', () => {
     ['[{name: a, content: "a: [1"}]', 'the content of a is not valid YAML at line 1'],
     ['[{name: a, content: "# nothing"}]', 'is empty'],
     ['[{file: lost.yaml}]', 'lost.yaml does not exist'],
-  ] as const)('%s is refused: %s', ([list, message]) => {
+  ] as const)('given as %s is rejected with the error "%s"', ([list, message]) => {
     files.write('shop.yaml', SHOP)
     expect(errorsIn(list)).toEqual([expect.stringContaining(message)])
   })
@@ -98,7 +98,7 @@ describe('a manifest in the configuration', () => {
     ])
   })
 
-  it('produces warnings in a configuration check, but not in the daemon', () => {
+  it('with questionable content produces warnings in a configuration check, but not when the daemon reads it', () => {
     files.write('shop.yaml', `${SHOP}kind: Namespace\n`)
     const told = (mayBeMember: boolean) =>
       read([write('[shop.yaml]')], { mayBeMember }).warnings.filter(({ code }) => code === 'config.manifest')

@@ -42,7 +42,7 @@ describe('the mesh CIDR', () => {
     expect(kubernetesError('10.86.0.0/16')).toBeNull()
   })
 
-  it('overlaps a subnet, a supernet and itself, but no IPv6 range', () => {
+  it('is detected as overlapping its subnets, its supernets and itself, but never an IPv6 range', () => {
     expect(overlaps('10.86.0.0/16', '10.86.3.0/24')).toBe(true)
     expect(overlaps('10.86.3.0/24', '10.86.0.0/16')).toBe(true)
     expect(overlaps('10.86.3.7/32', '10.86.3.7/32')).toBe(true)

@@ -11,7 +11,7 @@ const pod = (container: string): string =>
 const bomb = (use: (anchor: string) => string): string =>
   Array.from({ length: 40 }, (_, n) => `a${n + 1}: &a${n + 1} ${use(`*a${n}`)}`).join('\n')
 
-describe('reading a manifest', () => {
+describe('reading a Kubernetes manifest', () => {
   it('returns its objects, and expands lists into their items', () => {
     const lists = `apiVersion: v1
 kind: List
@@ -34,11 +34,14 @@ items:
     [`${HEAD}---\n`, 6],
     ['---\n', null],
     ['# a comment\n', null],
-  ])('warns about flow-style YAML after %j only if k3s would parse it as JSON', ([before, line]) => {
-    expect(read(`${before}{apiVersion: v1, kind: Secret, metadata: {name: till}}`)).toMatchObject({
-      warnings: line === null ? [] : [{ message: expect.stringContaining(`{ at line ${line}:`) }],
-    })
-  })
+  ])(
+    'warns about a YAML document in braces if and only if k3s would misread it as JSON (text before the document: %j)',
+    ([before, line]) => {
+      expect(read(`${before}{apiVersion: v1, kind: Secret, metadata: {name: till}}`)).toMatchObject({
+        warnings: line === null ? [] : [{ message: expect.stringContaining(`{ at line ${line}:`) }],
+      })
+    },
+  )
 
   it('converts UTF-16 with CRLF to UTF-8 with LF', () => {
     expect(read(Buffer.from(`\ufeff${HEAD.replaceAll('\n', '\r\n')}`, 'utf16le'))).toMatchObject({
@@ -76,7 +79,7 @@ items:
     [pod(`{image: "shop:\${version}"}`), 'has a template’s placeholder'],
     [`${HEAD}data:\n\u00a0 a: b\n`, 'has a no-break space or another unusual space at line 6'],
     ['apiVersion: v1\nkind: Pod\n', 'has a Pod without a name'],
-  ] as const)('warns that the file $1', ([text, message]) => {
+  ] as const)('succeeds, with the warning that the file $1', ([text, message]) => {
     expect(read(text)).toMatchObject({
       warnings: [{ message: expect.stringContaining(`app.yaml ${message}`) }],
     })

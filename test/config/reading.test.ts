@@ -71,7 +71,7 @@ describe('a minimal configuration', () => {
     expect(of('remote: {port: 0}')).toMatchObject({ port: 0 })
   })
 
-  it('with a pinned token is restricted to that cluster', () => {
+  it('with a token that is pinned to a cluster ID may join only that cluster', () => {
     const genesis = 'a'.repeat(64)
     const pinned = encodeToken(pinToken(parseToken(TOKEN), genesis))
     const file = testFiles().write('muster.yaml', muster().replace(TOKEN, pinned))
@@ -126,12 +126,12 @@ describe('several configuration files', () => {
   })
 })
 
-describe('the `expect` setting', () => {
-  it('may repeat the token’s value', () => {
+describe('the `expect` setting (the expected number of machines)', () => {
+  it('is accepted if it equals the cluster size encoded in the token', () => {
     expect(read([testFiles().write('muster.yaml', muster('expect: 3'))]).settings.expect).toBe(3)
   })
 
-  it('of 1 lengthens the default settle time, to avoid forming a second cluster', () => {
+  it('of 1 makes a machine search longer for peers before bootstrap, to avoid forming a second cluster', () => {
     const files = testFiles()
     const token = `muster: {token: ${tokenFor(1)}, distribution: {kind: etcd}}`
     expect(read([files.write('alone.yaml', token)]).settings.settleMs).toBe(30_000)
@@ -247,7 +247,7 @@ describe('a network token under the wrong configuration key', () => {
   })
 })
 
-describe('a questionable setting', () => {
+describe('a valid but risky muster setting', () => {
   it.each([
     ['vpn: {cidr: 8.8.0.0/16}', 'config.public-range'],
     ['servers: 5', 'config.servers'],
@@ -323,7 +323,7 @@ describe('machine-local settings', () => {
     'vpn: {interface: file0}',
   )
 
-  it('prefer flags to the environment, and the environment to files', () => {
+  it('take command-line flags over environment variables, and environment variables over files', () => {
     const file = testFiles().write('muster.yaml', text)
     const env = { MUSTER_STATE: '/env/state', MUSTER_SOCKET: '/env/socket' }
     const flags = {

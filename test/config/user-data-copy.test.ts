@@ -38,11 +38,14 @@ describe('a top-level muster block in cloud-init’s cached user data', () => {
     ['muster.yaml', 'muster: [', 'is not valid YAML'],
     ['muster.conf', `muster: {token: ${tokenFor(5)}}`, 'does not end in .yaml'],
     ['extra.yaml', 'muster: {discovery: {mdns: false}}', 'cloud-config.txt: muster: is ignored, because'],
-  ])('is no fallback for an unusable configuration file %s', (name, text, message) => {
-    writeCopy()
-    files.write(`etc/muster/${name}`, text)
-    expect(read).toThrow(message)
-  })
+  ])(
+    'is not used as a fallback if /etc/muster/%s exists but is unusable, which is an error',
+    (name, text, message) => {
+      writeCopy()
+      files.write(`etc/muster/${name}`, text)
+      expect(read).toThrow(message)
+    },
+  )
 
   it('has its errors reported with their lines', () => {
     const copy = writeCopy('muster:\n    tokn: x\n')

@@ -66,9 +66,12 @@ describe('cloud-init user data', () => {
       '#cloud-config\nwrite_files:\n  - {path: /etc/muster/muster.yaml, content: "muster: {}"}\n',
     ],
     ['gzip', gzipSync(BLOCK)],
-  ] as const)('in an unsupported format is rejected with the cause: %s', ([cause, text]) => {
-    expect(refusal(files.write('user-data', text))).toContain(cause)
-  })
+  ] as const)(
+    'that muster cannot read as a configuration is rejected with an error that mentions "%s"',
+    ([cause, text]) => {
+      expect(refusal(files.write('user-data', text))).toContain(cause)
+    },
+  )
 
   it('gets a warning for a template placeholder that would reach k3s unexpanded', () => {
     const text = `${JINJA}${BLOCK}  distribution: {args: ["--node-label=zone={{ v1.zone }}"]}\n`
@@ -96,7 +99,7 @@ describe('a value passed to `muster config`', () => {
     '~',
     '1.0',
     '',
-  ])('is taken literally for a string key: %j', (value) => {
+  ])('for a string setting is stored literally, without YAML parsing, if it is %j', (value) => {
     expect(edited({ kind: 'set', key: 'distribution.env.X', value }).k3s?.server.env).toEqual({ X: value })
   })
 
@@ -109,9 +112,12 @@ describe('a value passed to `muster config`', () => {
     ['max_nodes', '1.000', 'must be a whole number'],
     ['distribution.env.X', 'x'.repeat(3_000), 'muster.distribution.env.X: has more than 2048 characters'],
     ['distribution.args', '--disable=traefik', 'muster config add distribution.args'],
-  ] as const)('that is invalid for %s is rejected with the key and the cause', ([key, value, message]) => {
-    expect(() => edited({ kind: 'set', key, value })).toThrow(message)
-  })
+  ] as const)(
+    'that is invalid for the setting %s is rejected with an error that names the setting and the cause',
+    ([key, value, message]) => {
+      expect(() => edited({ kind: 'set', key, value })).toThrow(message)
+    },
+  )
 
   it.for(['shop', 'apps/shop.yaml', '{file: shop.yaml}'])(
     'can identify the manifest to remove as "%s"',
@@ -197,7 +203,7 @@ describe('an EdgeVPN token with e-mail line wrapping', () => {
     }
   })
 
-  it('keeps the network ID of a cluster that was formed with the truncated token', () => {
+  it('still identifies an existing cluster that was formed with only the token’s first line', () => {
     const lines = mailed(tokenOf(0), '\n').split('=\n')
     const founded = configWith(lines[0] ?? '').settings.networkId
     expect(asBootstrapped(configWith(lines.join('= ')), founded).settings.networkId).toBe(founded)

@@ -29,7 +29,7 @@ describe('the shell commands in the manual', () => {
   const listed = Object.values(NOT_RUN).flat()
   const begins = ({ text }: DocCommand, beginning: string): boolean => withoutSudo(text).startsWith(beginning)
 
-  it('are run by the manual’s end-to-end test, or listed with a reason', () => {
+  it('are each run by the manual’s end-to-end test, or exempted with a stated reason', () => {
     const missing = untested.filter((each) => !listed.some((beginning) => begins(each, beginning)))
     expect(
       missing.map(({ page, line, text }) => `${page}:${line}: ${text}`),
@@ -37,12 +37,12 @@ describe('the shell commands in the manual', () => {
     ).toEqual([])
   })
 
-  it('match every entry of not-run.ts, so that no entry is stale', () => {
+  it('include every command that is exempted from the manual’s end-to-end test, so that no exemption is stale', () => {
     const stale = listed.filter((beginning) => !untested.some((each) => begins(each, beginning)))
     expect(stale, 'these are run by a test, or on no page: take them out of test/docs/not-run.ts').toEqual([])
   })
 
-  it('are exempted in not-run.ts only by tests that exist', () => {
+  it('are exempted from the manual’s end-to-end test as "covered elsewhere" only by test files that exist', () => {
     const named = Object.keys(NOT_RUN).flatMap((reason) => reason.match(/\S+\.ts\b/g) ?? [])
     expect(named.filter((path) => !existsSync(join(ROOT, path)))).toEqual([])
   })

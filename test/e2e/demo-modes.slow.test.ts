@@ -9,9 +9,13 @@ import { ownArchitecture } from '../../src/host/distribution/kubernetes/program/
 import { makeNodes, sha256 } from '../host/downloads/nodes.ts'
 import { directoryOf, MODES, play, start, startWith } from './demo.ts'
 
-it.for(MODES)('the demo passes its checks with $mode', { timeout: 900_000 }, async ({ mode, shows }) => {
-  expect(await play(...mode)).toContain(shows)
-})
+it.for(MODES)(
+  'the demo cluster script succeeds and prints the expected result with the options $mode',
+  { timeout: 900_000 },
+  async ({ mode, shows }) => {
+    expect(await play(...mode)).toContain(shows)
+  },
+)
 
 it('the demo downloads and verifies k3s, and explains why it uses the fake k3s if that fails', async ({
   onTestFinished,

@@ -76,7 +76,7 @@ async function damage(slot: number) {
   writeFileSync(places.device, readFileSync(places.device).fill(0, at, at + 512))
 }
 
-it('an encrypted disk still unlocks after a power cut at any step of binding or rebinding', async () => {
+it('an encrypted disk still unlocks after a power cut at any step of binding or rebinding it to unlock servers', async () => {
   for (const server of [await startTang(), await startTang()]) {
     const before = readFileSync(places.device)
     for (const changes of [1, 2, 3]) {
@@ -103,7 +103,7 @@ it('an encrypted disk unlocks while one Tang server hangs, and keeps its binding
   expect(await opens()).toBe(true)
 })
 
-it('a disk binding verifies the Tang thumbprint and follows key rotation, which locks out only a stolen copy', async () => {
+it('an encrypted disk binds only to a Tang server with the configured thumbprint, and still unlocks after a Tang key rotation, unlike an earlier copy of the disk', async () => {
   const server = await startTang()
   expect(await binderFor([{ ...server, thumbprint: 'A'.repeat(43) }]).reconcile()).toMatchObject({
     hasClearKey: true,
@@ -148,7 +148,7 @@ it('a broken recovery key slot is reported within a day, and the disk still unlo
   expect(await opens()).toBe(true)
 })
 
-it('a first-release LUKS header unlocks with its recovery key, and wrong keys get specific errors', async () => {
+it('a LUKS header written by the first release with disk encryption unlocks with its recovery key, and wrong keys get specific errors', async () => {
   const fixture = join(import.meta.dirname, '../fixtures/encrypted-disk')
   cpSync(join(fixture, 'header.gz'), `${places.device}.gz`)
   await execa('gunzip', ['--force', `${places.device}.gz`])

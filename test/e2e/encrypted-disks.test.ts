@@ -61,7 +61,7 @@ beforeAll(async () => {
 })
 afterAll(() => cluster.lab.destroy())
 
-it('a single machine reports its disk as unprotected, and three machines bind their disks to each other', async () => {
+it('a single machine reports its encrypted disk as unprotected, and three machines become each other’s unlock servers', async () => {
   await a.startDaemon({ upArguments: [] })
   await problemsOn(a).toEqual(['disk.unprotected.a'])
   for (const host of [b, c]) await host.startDaemon({ upArguments: [] })
@@ -72,7 +72,7 @@ it('a single machine reports its disk as unprotected, and three machines bind th
   await problemsOn(a).toEqual([])
 })
 
-it('a machine that joins later binds its disk, and can still unlock it after removal', async () => {
+it('a machine that joins later binds its encrypted disk to unlock servers, and can still unlock it after being removed from the cluster', async () => {
   const d = cluster.host(4)
   await d.startDaemon({ upArguments: [] })
   await unlockServersOf(d).toEqual(['a', 'b', 'c'])

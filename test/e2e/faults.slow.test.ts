@@ -94,7 +94,7 @@ describe('the CLI', () => {
   })
 })
 
-describe('a state directory', () => {
+describe('the daemon’s state directory', () => {
   it('that is read-only makes the daemon exit with 1, and the node keeps its identity', async () => {
     const host = await newHost()
     await host.startDaemon()
@@ -126,7 +126,7 @@ describe('a state directory', () => {
     expect(stderr).toMatch(/hint: free some space/)
   })
 
-  it('that fills up pauses the node with a problem, until space is freed', async () => {
+  it('that fills up pauses the node, which reports a problem until space is freed', async () => {
     const host = await newHost()
     const late = await newHost()
     await sh(host, `mkdir ${STATE_PATH} && mount -t tmpfs -o size=1m tmpfs ${STATE_PATH}`)
@@ -160,7 +160,7 @@ describe('a state directory', () => {
     expect(status.waitingFor.join()).toContain('an operator')
   })
 
-  it('with a damaged state blocks the node; the file is kept, and the datastore is not touched', async () => {
+  it('with a damaged state file stops the node from proceeding, and neither that file nor the datastore is modified', async () => {
     const host = await newHost()
     const upArguments = cluster.upWith('etcd', { distribution: 'etcd' })
     await host.startDaemon({ upArguments })
@@ -189,7 +189,7 @@ describe('a state directory', () => {
     expect(await keys.get(host, [address], 'kept')).toBe('through the damage')
   })
 
-  it('from another machine blocks the node until `muster adopt`', async () => {
+  it('that was copied from another machine stops the node from proceeding until `muster adopt` is run', async () => {
     const old = await newHost()
     const successor = await newHost()
     await old.startDaemon()

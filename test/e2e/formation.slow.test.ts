@@ -97,7 +97,7 @@ describe.concurrent('with five expected machines,', () => {
     expect(all.get(5)?.self.role).toBe('agent')
   })
 
-  it('a 1|4 partition lets four bootstrap, and the fifth joins when it heals', async (test) => {
+  it('a network partition into one and four machines lets the four bootstrap, and the fifth joins when it heals', async (test) => {
     const { lab, host } = await make(test, { name: 'cut-1-4', hosts: 5, expect: 5 })
     const [alone, ...four] = lab.hosts
     if (alone === undefined) throw new Error('no hosts')
@@ -114,7 +114,7 @@ describe.concurrent('with five expected machines,', () => {
     expect(all.get(1)?.self.role).toBe('agent')
   })
 
-  it('a 2|3 partition prevents bootstrap until it heals', async (test) => {
+  it('a network partition into two and three machines prevents bootstrap until it heals', async (test) => {
     const { lab, host } = await make(test, { name: 'cut-2-3', hosts: 5, expect: 5 })
     const sides = [
       [host(1), host(2)],

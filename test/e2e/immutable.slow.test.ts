@@ -30,7 +30,7 @@ async function statusOf(host: LabHost): Promise<StatusDocument> {
   return status
 }
 
-describe('a cluster of immutable systems', () => {
+describe('a cluster of machines with an immutable OS', () => {
   let cluster: Cluster
   let genesis: string
   beforeAll(async () => {

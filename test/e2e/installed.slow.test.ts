@@ -258,7 +258,7 @@ describe('the unpacked tarball', () => {
     expect(run('lib/muster/node', [...NODE_OPTIONS.split(' '), '-p', script]).trim()).toBe('false')
   })
 
-  it('contains a provider that answers kairos-agent', () => {
+  it('contains a Kairos provider plugin that responds to kairos-agent’s events', () => {
     const asked = JSON.stringify({ name: 'init.provider.install', data: '{"provider":"muster"}', file: '' })
     const output = execFileSync(join(prefix, 'bin/agent-provider-muster'), ['init.provider.install'], {
       input: asked,
@@ -366,7 +366,7 @@ describe('on three machines with different installation methods,', () => {
     await untilReady()
   })
 
-  it('the etcdctl commands from the hint and the manual work', async () => {
+  it('the etcdctl commands that muster’s hint and the manual suggest run successfully', async () => {
     const output = (await run('muster', 'kubeconfig')).stderr
     const line = /`(ETCDCTL_API=3 [^`]+)`/.exec(output)?.[1] ?? ''
     expect(await must('sh', '-c', line)).toContain('is healthy')

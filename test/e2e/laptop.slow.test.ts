@@ -68,7 +68,7 @@ afterAll(async () => {
   await cluster.lab.destroy()
 })
 
-it('a remote operator reads a command’s output from each machine, with the token redacted', async () => {
+it('a remote operator reads a guarded command’s output from each machine, with the network token redacted', async () => {
   await outputOf(
     type('act', 'run', '--all', '--yes', '--', 'sh', '-c', 'echo I am $(hostname); cat /oem/90_custom.yaml'),
   )

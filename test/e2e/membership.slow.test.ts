@@ -44,7 +44,7 @@ describe('in a cluster of three servers and an agent,', () => {
 
   const server = (index: number): LabHost => defined(servers[index])
 
-  it('an unsigned command on the agent is refused', async () => {
+  it('a membership command that is run on the agent without an operator signature is refused', async () => {
     const { exitCode, stderr } = await agent.muster(['node', 'remove', server(0).name, '--yes'])
     expect(exitCode).toBe(1)
     expect(stderr).toContain('hint:')

@@ -56,7 +56,7 @@ beforeAll(async () => {
 })
 afterAll(() => cluster.lab.destroy())
 
-it('a recovery drill restores the data, but does not use the shared address, bucket or webhook of the original', async () => {
+it('a disaster recovery drill restores the data, but does not use the original cluster’s shared address, backup bucket or webhook', async () => {
   const events = { webhook: `https://${cluster.host(4).address}/alerts`, format: 'ntfy' }
   const token = await newToken(await cachedProgram(), 1, 'drill')
   const trial = await form(2, {

@@ -104,7 +104,7 @@ const prepared = (source: string) =>
     },
   )
 
-it('a tag in a real registry is resolved for each architecture and converted into a slot image', async () => {
+it('a container image tag in a real registry is resolved for each architecture and converted into an OS image for a slot', async () => {
   const options = { directory: place('resolve'), registries: new Map([[host, access]]), env: {}, signal }
   const { images, digest } = await resolveContainer(reference(), options)
   expect(images.map(({ architecture }) => architecture)).toEqual(['amd64', 'arm64'])

@@ -29,7 +29,7 @@ const LEFT = ['muster-relay-7946', 'muster-muster0'].map(
   (name) => `table ip ${name} { chain in { type filter hook input priority 0; udp dport 7946 drop; }; }`,
 )
 
-describe('a relay machine', () => {
+describe('a member that relays mesh traffic for other machines', () => {
   let sites: LabSites
   let cluster: Cluster
   beforeAll(async () => {

@@ -21,8 +21,8 @@ function becomeAnother(host: LabHost): void {
     writeFileSync(join(home, file), `${id}${host.index}${file === 'machine-id' ? '' : '32'}\n`)
 }
 
-describe('a former network token', () => {
-  it('admits no new machine, either before or after a blocked server runs `muster adopt`', async () => {
+describe('the previous network token after a token rotation', () => {
+  it('admits no new machine, even if a server’s state has moved to other hardware, before or after `muster adopt`', async () => {
     cluster = await createCluster({ name: 'rotated', hosts: 2, expect: 1 })
     const [server, stranger] = [cluster.host(1), cluster.host(2)]
     await server.startDaemon()

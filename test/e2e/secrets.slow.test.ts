@@ -94,7 +94,7 @@ function expectNothingIn(where: string, text: string): void {
   }
 }
 
-describe('secrets', () => {
+describe('a running cluster’s secrets', () => {
   it('are found in the configuration file, which proves that the leak search works', () => {
     const config = readFileSync(join(lab.directory, 'shared/muster.yaml'), 'utf8')
     expect(config).toContain(forbidden.get('the token'))

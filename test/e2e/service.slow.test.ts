@@ -55,7 +55,7 @@ describe.each([
   ['in the packages', shipped],
   ['that the Kairos provider writes', written],
 ])('the systemd unit %s', (_, unit) => {
-  it('lets muster write the slots', async () => {
+  it('gives muster enough privileges to write to the read-only mount that holds the OS slots', async () => {
     const script = 'mount -t tmpfs -o ro slots "$1" && shift && exec "$@"'
     const work = [process.execPath, '--input-type=module', '-e', WORK, directory]
     const limited = ['setpriv', ...limitsOf(await unit()), ...work]
@@ -63,7 +63,7 @@ describe.each([
     expect(JSON.parse(stdout)).toEqual({ before: true, after: true, text: 'written' })
   })
 
-  it('starts muster after Kairos has cleared its boot assessment', async () => {
+  it('starts muster after Kairos’ cos-setup-boot.service', async () => {
     expect(await unit()).toMatch(/^After=.*\bcos-setup-boot\.service\b/m)
   })
 })

@@ -115,7 +115,7 @@ async function startServers(
   return first
 }
 
-it('`muster volume` saves and restores a volume, discards its old copy, and gets files after the claim is deleted', async () => {
+it('`muster volume` backs up and restores a volume, discards the pre-restore data, and fetches files from a backup after the PVC is deleted', async () => {
   const { directory } = lab()
   const kubernetes = new FakeKubernetes()
   const volume = localVolume('till', 'a', 'default')

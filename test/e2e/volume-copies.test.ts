@@ -76,7 +76,7 @@ while True: memory[:] = open('../run/input', 'rb').read() or memory[:]"`)
     expect(await rig.sh('cat mapped', await rig.restore((await rig.save()).snapshot))).toBe('2')
   })
 
-  it('is marked as inconsistent if the pause is too short or the disk too full, and keeps the disk reserve', async () => {
+  it('is marked as inconsistent if the app may not be paused long enough or the disk is too full for a local copy, and leaves the reserved disk space free', async () => {
     await using rig = await createRig({ size: '64M' })
     rig.pod('sleep infinity')
     await started(rig)
@@ -126,7 +126,7 @@ it.each([...new Set([cgroupRoot('freezer'), ...unified.map(({ point }) => point)
   },
 )
 
-it('a volume restore moves the current data aside, resumes between its renames, and refuses while a pod uses the volume', async () => {
+it('a volume restore moves the current data aside, resumes if it is interrupted while swapping directories, and is refused while a pod uses the volume', async () => {
   await using rig = await createRig()
   const { path } = rig
   const swap = (order: string) => rig.machine.handlers.swap({ path, order }, PACE.signal)

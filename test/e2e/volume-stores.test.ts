@@ -20,7 +20,7 @@ import { bucketAt } from '../features/backups/served-bucket.ts'
 import { behindFirewall, startTinyproxy } from '../host/base/outbound/tinyproxy.ts'
 
 it.each(['folder', 'record'])(
-  'a server that takes over a volume’s backups finds the last one in the %s, and uploads nothing again',
+  'a server that takes over a volume’s backups learns of the last backup from the backup %s, and does not upload unchanged data again',
   async (source) => {
     const [volume, usb] = [testDirectory(), testDirectory()]
     await execa('sh', ['-c', 'head -c 12000000 /dev/urandom > photos'], { cwd: volume })

@@ -38,12 +38,12 @@ async function asked(answers: Readonly<Record<string, unknown>>) {
   return { given: await askServers({ status, ask }, WISH, new AbortController().signal), names }
 }
 
-it('a query to the servers tries the leader first, and then the other reachable servers', async () => {
+it('a machine that needs information from a server asks the leader first, and then the other reachable servers', async () => {
   expect(await asked({ c: GIVEN })).toEqual({ given: GIVEN, names: ['c'] })
   expect(await asked({ c: null, b: GIVEN })).toEqual({ given: GIVEN, names: ['c', 'b'] })
 })
 
-it('a query to the servers skips a server that does not support it or returns invalid data', async () => {
+it('a machine that needs information from a server skips servers that do not support the request or return invalid data', async () => {
   expect(await asked({ b: { version: 'x', sha256: '../../etc' } })).toEqual({
     given: null,
     names: ['c', 'b'],

@@ -277,26 +277,26 @@ const NOT_RUN: Readonly<Record<string, readonly ProblemRow[]>> = {
 /** Removes the upper-case placeholders, which only a running cluster can fill in. */
 const fixedPartOf = (row: string): string => row.replace(/^(KIND|CODE)\.|\.(NAME|PART)$/g, '')
 
-describe('every status problem code', () => {
+describe('every problem code that `muster status` can report', () => {
   const listed: readonly string[] = [
     ...Object.keys(SCENARIOS),
     ...Object.values(TESTED_ELSEWHERE).flat(),
     ...Object.values(NOT_RUN).flat(),
   ]
 
-  it('has a test that follows its hint, or a stated reason why not', () => {
+  it('has a test that carries out the suggested fix, or a stated reason for having none', () => {
     expect(
       Object.keys(PROBLEMS).filter((row) => !listed.includes(row)),
       'follow its hint in scenarios.ts or config-scenarios.ts, or list it in TESTED_ELSEWHERE or NOT_RUN of this file',
     ).toEqual([])
   })
 
-  it('appears only once in the lists of this file', () => {
+  it('appears only once in the lists that record which test covers its suggested fix', () => {
     expect(listed.filter((row, i) => listed.indexOf(row) !== i)).toEqual([])
   })
 
   it.each(Object.entries(TESTED_ELSEWHERE))(
-    'that is listed as covered by %s appears in that file',
+    'whose suggested fix is recorded as tested by %s is actually mentioned in that file',
     (file, rows) => {
       const text = readFileSync(join(ROOT, file), 'utf8')
       expect(rows.filter((row) => !text.includes(fixedPartOf(row)))).toEqual([])
@@ -304,7 +304,7 @@ describe('every status problem code', () => {
   )
 })
 
-describe('following the hint in the status resolves the problem with the code', () => {
+describe('carrying out the fix that `muster status` suggests clears the reported problem, for the problem code', () => {
   let machine: HintMachine
   let deferred: (() => void)[]
   beforeEach(async () => {

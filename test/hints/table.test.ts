@@ -53,7 +53,7 @@ describe('the table of status problem codes', () => {
     ).toEqual([])
   })
 
-  it('does not count a code as used if it is only compared or listed', () => {
+  it('counts a code as used only if the source reports it, not if the source merely compares or lists it', () => {
     expect(valuesIn("failure(\n  'mesh.no-wg',")).toEqual(['mesh.no-wg'])
     expect(valuesIn("code === 'mesh.no-wg' || new Set(['mesh.no-ip']).has(code)")).toEqual([])
   })

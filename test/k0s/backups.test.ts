@@ -24,7 +24,7 @@ import { itNeeds } from './tested-program.ts'
 
 const FILE = `${SHARED_PATH}/last.backup`
 
-describe('three controllers with k0s and a worker', () => {
+describe('three k0s servers and an agent', () => {
   let k0sCluster: K0sCluster
   let authority: string
   /** The mesh address of the machine that saved the backup. */
@@ -52,7 +52,7 @@ describe('three controllers with k0s and a worker', () => {
     return expectControllers(k0sCluster, 3)
   }
 
-  itNeeds([], 'restore a backup that another controller saved', async () => {
+  itNeeds([], 'restore a datastore backup on a server other than the one that saved it', async () => {
     const [by] = atLeast(1, await expectControllers(k0sCluster, 3))
     address = (await statusOf(by)).self.address
     authority = await authorityOf(by)

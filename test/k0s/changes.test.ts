@@ -19,7 +19,7 @@ const NEXT_VERSION = 'v1.37.0+k0s.0'
 /** An additional argument that is visible on the k0s command line. */
 const OTHER = '--api-server-stop-timeout=15s'
 
-describe('four machines that fetch k0s', () => {
+describe('four machines that download k0s', () => {
   const scratch = useSharedDirectory()
   let k0sCluster: K0sCluster
   let first: Release
@@ -53,7 +53,7 @@ describe('four machines that fetch k0s', () => {
   const controllersAre = (count: number, isSo?: (view: LabView) => boolean) =>
     expectControllers(k0sCluster, count, isSo)
 
-  itNeeds([], 'become three controllers and a worker, and initialise the datastore once', async () => {
+  itNeeds([], 'become three servers and an agent, and initialise the datastore once', async () => {
     const [controller] = await controllersAre(3)
     for (const host of k0sCluster.hosts) {
       const initialised = (await historyOf(host)).filter(({ cause }) => cause === 'initialised')
@@ -64,7 +64,7 @@ describe('four machines that fetch k0s', () => {
 
   itNeeds(
     ['versions'],
-    'roll out the next version and new settings one at a time, and lose no acknowledged write',
+    'roll out the next k0s version and new settings one machine at a time, and lose no acknowledged write',
     async () => {
       const controllers = await controllersAre(3)
       const [by] = atLeast(1, controllers)
@@ -93,7 +93,7 @@ describe('four machines that fetch k0s', () => {
     },
   )
 
-  itNeeds(['node'], 'promote a worker, and demote a controller', async () => {
+  itNeeds(['node'], 'can promote an agent to a server, and demote a server to an agent', async () => {
     const controllers = await controllersAre(3)
     const [by, , last] = atLeast(3, controllers)
     const worker = defined(k0sCluster.hosts.find((host) => !controllers.includes(host)))

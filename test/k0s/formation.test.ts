@@ -16,7 +16,7 @@ const TOKENS = {
 }
 const SECRETS = '/api/v1/namespaces/kube-system/secrets'
 
-describe('k0s controllers managed by muster', () => {
+describe('k0s servers managed by muster', () => {
   let lab: Lab
   let a: K0sNode
   let b: K0sNode
@@ -42,25 +42,29 @@ describe('k0s controllers managed by muster', () => {
   })
   afterAll(() => lab.destroy())
 
-  itNeeds([], 'initialise once, then restart with a join token to prevent a second cluster', async () => {
-    a.start().apply('initialise')
-    const facts = await a.untilHealthy()
-    expect(facts.clusterId).toMatch(/^[0-9a-f]{64}$/)
-    expect(facts).toMatchObject({ voter: true, running: true, dataEpoch: 1, dataPresent: true })
-    await runAll([a])
-    expect(a.facts?.version).toMatch(/^v\d+\.\d+\.\d+\+k0s\.\d+$/)
-    expect(await a.machine.voters()).toEqual(['node-1'])
-    const status = await a.machine.run('status', '-o', 'json')
-    expect(JSON.parse(status.stdout)).toMatchObject({ Role: 'controller', Version: facts.version })
-    const sum = await a.machine.host.exec(['sha256sum', '/var/lib/k0s/pki/ca.crt'])
-    expect(sum.stdout).toContain(facts.clusterId)
-    // Without its data, the controller would try to join through itself.
-    await a.machine.kill()
-    await a.until('down', ({ ready }) => !ready)
-    await a.untilReady()
-    const { stdout } = await a.machine.host.exec(['sh', '-c', 'cat /proc/[0-9]*/cmdline | tr "\\0" "\\n"'])
-    expect(stdout).toContain(`--token-file\n${STATE}/join-token`)
-  })
+  itNeeds(
+    [],
+    'initialise the datastore once, and then restart with a join token to prevent a second cluster',
+    async () => {
+      a.start().apply('initialise')
+      const facts = await a.untilHealthy()
+      expect(facts.clusterId).toMatch(/^[0-9a-f]{64}$/)
+      expect(facts).toMatchObject({ voter: true, running: true, dataEpoch: 1, dataPresent: true })
+      await runAll([a])
+      expect(a.facts?.version).toMatch(/^v\d+\.\d+\.\d+\+k0s\.\d+$/)
+      expect(await a.machine.voters()).toEqual(['node-1'])
+      const status = await a.machine.run('status', '-o', 'json')
+      expect(JSON.parse(status.stdout)).toMatchObject({ Role: 'controller', Version: facts.version })
+      const sum = await a.machine.host.exec(['sha256sum', '/var/lib/k0s/pki/ca.crt'])
+      expect(sum.stdout).toContain(facts.clusterId)
+      // Without its data, the controller would try to join through itself.
+      await a.machine.kill()
+      await a.until('down', ({ ready }) => !ready)
+      await a.untilReady()
+      const { stdout } = await a.machine.host.exec(['sh', '-c', 'cat /proc/[0-9]*/cmdline | tr "\\0" "\\n"'])
+      expect(stdout).toContain(`--token-file\n${STATE}/join-token`)
+    },
+  )
 
   itNeeds([], 'create bootstrap tokens derived from the plan’s secrets', async () => {
     const names = await a.machine.names(SECRETS)
@@ -85,7 +89,7 @@ describe('k0s controllers managed by muster', () => {
 
   itNeeds(
     ['node'],
-    'have workers, which keep running when the controller that they joined through is gone',
+    'admit agents, which keep running when the server that they joined through is gone',
     async () => {
       const order = { ...known(d, [b, a, c]), role: 'agent' as const, secret: null }
       d.start().apply('run', order)
@@ -104,7 +108,7 @@ describe('k0s controllers managed by muster', () => {
     },
   )
 
-  itNeeds(['node'], 'reject a controller that joins with a worker token', async () => {
+  itNeeds(['node'], 'reject a server that tries to join with an agent’s join token', async () => {
     const token = `${STATE}/join-token`
     const { stderr, exitCode } = await d.machine.run(
       'controller',
@@ -154,7 +158,7 @@ describe('k0s controllers managed by muster', () => {
     await expectTakenOver(b, known(b, [a, b, c]))
   })
 
-  itNeeds([], 'give an administrator a kubeconfig for the mesh', async () => {
+  itNeeds([], 'give an administrator a kubeconfig that points to a mesh address', async () => {
     const text = await a.kubeconfig('mesh')
     expect(text).toContain(`server: https://${a.self.address}:6443`)
     await a.machine.host.exec(['sh', '-c', 'cat > /tmp/kubeconfig'], { input: text })
@@ -168,7 +172,7 @@ describe('k0s controllers managed by muster', () => {
     expect(stdout).toBe('ok')
   })
 
-  itNeeds(['node'], 'give no kubeconfig on a worker', async () => {
+  itNeeds(['node'], 'are the only source of a kubeconfig, which an agent refuses to provide', async () => {
     expect(await d.kubeconfig('mesh')).toContain('only a server that runs k0s')
   })
 
@@ -214,7 +218,7 @@ describe('k0s controllers managed by muster', () => {
 
   itNeeds(
     ['fake', 'night'],
-    'admit a controller that crashed just after its etcd member was added',
+    'admit a joining server that crashed just after its etcd member was added',
     async () => {
       await d.stop()
       await d.machine.wipe()

@@ -4,7 +4,7 @@ import { createConfigMap, createK0sCluster, expectConfigMaps, expectControllers 
 import { itNeeds } from './tested-program.ts'
 
 describe('a single-machine k0s cluster', () => {
-  itNeeds([], 'grows to three controllers, then to five, and keeps its datastore', async (test) => {
+  itNeeds([], 'grows to three servers, then to five, and keeps its datastore', async (test) => {
     const { cluster, hosts, settings } = await createK0sCluster({
       name: 'k0s-growth',
       hosts: 5,

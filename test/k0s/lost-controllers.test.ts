@@ -15,7 +15,7 @@ import {
 import { K0sMachine } from './machines.ts'
 import { itNeeds } from './tested-program.ts'
 
-describe('four machines with k0s, three of them controllers', () => {
+describe('four k0s machines, three of them servers,', () => {
   let k0sCluster: K0sCluster
   let hosts: readonly LabHost[]
 
@@ -44,7 +44,7 @@ describe('four machines with k0s, three of them controllers', () => {
     await expectConfigMaps(after, 'before-the-cut')
   })
 
-  itNeeds([], 'replace a permanently lost controller', async () => {
+  itNeeds([], 'replace a permanently lost server with the fourth machine', async () => {
     const [by, dead] = await controllers()
     if (dead === undefined) throw new Error('there are three controllers')
     await k0sCluster.cluster.lab.powerOff(dead)
@@ -54,7 +54,7 @@ describe('four machines with k0s, three of them controllers', () => {
     await expectConfigMaps(now, 'before-the-cut')
   })
 
-  itNeeds([], 'rotate their tokens, admit a new machine, and remove a controller', async () => {
+  itNeeds([], 'rotate their tokens, admit a new machine, and remove a server', async () => {
     const [by, , last] = await controllers()
     const { stdout } = await runMuster(by, 'token', 'rotate', '--yes', '--json')
     const { token } = z.object({ token: z.string() }).parse(JSON.parse(stdout))

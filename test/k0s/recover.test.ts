@@ -9,36 +9,40 @@ import {
 } from './clusters.ts'
 import { itNeeds } from './tested-program.ts'
 
-describe('three controllers with k0s, two of which are lost', () => {
-  itNeeds([], 'are recovered on the remaining controller', async ({ onTestFinished }) => {
-    const k0sCluster = await createK0sCluster({ name: 'k0s-recover', hosts: 3, more: { promote: 'any' } })
-    const { lab } = k0sCluster.cluster
-    onTestFinished(() => lab.destroy())
-    const [left, ...lost] = k0sCluster.hosts
-    if (left === undefined) throw new Error('there are three machines')
-    await startAll(k0sCluster.hosts)
-    await expectControllers(k0sCluster, 3)
-    await createConfigMap(left, 'kept')
+describe('three k0s servers, two of which are lost,', () => {
+  itNeeds(
+    [],
+    'become a working cluster again after `muster recover` on the remaining server',
+    async ({ onTestFinished }) => {
+      const k0sCluster = await createK0sCluster({ name: 'k0s-recover', hosts: 3, more: { promote: 'any' } })
+      const { lab } = k0sCluster.cluster
+      onTestFinished(() => lab.destroy())
+      const [left, ...lost] = k0sCluster.hosts
+      if (left === undefined) throw new Error('there are three machines')
+      await startAll(k0sCluster.hosts)
+      await expectControllers(k0sCluster, 3)
+      await createConfigMap(left, 'kept')
 
-    await Promise.all(lost.map((host) => lab.powerOff(host)))
-    await untilView([left], 'both quorums are lost', (seen) => {
-      const codes = seen.get(left.index)?.problems.map(({ code }) => code) ?? []
-      return ['leader.none', 'datastore-lost'].every((code) => codes.includes(code))
-    })
-    await runMuster(left, 'recover', '--yes', '--why', 'fire')
-    // If muster dies now, it leaves an etcd with the data running, which the next start must cope with.
-    await untilSeen([left], 'a copy is made', () => logged(left, 'datastore.kept').length > 0)
-    await left.kill9()
-    await left.startDaemon()
-    await expectConfigMaps(await expectControllers({ ...k0sCluster, hosts: [left] }, 1), 'kept')
-    const causes = (await historyOf(left)).map(({ cause }) => cause)
-    expect(causes).toEqual(expect.arrayContaining(['recovered', 'restored']))
+      await Promise.all(lost.map((host) => lab.powerOff(host)))
+      await untilView([left], 'both quorums are lost', (seen) => {
+        const codes = seen.get(left.index)?.problems.map(({ code }) => code) ?? []
+        return ['leader.none', 'datastore-lost'].every((code) => codes.includes(code))
+      })
+      await runMuster(left, 'recover', '--yes', '--why', 'fire')
+      // If muster dies now, it leaves an etcd with the data running, which the next start must cope with.
+      await untilSeen([left], 'a copy is made', () => logged(left, 'datastore.kept').length > 0)
+      await left.kill9()
+      await left.startDaemon()
+      await expectConfigMaps(await expectControllers({ ...k0sCluster, hosts: [left] }, 1), 'kept')
+      const causes = (await historyOf(left)).map(({ cause }) => cause)
+      expect(causes).toEqual(expect.arrayContaining(['recovered', 'restored']))
 
-    for (const host of lost) {
-      lab.wipe(host)
-      await lab.powerOn(host)
-    }
-    await startAll(lost)
-    await expectConfigMaps(await expectControllers(k0sCluster, 3), 'kept')
-  })
+      for (const host of lost) {
+        lab.wipe(host)
+        await lab.powerOn(host)
+      }
+      await startAll(lost)
+      await expectConfigMaps(await expectControllers(k0sCluster, 3), 'kept')
+    },
+  )
 })

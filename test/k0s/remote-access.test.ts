@@ -6,7 +6,9 @@ import { outputOf } from '../../lab/machines/remote-site.ts'
 import { startAll } from '../e2e/cluster.ts'
 import { createK0sCluster, expectControllers } from './clusters.ts'
 
-it('k0s accepts a short-lived certificate through the tunnel', async ({ onTestFinished }) => {
+it('the k0s API server accepts an operator’s short-lived client certificate through muster’s remote access tunnel', async ({
+  onTestFinished,
+}) => {
   const made = await createK0sCluster({ name: 'k0s-remote', hosts: 1, more: { remote: {} } })
   const [{ lab }, server] = [made.cluster, made.cluster.host(1)]
   onTestFinished(() => lab.destroy())

@@ -11,7 +11,7 @@ import { testedK0s } from './tested-program.ts'
 
 itNeedsOn(testedK0s)(
   ['fake'],
-  'a lost controller’s volume is restored on a third controller from the backup on the second',
+  'in a k0s cluster, the volume of a lost server is restored on another server from the backup that a third server stores',
   async (test) => {
     const made = await createK0sCluster({ name: 'k0s-volumes', hosts: 3 })
     const { cluster } = made

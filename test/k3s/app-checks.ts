@@ -64,7 +64,7 @@ export function appChecks(of: () => AppCluster): void {
       )
     })
 
-  it('an app exists when the command returns, and an update deletes objects only after confirmation', async () => {
+  it('an app’s objects exist when `app apply` returns, and an update deletes objects only after confirmation', async () => {
     await succeeded(apply('shop-1.4.yaml', joined(map('hours'), CLAIM)))
     expect([await isThere(`${MAPS}/hours`), await isThere(STOCK)]).toEqual([true, true])
 
@@ -84,7 +84,7 @@ export function appChecks(of: () => AppCluster): void {
     expect((await of().server.status())?.rollout).toBeNull()
   })
 
-  it('a rejected manifest fails the command, and every machine reports it until it is reverted', async () => {
+  it('a manifest that Kubernetes rejects makes `app apply` fail, and every machine reports it until it is reverted', async () => {
     const refused = await apply('shop.yaml', joined(map('hours', 'default', '0-24'), deployment('typo')))
     expect(refused.exitCode).toBe(1)
     expect(refused.stderr).toMatch(
@@ -155,7 +155,7 @@ export function appChecks(of: () => AppCluster): void {
     )
   })
 
-  it('an earlier version can be listed, printed and rolled back to, also after the app was removed', async () => {
+  it('an earlier version of an app can be listed, printed and rolled back to, even after the app was removed', async () => {
     const open = async (): Promise<string> =>
       JSON.parse((await of().call('GET', `${MAPS}/sign`)).text).data.open
     const changes = async (hours: string): Promise<boolean> =>

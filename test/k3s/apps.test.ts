@@ -70,7 +70,7 @@ spec:
 
 itNeeds(
   ['real'],
-  'an object that another app has taken over is kept, and the command reports that',
+  'a Kubernetes object that has moved to another app is not deleted with its original app, and the CLI says so',
   async () => {
     const uid = async () =>
       JSON.parse((await apps.call('GET', '/api/v1/namespaces/default/configmaps/moved')).text).metadata.uid
@@ -98,7 +98,7 @@ async function addContext(name: string, member: LabHost, ...right: string[]): Pr
   await type(['context', 'add', name, member.address, '--key', key, '--yes'])
 }
 
-it('from a laptop, an operator can apply standard input, and a read-only key can only list apps', async () => {
+it('over remote access, an operator can apply a manifest from standard input, and a read-only key can only list apps', async () => {
   await addContext('boss', apps.server)
   await addContext('guest', apps.server, '--read-only')
   const applied = await type(['--cluster', 'boss', 'app', 'apply', '-', '--name', 'afar'], map('afar'))

@@ -8,7 +8,7 @@ import { TIMEOUT_MS } from './machines.ts'
 import { describeNeeds } from './tested-program.ts'
 import { RELEASES, type Release } from './versions.ts'
 
-describeNeeds(['versions', 'minor'], 'on a server that was upgraded from a file,', () => {
+describeNeeds(['versions', 'minor'], 'on a server whose k3s was upgraded from a local binary,', () => {
   let cluster: Cluster
   const muster = (...words: string[]) => cluster.host(1).muster([...words, '--yes', '--accept-downtime'])
   const until = (what: string, isSo: (status: StatusDocument) => boolean) =>

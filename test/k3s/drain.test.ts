@@ -17,7 +17,7 @@ const Pods = z.object({
   ),
 })
 
-describeNeeds(['node'], 'a node', () => {
+describeNeeds(['node'], 'a machine that drains its own Kubernetes Node', () => {
   let machines: K3sMachines
   let server: DistributionNode
   let agent: DistributionNode

@@ -77,7 +77,7 @@ describe('three machines with an external datastore', () => {
 
   itNeeds(
     [],
-    'run the before and after hooks in order, and do not repeat them when k3s restarts',
+    'run the user’s hooks before and after the k3s setup in order, and do not repeat them when k3s restarts',
     async () => {
       const expected = (host: LabHost): string[] =>
         ['before', 'after'].map((when) => `${when} server ${host.name}`)
@@ -98,25 +98,29 @@ describe('three machines with an external datastore', () => {
     },
   )
 
-  itNeeds(['node'], 'download and import the image archive', async () => {
+  itNeeds(['node'], 'download the configured container image archive and import it', async () => {
     for (const host of hosts) {
       expect(logged(host, 'content.fetched')).toHaveLength(1)
       await expectAirgapImage(machineOf(cluster, host))
     }
   })
 
-  itNeeds([], 'have kube-vip in the cluster, and its address in every certificate', async () => {
-    const path = '/apis/apps/v1/namespaces/kube-system/daemonsets/kube-vip'
-    for (const machine of machines()) {
-      await machine.until('kube-vip is applied', async () => (await machine.raw(path))?.includes(EIP))
-      const { stdout } = await machine.host.exec([
-        'sh',
-        '-c',
-        'echo | openssl s_client -connect 127.0.0.1:6443 2>/dev/null | openssl x509 -noout -ext subjectAltName',
-      ])
-      expect(stdout).toContain(EIP)
-    }
-  })
+  itNeeds(
+    [],
+    'deploy kube-vip, and include its virtual IP address in every API server certificate',
+    async () => {
+      const path = '/apis/apps/v1/namespaces/kube-system/daemonsets/kube-vip'
+      for (const machine of machines()) {
+        await machine.until('kube-vip is applied', async () => (await machine.raw(path))?.includes(EIP))
+        const { stdout } = await machine.host.exec([
+          'sh',
+          '-c',
+          'echo | openssl s_client -connect 127.0.0.1:6443 2>/dev/null | openssl x509 -noout -ext subjectAltName',
+        ])
+        expect(stdout).toContain(EIP)
+      }
+    },
+  )
 
   itNeeds([], 'stay ready while one server is off, and let it rejoin', async () => {
     const [gone, ...rest] = atLeast(1, hosts)

@@ -52,7 +52,7 @@ export function failoverChecks(failing: () => FailingCluster): void {
     expect((await statusOf(server)).rollout).toBeNull()
   })
 
-  it('failover moves no pods while only muster is down on a machine', async () => {
+  it('muster moves no pods off a machine on which only the muster daemon is down', async () => {
     const { server, victim } = failing()
     await makePod('web', victim, 'ReplicaSet', { volumes: [{ name: 'pages', configMap: { name: 'pages' } }] })
     await victim.kill9()
@@ -117,7 +117,7 @@ export function failoverChecks(failing: () => FailingCluster): void {
     expect((await read(`${LEASES}/kube-scheduler`)).spec.holderIdentity).toBe(`${server.name}_5c2f`)
   })
 
-  it('the failover taint is removed when the machine returns', async () => {
+  it('the taint that muster puts on a failed machine’s Node is removed when the machine returns', async () => {
     const { cluster, victim } = failing()
     await cluster.lab.powerOn(victim)
     await victim.startDaemon()

@@ -22,7 +22,7 @@ async function fresh({ onTestFinished }: TestContext): Promise<DistributionNode>
   return node
 }
 
-describe.concurrent('the bootstrap server', () => {
+describe.concurrent('the k3s server that initialises the datastore', () => {
   // Each killed start delays the next, so several machines share the stages.
   const STAGES = [
     ['start', 'listening', 'voter'],
@@ -45,18 +45,22 @@ describe.concurrent('the bootstrap server', () => {
     })
   }
 
-  itNeeds([], 'bootstraps the datastore within the same attempt after a power cut', async (test) => {
-    const node = await fresh(test)
-    node.start().apply('initialise')
-    await node.until('it runs', ({ running }) => running)
-    await machines.lab.powerOff(node.machine.host)
-    await machines.lab.powerOn(node.machine.host)
-    node.start()
-    expect((await node.until('facts', () => true)).dataEpoch).toBe(1)
-    node.apply('initialise')
-    await node.untilHealthy()
-    expect(await node.machine.voters()).toEqual([node.self.name])
-  })
+  itNeeds(
+    [],
+    'resumes the interrupted initialisation after a power cut, instead of starting a new attempt',
+    async (test) => {
+      const node = await fresh(test)
+      node.start().apply('initialise')
+      await node.until('it runs', ({ running }) => running)
+      await machines.lab.powerOff(node.machine.host)
+      await machines.lab.powerOn(node.machine.host)
+      node.start()
+      expect((await node.until('facts', () => true)).dataEpoch).toBe(1)
+      node.apply('initialise')
+      await node.untilHealthy()
+      expect(await node.machine.voters()).toEqual([node.self.name])
+    },
+  )
 
   itNeeds(
     [],
@@ -102,7 +106,7 @@ describe.concurrent('the bootstrap server', () => {
   })
 })
 
-describe.concurrent('a misconfiguration is reported as one problem that names its source:', () => {
+describe.concurrent('a k3s misconfiguration is reported as exactly one status problem that names the cause, in the case of', () => {
   /** Expects that k3s is not healthy, and that this is the only problem. */
   async function expectOnly(node: DistributionNode, code: string, ...words: string[]): Promise<void> {
     const text = await node.untilProblem(code)

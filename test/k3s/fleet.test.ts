@@ -131,7 +131,7 @@ afterAll(async () => {
   await lab?.destroy()
 })
 
-it('two runs at once finish the good release of a killed run, with one reboot per online site', async () => {
+it('after `fleet apply` is killed, two concurrent runs finish deploying a working version, with one reboot per online site', async () => {
   await machines.cutPower(shop(8))
   writeRelease('v2.img')
   await muster(`${APPLY} --dry-run`, 4)
@@ -152,7 +152,7 @@ it('two runs at once finish the good release of a killed run, with one reboot pe
   expect(reboots.splice(0).sort()).toEqual(NAMES.slice(0, 7))
 })
 
-it('catches up the site that was offline, and then changes nothing', async () => {
+it('`fleet apply` updates a site that was offline during the previous run, and changes nothing when run again', async () => {
   await machines.restorePower(shop(8))
   await shop(8).untilStatus('it is ready', ({ self }) => self.stage === 'ready', TIMEOUT_MS)
   expect(await changedBy(APPLY)).toEqual(['shop-8'])
@@ -172,14 +172,18 @@ it('catches up the site that was offline, and then changes nothing', async () =>
   )
 })
 
-itNeeds(['containerd', 'images'], 'an app that crashes every 25 s halts the first wave', async () => {
-  writeRelease('v2.img', 25)
-  expect((await muster(APPLY, 1)).stderr).toMatch(/shop-1: the soak was interrupted twice: the app till/)
-  writeRelease('v2.img')
-  expect(await changedBy(APPLY)).toEqual(['shop-1'])
-})
+itNeeds(
+  ['containerd', 'images'],
+  '`fleet apply` halts at the first group of sites if the new app crashes every 25 s',
+  async () => {
+    writeRelease('v2.img', 25)
+    expect((await muster(APPLY, 1)).stderr).toMatch(/shop-1: the soak was interrupted twice: the app till/)
+    writeRelease('v2.img')
+    expect(await changedBy(APPLY)).toEqual(['shop-1'])
+  },
+)
 
-it('an image that does not boot halts the first wave, is not tried again, and is undone by a revert', async () => {
+it('`fleet apply` halts at the first group of sites if the OS image does not boot, does not retry that image, and recovers once the fleet file is reverted', async () => {
   writeRelease('broken.img')
   expect((await muster(APPLY, 1)).stderr).toMatch(/shop-1: the rollout of broken.* is halted.*no driver/)
   expect((await muster(APPLY, 1)).stderr).toContain('add --retry')
@@ -188,7 +192,7 @@ it('an image that does not boot halts the first wave, is not tried again, and is
   expect(reboots).toEqual(['shop-1'])
 })
 
-it('`config apply --wait` returns when k3s has restarted, and `upgrade` recognises the running image', async () => {
+it('`config apply --wait` returns when k3s has restarted, and `muster upgrade` changes nothing for the OS image that is already running', async () => {
   const file = lab.share('args.yaml', 'muster: {distribution: {env: {GOGC: "90"}}}')
   const run = async (line: string) =>
     JSON.parse((await muster(`--cluster shop-3 ${line} --yes --accept-downtime --wait --json`)).stdout)

@@ -33,16 +33,20 @@ describe('k3s servers managed by muster', () => {
   })
   afterAll(() => machines.lab.destroy())
 
-  itNeeds([], 'initialise once, and do not write cluster-init to a persistent file', async () => {
-    a.start().apply('initialise')
-    const facts = await a.untilHealthy()
-    expect(facts.clusterId).toMatch(/^[0-9a-f]{64}$/)
-    expect(facts).toMatchObject({ voter: true, running: true, dataEpoch: 1, dataPresent: true })
-    expect(await configOf(a)).not.toContain('cluster-init')
-    a.apply('run', known(a, [a]))
-    await a.untilReady()
-    expect(await a.machine.voters()).toEqual(['node-1'])
-  })
+  itNeeds(
+    [],
+    'initialise the datastore once, and do not write cluster-init to a persistent file',
+    async () => {
+      a.start().apply('initialise')
+      const facts = await a.untilHealthy()
+      expect(facts.clusterId).toMatch(/^[0-9a-f]{64}$/)
+      expect(facts).toMatchObject({ voter: true, running: true, dataEpoch: 1, dataPresent: true })
+      expect(await configOf(a)).not.toContain('cluster-init')
+      a.apply('run', known(a, [a]))
+      await a.untilReady()
+      expect(await a.machine.voters()).toEqual(['node-1'])
+    },
+  )
 
   itNeeds([], 'join concurrently, with at most one etcd learner at a time', async () => {
     for (const joiner of [b, c]) joiner.start().apply('join', known(joiner, [a]))

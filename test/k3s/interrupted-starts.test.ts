@@ -31,16 +31,21 @@ describeNeeds(['node'], 'five machines with an expected cluster size of five', (
   const isLong = testedK3s.has.includes('night') && testedK3s.has.includes('fake')
   const rounds = Array.from({ length: isLong ? 10 : 2 }, (_, i) => i + 1)
 
-  it.for(rounds)('form one cluster with three servers in start order %i', async (round, test) => {
-    const cluster = await make(test, { name: `k3s-five-${round}`, hosts: 5 })
-    const { hosts } = cluster.lab
-    // Vary the start order and the delays in each round. All delays are shorter than a k3s startup.
-    const order = hosts.toSorted((a, b) => ((a.index * 7 + round * 3) % 5) - ((b.index * 7 + round * 3) % 5))
-    if (round % 2 === 1) await startAll(order)
-    else for (const host of order) await host.startDaemon()
-    await expectOneCluster(cluster, hosts, 3)
-    genesisOf(await untilView(hosts, 'all ready', (seen) => isReady(seen, 5), TIMEOUT_MS))
-  })
+  it.for(rounds)(
+    'form one cluster with three servers whatever order they start in (order number %i)',
+    async (round, test) => {
+      const cluster = await make(test, { name: `k3s-five-${round}`, hosts: 5 })
+      const { hosts } = cluster.lab
+      // Vary the start order and the delays in each round. All delays are shorter than a k3s startup.
+      const order = hosts.toSorted(
+        (a, b) => ((a.index * 7 + round * 3) % 5) - ((b.index * 7 + round * 3) % 5),
+      )
+      if (round % 2 === 1) await startAll(order)
+      else for (const host of order) await host.startDaemon()
+      await expectOneCluster(cluster, hosts, 3)
+      genesisOf(await untilView(hosts, 'all ready', (seen) => isReady(seen, 5), TIMEOUT_MS))
+    },
+  )
 })
 
 /** The startup stages of k3s, in order. The server that initialises the datastore skips `member-added`. */
@@ -148,9 +153,10 @@ async function expectRejoin(test: TestContext, { isNamed }: { isNamed: boolean }
 }
 
 describeNeeds(['real'], 'a joining server that loses power before its etcd has stored the members', () => {
-  it('joins again', (test) => expectRejoin(test, { isNamed: false }))
+  it('joins the etcd cluster successfully after it restarts', (test) =>
+    expectRejoin(test, { isNamed: false }))
 
-  it('joins again after its member has published a name, which k3s rejects as a duplicate', (test) =>
+  it('joins after it restarts, even if etcd already lists its name, which k3s rejects as a duplicate', (test) =>
     expectRejoin(test, { isNamed: true }))
 })
 

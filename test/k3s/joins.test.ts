@@ -3,7 +3,7 @@ import { DistributionNode, planOf } from './distribution-node.ts'
 import { createMachines, type K3sMachines } from './machines.ts'
 import { itNeeds } from './tested-program.ts'
 
-describe('a server that joins', () => {
+describe('a k3s server that joins an existing cluster', () => {
   let machines: K3sMachines
   let first: DistributionNode
   let joiner: DistributionNode
@@ -27,7 +27,7 @@ describe('a server that joins', () => {
 
   itNeeds(
     ['fake'],
-    'requests its own promotion to voter, which clears the problem from an earlier exit',
+    'requests its own promotion from etcd learner to voter, which clears the status problem about an earlier k3s exit',
     async () => {
       await first.machine.injectFailures({ promotes: false })
       const taken = { do: 'exit', times: 1, words: 'listen tcp 0.0.0.0:6443: bind: address already in use' }

@@ -39,22 +39,26 @@ async function isAnswering(): Promise<boolean> {
   return exitCode === 0
 }
 
-itNeeds([], 'kubectl reaches Kubernetes at the shared address, and its certificate names it', async () => {
-  const holder = await untilAddressHolder(servers)
-  const { stdout, exitCode, stderr } = await holder.muster(['kubeconfig'])
-  expect(exitCode, stderr).toBe(0)
-  expect(stdout).toContain(`server: https://${ADDRESS}:6443`)
-  cluster.lab.share('address.kubeconfig', stdout)
-  const answer = await callApi(client, 'GET', '/api/v1/namespaces/default/configmaps', {
-    kubeconfig: `${SHARED}/address.kubeconfig`,
-  })
-  expect(answer.status).toBe(200)
-  for (const [file, item] of Object.entries(FILES)) {
-    const [, base64 = ''] = new RegExp(`${item}: (\\S+)`).exec(stdout) ?? []
-    cluster.lab.share(file, Buffer.from(base64, 'base64').toString())
-  }
-  expect(await isAnswering()).toBe(true)
-})
+itNeeds(
+  [],
+  'kubectl reaches the API server at the shared address, and the server’s certificate includes that address',
+  async () => {
+    const holder = await untilAddressHolder(servers)
+    const { stdout, exitCode, stderr } = await holder.muster(['kubeconfig'])
+    expect(exitCode, stderr).toBe(0)
+    expect(stdout).toContain(`server: https://${ADDRESS}:6443`)
+    cluster.lab.share('address.kubeconfig', stdout)
+    const answer = await callApi(client, 'GET', '/api/v1/namespaces/default/configmaps', {
+      kubeconfig: `${SHARED}/address.kubeconfig`,
+    })
+    expect(answer.status).toBe(200)
+    for (const [file, item] of Object.entries(FILES)) {
+      const [, base64 = ''] = new RegExp(`${item}: (\\S+)`).exec(stdout) ?? []
+      cluster.lab.share(file, Buffer.from(base64, 'base64').toString())
+    }
+    expect(await isAnswering()).toBe(true)
+  },
+)
 
 itNeeds([], 'kubectl reaches the shared address again after its server loses power', async () => {
   const holder = await untilAddressHolder(servers)

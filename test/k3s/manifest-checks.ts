@@ -106,7 +106,7 @@ export function manifestChecks(of: () => ManifestCluster): void {
       expect((await host.exec(['test', '-e', stored])).exitCode === 0, host.name).toBe(servers.includes(host))
   })
 
-  it('the manifest file is withdrawn when the daemon is killed, and its objects remain', async () => {
+  it('an app’s manifest file is removed from the auto-deploy directory when the muster daemon is killed, and the app’s objects remain', async () => {
     const [leader, other] = await leaderAndOther()
     const uid = await uidOf(leader, 2)
     for (const server of [leader, other]) await server.kill9()

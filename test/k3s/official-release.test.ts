@@ -60,7 +60,7 @@ describeNeeds(['node'], 'machines without k3s, of which one has internet', () =>
   })
   afterAll(() => cluster?.lab.destroy())
 
-  itNeeds([], 'form a cluster with the tested release, which is downloaded once', async () => {
+  itNeeds([], 'form a cluster with muster’s default k3s release, which is downloaded only once', async () => {
     const offline = { ...env.first, MUSTER_K3S_MIRROR: 'off' }
     for (const host of hosts) await host.startDaemon({ env: host.index === 2 ? env.first : offline })
     await expectOneCluster(cluster, hosts, 3)
@@ -91,11 +91,11 @@ describeNeeds(['node'], 'machines without k3s, of which one has internet', () =>
   })
 })
 
-describeNeeds(['node'], 'a machine whose first configuration names a version that does not exist', () => {
+describeNeeds(['node'], 'a machine whose first configuration names a k3s version that does not exist', () => {
   let cluster: Cluster
   afterAll(() => cluster?.lab.destroy())
 
-  itNeeds([], 'reports the error, and starts once the hint is followed', async () => {
+  itNeeds([], 'reports the error, and starts k3s once the user applies the suggested fix', async () => {
     const settings = { bin: undefined, version: MISTYPED }
     cluster = await createK3sCluster({ name: 'k3s-mistyped', hosts: 1, settings })
     const origin = await OriginServer.start(cluster.lab)

@@ -108,7 +108,7 @@ describeNeeds(['node'], 'three machines without internet access', () => {
     },
   )
 
-  itNeeds(['versions'], 'upgrade k3s from a second bundle', async () => {
+  itNeeds(['versions'], 'upgrade k3s from an offline bundle', async () => {
     const [, config = ''] = cluster.upWith('next', configWith(next))
     const path = await carry('next.tar', config)
     const loaded = await load(host(2), path)
@@ -127,7 +127,7 @@ describeNeeds(['node'], 'three machines without internet access', () => {
     )
   })
 
-  itNeeds([], 'upgrade the operating system from a third bundle', async () => {
+  itNeeds([], 'upgrade the operating system from an offline bundle', async () => {
     const system = makeSystem(join(cluster.lab.directory, 'shared/os-v2.img'), { version: 'v2', diesOn: [] })
     const path = await carry('system.tar', CONFIG_PATH, '--os', `${SHARED_PATH}/os-v2.img`)
     expect(system.version).toBe('v2')

@@ -6,7 +6,7 @@ import { SOON } from './volume-checks.ts'
 
 itNeeds(
   [],
-  'a proxy that is set while k3s runs is reported until k3s has been started again',
+  'the status reports an HTTP proxy that was configured after k3s started, until k3s is restarted',
   async ({ onTestFinished }) => {
     const cluster = await createK3sCluster({ name: 'k3s-proxy', hosts: 1, expect: 1 })
     onTestFinished(() => cluster.lab.destroy())

@@ -36,7 +36,7 @@ const Claim = z.object({
   metadata: z.object({ uid: z.string(), deletionTimestamp: z.undefined().optional() }),
 })
 
-describe('three servers with k3s, whose configuration files have the initial manifest', () => {
+describe('three k3s servers whose configuration files list an outdated app manifest', () => {
   let cluster: Cluster
   let hosts: readonly LabHost[]
   /** The UID of the claim in the backup. A claim that was deleted and recreated has a different UID. */
@@ -81,28 +81,34 @@ describe('three servers with k3s, whose configuration files have the initial man
     return stderr
   }
 
-  itNeeds(['rotation'], 'adopt the backup’s manifest after the loss of all machines', async () => {
-    await startAll(hosts)
-    await serversOf(cluster, hosts)
-    await apply('two', TWO)
-    await first().until('there is a claim', async () => (await claim()) !== null)
-    uid = await claim()
-    await muster('snapshot', 'save', 'last')
-    copyFileSync(join(cluster.host(1).place.stateDirectory, 'backups/last.backup'), shared('last.backup'))
+  itNeeds(
+    ['rotation'],
+    'apply the manifest from the backup instead when they are restored after the loss of all machines',
+    async () => {
+      await startAll(hosts)
+      await serversOf(cluster, hosts)
+      await apply('two', TWO)
+      await first().until('there is a claim', async () => (await claim()) !== null)
+      uid = await claim()
+      await muster('snapshot', 'save', 'last')
+      copyFileSync(join(cluster.host(1).place.stateDirectory, 'backups/last.backup'), shared('last.backup'))
 
-    await replaceMachines(cluster.lab, hosts)
-    await startAll(hosts)
-    await serversOf(cluster, hosts)
-    await untilVersion('one')
+      await replaceMachines(cluster.lab, hosts)
+      await startAll(hosts)
+      await serversOf(cluster, hosts)
+      await untilVersion('one')
 
-    expect(await restore('last.backup')).toContain('manifests that become what they were at the backup: shop')
-    await first().until('all have the backup’s file', async () =>
-      (await filesOfServers()).every((text) => text === TWO.trimEnd()),
-    )
-    // This waits until Kubernetes has applied the manifest, so any deletion has happened by then.
-    await apply('two', TWO)
-    expect(await claim()).toBe(uid)
-  })
+      expect(await restore('last.backup')).toContain(
+        'manifests that become what they were at the backup: shop',
+      )
+      await first().until('all have the backup’s file', async () =>
+        (await filesOfServers()).every((text) => text === TWO.trimEnd()),
+      )
+      // This waits until Kubernetes has applied the manifest, so any deletion has happened by then.
+      await apply('two', TWO)
+      expect(await claim()).toBe(uid)
+    },
+  )
 
   itNeeds(['rotation'], 'apply no manifest after restoring a backup without manifests', async () => {
     const token = parseToken(cluster.token)

@@ -32,17 +32,21 @@ describe.each([
     await manager.end()
   })
 
-  itNeeds(['night'], `the ${name} service is enabled only after k3s has become a member`, async () => {
-    await manager.boot(a.machine)
-    a.start(K3S, { serviceManager: null, within: manager.within() }).apply('initialise')
-    await a.untilHealthy()
-    expect(await manager.isEnabled(a.machine)).toBe(false)
-    expect((await a.machine.host.exec(['cat', START])).stdout).toContain('cluster-init')
-    a.apply('run', { clusterId: a.facts?.clusterId ?? null })
-    await a.untilReady()
-    await a.machine.until('it is enabled', () => manager.isEnabled(a.machine))
-    expect((await a.machine.host.exec(['test', '-e', START])).exitCode).toBe(1)
-  })
+  itNeeds(
+    ['night'],
+    `the ${name} service for k3s is enabled only after the datastore has been initialised and muster has switched the server to normal operation`,
+    async () => {
+      await manager.boot(a.machine)
+      a.start(K3S, { serviceManager: null, within: manager.within() }).apply('initialise')
+      await a.untilHealthy()
+      expect(await manager.isEnabled(a.machine)).toBe(false)
+      expect((await a.machine.host.exec(['cat', START])).stdout).toContain('cluster-init')
+      a.apply('run', { clusterId: a.facts?.clusterId ?? null })
+      await a.untilReady()
+      await a.machine.until('it is enabled', () => manager.isEnabled(a.machine))
+      expect((await a.machine.host.exec(['test', '-e', START])).exitCode).toBe(1)
+    },
+  )
 
   itNeeds(['night'], `${name} restarts a killed k3s, and the next daemon adopts it`, async () => {
     const clusterId = a.facts?.clusterId ?? null

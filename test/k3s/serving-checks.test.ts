@@ -27,7 +27,7 @@ describeNeeds(['node'], 'an agent with an OS image that cannot start containers'
   })
   afterAll(() => site?.stop())
 
-  it('falls back, and the status names the failed check', async () => {
+  it('falls back to the previous OS image, and the status names the failed health check', async () => {
     const image = await site.upgrade('no-containers', '--accept-downtime', '--canary', '1')
     await site.expectFallback('no-containers', /the pod check fails: .*\/bin\/false/, 0)
     expect([...site.rebooted]).toEqual([agent.name])

@@ -152,7 +152,7 @@ describe('on a k3s server,', () => {
 
   itNeeds(
     [],
-    'replacing the arguments drops muster’s defaults, but keeps the settings that form the cluster',
+    'replacing the k3s arguments drops muster’s default arguments, but keeps those needed to form the cluster',
     async () => {
       const plain = plainKubernetes()
       const server = { ...settings().server, replaceArgs: true, replaceEnv: true }

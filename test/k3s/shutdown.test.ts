@@ -19,7 +19,7 @@ const Items = z.object({
 })
 const TIMEOUT_S = 240
 
-describeNeeds(['node'], 'three servers and an agent', () => {
+describeNeeds(['node'], 'with `muster shutdown`, three k3s servers and an agent', () => {
   let cluster: Cluster
   let buttons: PowerButtons
   let hosts: readonly LabHost[]
@@ -70,7 +70,7 @@ describeNeeds(['node'], 'three servers and an agent', () => {
     await cluster.lab.destroy()
   })
 
-  itNeeds([], 'are not shut down from the agent', async () => {
+  itNeeds([], 'stay on if the command is run on the agent', async () => {
     const { exitCode, stderr } = await agent.muster(['shutdown', '--yes'])
     expect([exitCode, stderr]).toEqual([1, expect.stringContaining('only a server')])
   })

@@ -77,7 +77,7 @@ describeNeeds(['node', 'rotation'], 'during a token rotation, k3s nodes', () => 
   })
   afterAll(() => machines.lab.destroy())
 
-  itNeeds([], 'keep the old tokens until their rollout step', async () => {
+  itNeeds([], 'keep the old k3s tokens until the rollout reaches them', async () => {
     for (const node of [a, b, agent]) waiting(node)
     for (const node of [a, b, agent]) await node.untilReady()
     expect(await a.machine.token()).toContain(serverPassword(SECRET, 1))
@@ -92,7 +92,7 @@ describeNeeds(['node', 'rotation'], 'during a token rotation, k3s nodes', () => 
     expect(await asked(a, `node:${agentPassword(AGENT_SECRET, 1)}`, '/v1-k3s/readyz')).toBe('401')
   })
 
-  itNeeds([], 'use the new server token if they restart before their rollout step', async () => {
+  itNeeds([], 'use the new server token if they restart before the rollout reaches them', async () => {
     await b.machine.kill()
     await b.until('down', ({ healthy }) => !healthy)
     await b.untilReady()
@@ -103,7 +103,7 @@ describeNeeds(['node', 'rotation'], 'during a token rotation, k3s nodes', () => 
   itNeeds(
     // The real k3s accepts an agent by its certificate, whatever its token.
     ['fake'],
-    'rejoin as agents before their rollout step, once they receive the new token',
+    'that are agents rejoin once they receive the new token, even before the rollout reaches them',
     async () => {
       move(b)
       await b.until('moved', ({ revision, ready }) => revision === 2 && ready)

@@ -17,19 +17,22 @@ beforeAll(async () => {
 afterAll(() => machines.lab.destroy())
 
 it.each([
-  ['its kubeconfigs and the name of its member', 'server/cred/*.kubeconfig server/db/etcd/name'],
+  ['its kubeconfigs and its etcd member name', 'server/cred/*.kubeconfig server/db/etcd/name'],
   [
     'its program, and all keys and certificates',
     'data/current/bin/k3s server/tls server/cred agent/*.key agent/*.crt',
   ],
-])('a server is ready again, with the same CA, after %s were emptied', async (_, files) => {
-  a.apply('stop', { clusterId })
-  await a.until('it has ended', ({ running }) => !running)
-  // A version that muster has checked is synced, and cannot be torn.
-  const tear = `cd /var/lib/rancher/k3s && rm -f data/current/.muster-checked && find ${files} -type f -print -exec truncate -s 0 {} +`
-  expect((await a.machine.host.exec(['sh', '-c', tear])).stdout).toContain('admin.kubeconfig')
-  a.apply('run', { clusterId })
-  await a.untilReady()
-  expect(a.facts?.clusterId).toBe(clusterId)
-  expect(a.events).toContain('datastore.repaired')
-})
+])(
+  'a k3s server becomes ready again, with the same CA, after the files with %s were truncated to zero bytes',
+  async (_, files) => {
+    a.apply('stop', { clusterId })
+    await a.until('it has ended', ({ running }) => !running)
+    // A version that muster has checked is synced, and cannot be torn.
+    const tear = `cd /var/lib/rancher/k3s && rm -f data/current/.muster-checked && find ${files} -type f -print -exec truncate -s 0 {} +`
+    expect((await a.machine.host.exec(['sh', '-c', tear])).stdout).toContain('admin.kubeconfig')
+    a.apply('run', { clusterId })
+    await a.untilReady()
+    expect(a.facts?.clusterId).toBe(clusterId)
+    expect(a.events).toContain('datastore.repaired')
+  },
+)

@@ -61,7 +61,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
   })
   afterAll(() => cluster.lab.destroy())
 
-  it('is saved to the server and the folder without any setting, and the status says so', async () => {
+  it('is backed up to the server and the backup folder without any volume-specific setting, and the status says so', async () => {
     await write(agent, 'monday')
     await callApi(server, 'POST', CLAIMS, { body: localClaim('till') })
     await callApi(server, 'POST', '/api/v1/persistentvolumes', {
@@ -75,7 +75,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect((await agent.muster(['volume', 'list', 'till'])).stderr).toContain('run the command on a server')
   })
 
-  it('is never shown without a backup while the daemon restarts', async () => {
+  it('is never wrongly listed as having no backup while the daemon restarts', async () => {
     await server.stop()
     await server.startDaemon()
     let output = ''
@@ -198,7 +198,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect(await metrics()).toContain('muster_volumes_late 0')
   })
 
-  it('reports problems that clear when their hints are followed', async () => {
+  it('has its backup problems shown in the status until the suggested fixes are applied', async () => {
     await write(agent, 'thursday')
     await muster('volume save till')
     await annotate({ 'muster.dev/backup': 'lvie' })
@@ -219,7 +219,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect(await problems()).toEqual([])
   })
 
-  it('is reported when it is suddenly empty, and restores default to that state only once it is accepted', async () => {
+  it('is reported if it suddenly becomes empty, and a restore picks the empty backup by default only after the user has accepted it', async () => {
     const emptyAndSave = async () => {
       await sh(agent, `rm ${PATH}/books`)
       expect((await tries('volume save till')).stderr).toContain('almost empty')
@@ -234,7 +234,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect([await books(agent), await problems()]).toEqual(['', []])
   })
 
-  it('reports corrupt backups until the repository is moved aside', async () => {
+  it('has corrupt backups reported in the status until their restic repository is moved aside', async () => {
     const repository = '/var/lib/usb/volumes/*/default/till'
     await sh(
       server,

@@ -13,26 +13,26 @@ it('a benchmark summary returns the minimum, median and maximum of unsorted samp
   expect(spread([10, 4, 1, 2])).toEqual({ min: 1, median: 3, max: 10 })
 })
 
-it('a benchmark target is compared with the median', () => {
+it('a benchmark meets or misses its target according to the median of its samples', () => {
   expect(isMet(figure([1, 2, 9], { bound: 'below', value: 3 }))).toBe(true)
   expect(isMet(figure([1, 3, 9], { bound: 'below', value: 3 }))).toBe(false)
   expect(isMet(figure([0.9, 0.95, 0.96], { bound: 'at-least', value: 0.95 }))).toBe(true)
   expect(isMet(figure([0.9, 0.94, 0.96], { bound: 'at-least', value: 0.95 }))).toBe(false)
 })
 
-it('a benchmark figure without a target has no verdict and no ratio', () => {
+it('a benchmark result without a target is reported as neither met nor missed, and has no ratio to a target', () => {
   expect(isMet(figure([1], null))).toBeNull()
   expect(ratio(figure([1], null))).toBeNull()
   expect(formatFigure(figure([1], null))).not.toMatch(/met|MISSED/)
 })
 
-it('a benchmark figure prints its spread, target and verdict on one line', () => {
+it('a benchmark result prints its range, its target and whether it met the target on one line', () => {
   expect(formatFigure(figure([1, 2, 30], { bound: 'below', value: 1 }))).toMatch(
     /^a figure {2,}1\.00 \/ 2\.00 \/ 30\.0 s \(3 samples\); below 1\.00: MISSED, ratio 2\.00$/,
   )
 })
 
-it('a figure without samples neither meets nor misses its target', () => {
+it('a benchmark result without samples neither meets nor misses its target', () => {
   const empty = figure([], { bound: 'below', value: 3 })
   expect(isMet(empty)).toBeNull()
   expect(formatFigure(empty)).toMatch(/\(0 samples\)$/)

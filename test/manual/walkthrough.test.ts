@@ -258,7 +258,7 @@ it('a user who follows the manual views an app’s history and manifest, and rol
   await expectHealthy()
 })
 
-it('a user who follows the manual adds a machine with the pinned token, and makes it a spare', async () => {
+it('a user who follows the manual adds a machine with a token that is pinned to the cluster, and makes it a spare server', async () => {
   const pinned = tokenIn(await shop.typeAsRoot(rack2, COMMANDS.pin))
   expect(pinned).not.toBe(token)
   await install(rack4, pinned)
@@ -467,7 +467,7 @@ it('a user who follows the manual removes an app, which deletes its objects', as
   await expectHealthy()
 })
 
-it('the walkthrough has run every command that script.ts takes from the manual', () => {
+it('the manual’s end-to-end test has run every command that it extracts from the manual', () => {
   const { askApp, upgrade, pause, showRollout, resume } = COMMANDS
   const leftOut = [
     ...(RUNS_PODS ? [] : [askApp]),

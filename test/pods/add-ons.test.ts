@@ -76,7 +76,7 @@ describeNeeds(['containerd', 'images'], 'k3s with its own add-ons', () => {
     expect((await machinesOf('coredns', 2)).size).toBe(2)
   })
 
-  it('keeps the failure policy that k3s set for the Helm job', async () => {
+  it('keeps the failurePolicy that k3s set for Traefik’s Helm job after muster has configured Traefik', async () => {
     const ofJob = await get('job/helm-install-traefik', '..env[?(@.name=="FAILURE_POLICY")].value')
     expect(ofJob).toBe(await get('helmchart/traefik', '.spec.failurePolicy'))
   })

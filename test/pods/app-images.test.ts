@@ -116,7 +116,7 @@ describeNeeds(['containerd', 'images'], 'an uploaded app image', () => {
     }
   })
 
-  it('is deleted once no kept version needs it', async () => {
+  it('is deleted once no version in the app’s history needs it', async () => {
     for (let version = 0; version < 5; version++) {
       const file = cluster.lab.share('shop.yaml', map(`version-${version}`))
       await succeeds(type(`--cluster shop app apply ${file} --name shop --yes`))

@@ -23,7 +23,7 @@ const SHOP = filled(EXAMPLE_APP, {
 })
 const kubectl = (start: string): string => command(PAGE, `${MUSTER} kubectl ${start}`).text
 
-describeNeeds(['containerd', 'images'], 'the everyday app tasks of the manual', () => {
+describeNeeds(['containerd', 'images'], 'the manual’s procedures for operating an app', () => {
   let cluster: Cluster
   const laptop = (script: string): Promise<string> =>
     succeeds(

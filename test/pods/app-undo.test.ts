@@ -124,7 +124,7 @@ describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded im
     await expectAllRows()
   })
 
-  it('gets its last write back with the printed command, after a renamed claim deleted its volume', async () => {
+  it('gets its latest data back with the restore command that muster prints, after renaming its PVC deleted the volume', async () => {
     await breakWith(() =>
       succeeds(
         apply(LEDGER.replace('name: books', 'name: boks').replace('first', 'third'), '--name ledger --yes'),
@@ -137,7 +137,7 @@ describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded im
     await expectAllRows()
   })
 
-  it('gets its last write back after it was removed, although the new empty volume has a backup', async () => {
+  it('gets its latest data back after it was removed and re-created, although the new empty volume also has a backup', async () => {
     await breakWith(() => muster('app remove ledger --yes'))
     await muster('app rollback ledger --wait')
     await expect.poll(async () => (await listedOn(server, 'shop/books')).backup, SOON).not.toBeNull()
@@ -150,7 +150,7 @@ describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded im
     await expect.poll(() => muster('history'), SOON).toMatch(/no\s+kept\s+version\s+of\s+ledger/)
   })
 
-  it('a rollback replaces the stuck pod of a StatefulSet', async () => {
+  it('has the stuck pod of its StatefulSet replaced by a rollback', async () => {
     const notes = (image: string): string =>
       cluster.lab.share(
         'notes.yaml',

@@ -4,7 +4,7 @@ import { applyDefect, DROPPED_TRAFFIC } from '../../lab/slots/defects.ts'
 import { LASTING_MS, longestGapMs, NO_CONTAINERS, site, useSite } from '../k3s/serving-site.ts'
 import { describeNeeds } from '../k3s/tested-program.ts'
 
-describeNeeds(['containerd', 'images'], 'three servers', () => {
+describeNeeds(['containerd', 'images'], 'three k3s servers that run apps', () => {
   useSite(3, 0)
 
   it.each([
@@ -14,13 +14,16 @@ describeNeeds(['containerd', 'images'], 'three servers', () => {
     ['small-packets', /the packet-size check fails/],
     ['no-driver', /the workloads check fails: default\/driver/],
     ['no-containers', NO_CONTAINERS],
-  ])('roll back an OS image with the defect "%s" at the first machine', async (version, failure) => {
-    await site.upgrade(version)
-    await site.expectFallback(version, failure, LASTING_MS)
-    expect(longestGapMs()).toBeLessThan(15_000)
-  })
+  ])(
+    'detect the injected OS image defect "%s" on the first upgraded machine, which falls back to its previous image',
+    async (version, failure) => {
+      await site.upgrade(version)
+      await site.expectFallback(version, failure, LASTING_MS)
+      expect(longestGapMs()).toBeLessThan(15_000)
+    },
+  )
 
-  it('name each defect of an OS image as the earlier ones are repaired, and roll back for the last', async () => {
+  it('report the defects of a new OS image one after another as each is repaired, and fall back to the previous image because of the unrepaired last defect', async () => {
     await site.upgrade('several')
     for (const [index, { failure }] of DROPPED_TRAFFIC.entries()) {
       await site.untilFailing('several', failure, LASTING_MS)
@@ -37,7 +40,7 @@ describeNeeds(['containerd', 'images'], 'three servers', () => {
     expect(longestGapMs()).toBeLessThan(15_000)
   })
 
-  it('move the shared address away from a server that stops forwarding, and report it until it is fixed', async () => {
+  it('move the shared address away from a server that stops forwarding packets, and report that server until it is fixed', async () => {
     const name = await site.until('a server has the address', ({ cluster }) => cluster.address?.holder)
     const holder = site.hosts.find((host) => host.name === name) ?? expect.unreachable()
     await applyDefect(holder, 'forward-drop')
@@ -52,7 +55,7 @@ describeNeeds(['containerd', 'images'], 'three servers', () => {
     )
   })
 
-  it('halt a command that breaks forwarding at the first machine, and still run a repair command', async () => {
+  it('halt the rollout of a command that breaks packet forwarding at the first machine, and still run a repair command', async () => {
     const run = (change: string, timeout: string) =>
       site.muster('run', '--all', '--timeout', timeout, '--', 'nft', `add table inet defect; ${change}`)
     await run('add chain inet defect c { type filter hook forward priority 0; policy drop; }', '1m')

@@ -289,7 +289,7 @@ else
       await expectVersion('1.4.0')
     })
 
-    it('a retry that skipped a failed installation hook does not count as a success', async () => {
+    it('a chart whose post-install hook failed is still listed as refused after a Helm retry succeeds by skipping that hook', async () => {
       await publish('seed', '1.0.0', { 'templates/seed.yaml': hook('seed', 'post-install,pre-delete') })
       expect(
         (await muster(`app apply ${SHARED_PATH}/seed-1.0.0.tgz ${values('migration: exit 1')}`)).exitCode,

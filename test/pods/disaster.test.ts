@@ -36,7 +36,7 @@ else
     it('the recovered cluster answers within 15 s of a power cut on any server', async () => {
       expect(Math.max(...(await cutEachServer(site)))).toBeLessThan(15)
     })
-    it('every Traefik routes to a deleted namespace again after an in-place restore', () =>
+    it('after a datastore restore in the same cluster brings back a deleted namespace, every Traefik replica routes to it again', () =>
       restoreInPlace(site))
     it('a restore finishes after a power cut', () => cutDuringRestore(site))
   })

@@ -115,7 +115,7 @@ describeNeeds(['containerd', 'images'], 'on three servers,', () => {
   afterAll(() => site?.stop())
 
   // The two scenarios overlap, because each of them mostly waits.
-  it('a chart upgrade survives a power cut with its data, and a backup leaves the volume’s own machine', async () => {
+  it('a Helm chart upgrade survives a power cut with its data, and the volume’s backup ends up on a machine other than the volume’s own', async () => {
     await scheduleOn(home())
     await applyChart('1.0.0')
     const data = await dataOf('1.0.0')

@@ -146,7 +146,7 @@ describeNeeds(['containerd', 'images'], 'apps whose machine is disconnected from
     expect((await podsOf('pinned'))[0]?.metadata.ownerReferences).toMatchObject([{ kind: 'ReplicaSet' }])
   })
 
-  it('are spread again, and fail no request meanwhile', async () => {
+  it('are spread over the machines again after it reconnects, without a failed request', async () => {
     const results: boolean[] = []
     const isOver = async (): Promise<boolean> => {
       for (let n = 0; n < 3; n++) results.push(await answers('shop'))

@@ -43,7 +43,7 @@ async function addArgument(argument: string): Promise<void> {
 describeNeeds(['containerd', 'images'], 'in a rollout, a single server', () => {
   useSite(1, 1)
 
-  it('keeps a good image under restricted Pod Security and a default-deny policy', async () => {
+  it('keeps a working OS image even under restricted Pod Security and a default-deny NetworkPolicy', async () => {
     await kubectl('label namespace kube-system pod-security.kubernetes.io/enforce=restricted')
     await kubectl('apply -f -', DEFAULT_DENY)
     await site.upgrade('good', '--accept-downtime')
@@ -70,7 +70,7 @@ describeNeeds(['containerd', 'images'], 'in a rollout, a single server', () => {
     await site.expectFallback('forward-drop', /the (dns|ingress) check fails.*is unknown/, LASTING_MS)
   })
 
-  it('keeps a good image without pre-upgrade health results, although one app is broken', async () => {
+  it('keeps a working OS image although one app is broken and no health results from before the upgrade exist', async () => {
     site.dropsBaseline = true
     await site.upgrade('unrecorded', '--accept-downtime', '--health-deadline', '3m')
     expect(await site.outcome('unrecorded')).toMatchObject({ state: 'done' })
@@ -117,7 +117,7 @@ describeNeeds(['containerd', 'images'], 'in a rollout, a single server', () => {
 describeNeeds(['containerd', 'images'], 'in an OS upgrade, a single server with another CNI', () => {
   useSite(1, 0, { hasOwnCni: true })
 
-  it('keeps a good image without waiting for a slow app', async () => {
+  it('accepts a working OS image without waiting for a slow app', async () => {
     const readyPods = () => kubectl('get daemonset slow -o jsonpath={.status.numberReady}')
     await kubectl('apply -f -', SLOW_APP)
     await eventually('the slow app is ready', async () => (await readyPods()) === '1')

@@ -111,7 +111,7 @@ else
       await expectNoneRefused(site.servers)
     })
 
-    it('continues its off-site backups', async () => {
+    it('continues its off-site backups after muster is updated', async () => {
       expect(await muster(site, 'snapshot save after-the-update')).toContain(BUCKET)
       await muster(site, 'volume save till')
       await vi.waitFor(
@@ -120,7 +120,7 @@ else
       )
     })
 
-    it('has answered every request to the example app', async () => {
+    it('answers every request to the example app while muster is updated', async () => {
       await untilAnswering(site, Date.now())
       const requests = site.requests.filter(
         (request) => request.site === 'shop' && request.at >= updateBeganAt,
@@ -132,12 +132,12 @@ else
       expect(requests.length).toBeGreaterThan(100)
     })
 
-    it('has not restarted k3s, the mesh, the add-ons or the apps', async () => {
+    it('restarts neither k3s, the mesh, the add-ons nor the apps while muster is updated', async () => {
       for (const name of ['traefik', 'coredns', 'busybox']) expect(processesBefore.join()).toContain(name)
       expect(await Promise.all(site.servers.map(servingProcesses))).toEqual(processesBefore)
     })
 
-    it('gets Traefik’s readiness delay after the HelmChartConfig is deleted', async () => {
+    it('gets the new readiness probe delay for Traefik once the old HelmChartConfig is deleted', async () => {
       const traefik = 'deployment/traefik -n kube-system'
       const delay = () => kubectl(`get ${traefik} -o jsonpath={..readinessProbe.initialDelaySeconds}`)
       expect(await delay()).not.toBe('8')

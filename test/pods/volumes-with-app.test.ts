@@ -264,7 +264,7 @@ function scenario(): void {
     await getsFiles(site)
   })
 
-  it('are restored while a save hangs on the bucket', async () => {
+  it('can be restored while a backup hangs on an unresponsive S3 bucket', async () => {
     const saving = tries(`volume save ${BOOKS.claim}`)
     await sh(
       server,

@@ -31,7 +31,7 @@ const tellsOf = (host: LabHost, code: string): Promise<unknown> =>
     TIMEOUT_MS,
   )
 
-it('a cluster of the first release runs without an updated machine, and keeps its data once all are updated', async ({
+it('a cluster of muster’s first release keeps running while an updated machine cannot rejoin it, and keeps its data once all machines are updated', async ({
   onTestFinished,
 }) => {
   const { lab } = await createCluster({ name: 'first', hosts: 3, distribution: 'etcd' })
@@ -60,7 +60,7 @@ it('a cluster of the first release runs without an updated machine, and keeps it
   expect(await keys.get(one, addressesIn(after), 'motto')).toBe('one token')
 })
 
-it('a machine that discovers a cluster of the other release does not form a second cluster', async ({
+it('a machine that discovers a cluster of an incompatible muster release does not form a second cluster', async ({
   onTestFinished,
 }) => {
   // With `expect: 1`, each machine could form a cluster on its own. Keep the default time for discovery, because the

@@ -140,10 +140,10 @@ export function testMixedCluster(commit: string, level: number): void {
   })
 
   it.for([
-    ['has k3s, which the others get', true],
-    ['has none, so that one of them downloads it', false],
+    ['has a k3s binary, which the other machines fetch from it', true],
+    ['has no k3s binary, so that another machine downloads one', false],
   ] as const)(
-    'a k3s cluster forms with a server of the earlier release that %s',
+    'a k3s cluster forms although one server runs an earlier muster release and %s',
     async ([, hasK3s], { onTestFinished }) => {
       const cluster = await createK3sCluster({
         name: `mixed-k3s-${hasK3s}`,

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { whyNoTools } from '../../scripts/carried.ts'
 
-it('the build names the Debian package of each program that the tarball would lack', () => {
+it('the release build names the Debian package to install for each missing program that it must include in the tarball', () => {
   using bin = mkdtempDisposableSync(join(tmpdir(), 'muster-tools-'))
   for (const name of ['dpkg-query', 'ip', 'ss', 'mke2fs', 'sfdisk', 'tar', 'wg'])
     writeFileSync(join(bin.path, name), '')
@@ -13,6 +13,6 @@ it('the build names the Debian package of each program that the tarball would la
   )
 })
 
-it('the build asks for Debian on a computer without dpkg', () => {
+it('the release build says that it requires Debian on a computer without dpkg', () => {
   expect(whyNoTools([])).toContain('Debian or Ubuntu')
 })

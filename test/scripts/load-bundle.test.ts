@@ -9,17 +9,17 @@ const write = (bundle: string, value: number): void =>
   writeFileSync(bundle, `${WRAPPER.start}module.exports = ${value};${WRAPPER.end}`)
 
 it.for<[string, (bundle: string) => void, number, boolean]>([
-  ['uses a matching cache', () => undefined, 1, true],
-  ['ignores the cache of other code with the same length', (bundle) => write(bundle, 2), 2, false],
+  ['uses a V8 code cache that was made from the same code', () => undefined, 1, true],
+  ['ignores the V8 code cache of other code with the same length', (bundle) => write(bundle, 2), 2, false],
   [
-    'ignores a damaged cache',
+    'ignores a damaged V8 code cache',
     (bundle) => writeFileSync(cacheOf(bundle), readFileSync(cacheOf(bundle)).fill(7, 64, 96)),
     1,
     false,
   ],
-  ['ignores an empty cache', (bundle) => truncateSync(cacheOf(bundle)), 1, false],
-  ['works without a cache', (bundle) => rmSync(cacheOf(bundle)), 1, false],
-])('the bundle loader %s', async ([, change, value, usesCache]) => {
+  ['ignores an empty V8 code cache', (bundle) => truncateSync(cacheOf(bundle)), 1, false],
+  ['works without a V8 code cache', (bundle) => rmSync(cacheOf(bundle)), 1, false],
+])('the loader of muster’s bundled JavaScript %s', async ([, change, value, usesCache]) => {
   const bundle = join(testDirectory(), 'bundle.cjs')
   write(bundle, 1)
   writeFileSync(cacheOf(bundle), await makeCache(bundle, () => undefined))

@@ -62,8 +62,14 @@ describe('scripts/setup.mjs', () => {
   })
 
   it.for([
-    ['another version', { ...INSTALLED, 'node_modules/needed': { version: '0.9.0', integrity: 'sha512-a' } }],
-    ['other content', { ...INSTALLED, 'node_modules/needed': { version: '1.0.0', integrity: 'sha512-x' } }],
+    [
+      'a package version that differs from the lock file',
+      { ...INSTALLED, 'node_modules/needed': { version: '0.9.0', integrity: 'sha512-a' } },
+    ],
+    [
+      'a package whose checksum differs from the lock file',
+      { ...INSTALLED, 'node_modules/needed': { version: '1.0.0', integrity: 'sha512-x' } },
+    ],
     ['a missing package', { '': {} }],
   ] as const)('reinstalls if node_modules has %s', ([, packages]) => {
     writePackages('node_modules/.package-lock.json', packages)

@@ -40,7 +40,7 @@ const textOf = (name: string): string => readFileSync(files.path(name), 'utf8')
 const written = (name: string) => parse(textOf(name), { version: '1.1' })
 
 describe('a machine’s netplan configuration', () => {
-  it('contains only its own entry, plus a fallback default route for k3s', () => {
+  it('contains only the cloud-config’s network entry for that machine, plus a fallback default route for k3s', () => {
     expect(boot(THREE_MACHINES)).toEqual([])
     expect(written(NETPLAN).network.ethernets).toEqual({
       two: {
@@ -76,7 +76,7 @@ describe('a machine’s netplan configuration', () => {
     expect(written(NETPLAN).network).toEqual({ version: 2, wifis: { wlp2s0 } })
   })
 
-  it('is not written if no entry matches, which leaves DHCP in effect', () => {
+  it('is not written if no network entry in the cloud-config matches the machine, which leaves DHCP in effect', () => {
     boot(BOND_AND_WIFI, '52:54:00:00:00:09')
     expect(() => textOf(NETPLAN)).toThrow('ENOENT')
   })
@@ -158,14 +158,17 @@ describe('the generated cloud-init configuration', () => {
     'ab9lG5LSjoQfM',
     '$PASSWORD_HASH',
     '$(mkpasswd)',
-  ])('locks the ambiguous password %j, and keeps the SSH keys', (passwd) => {
-    const users = JSON.stringify([{ name: 'a', passwd, ssh_authorized_keys: [SSH_KEY] }])
-    boot(`${HEAD}users: ${users}\nchpasswd: {list: [${JSON.stringify(`root:${passwd}`)}]}`)
-    expect(written(CLOUD_INIT).users).toEqual([
-      { name: 'a', shell: '/bin/bash', uid: 1000, lock_passwd: true, ssh_authorized_keys: [SSH_KEY] },
-    ])
-    expect(written(CLOUD_INIT).chpasswd).toMatchObject({ users: [{ password: '!', type: 'hash' }] })
-  })
+  ])(
+    'disables password login, but keeps the SSH keys, if the password is %j, which may be a placeholder or a malformed hash',
+    (passwd) => {
+      const users = JSON.stringify([{ name: 'a', passwd, ssh_authorized_keys: [SSH_KEY] }])
+      boot(`${HEAD}users: ${users}\nchpasswd: {list: [${JSON.stringify(`root:${passwd}`)}]}`)
+      expect(written(CLOUD_INIT).users).toEqual([
+        { name: 'a', shell: '/bin/bash', uid: 1000, lock_passwd: true, ssh_authorized_keys: [SSH_KEY] },
+      ])
+      expect(written(CLOUD_INIT).chpasswd).toMatchObject({ users: [{ password: '!', type: 'hash' }] })
+    },
+  )
 
   it.each([
     ['passwd', 'Pa$$w0rd', 'plain_text_passwd'],
@@ -278,15 +281,18 @@ describe('cloud-config keys shipped with an OS upgrade', () => {
       { later: 'key', write_files: [{ path: '/etc/a', permissions: '0640' }] },
       expect.stringMatching(/^.etc.a .* is private/),
     ],
-  ])('are refused for an encrypted disk only if they have a private file: %j', (keys, exposure) => {
-    files.write(
-      'system.img',
-      Buffer.concat([Buffer.alloc(4096), ...(keys === null ? [] : [trailerOf(keys)])]),
-    )
-    expect(exposureIn(files.path('system.img'))).toEqual(exposure)
-  })
+  ])(
+    'are refused on an encrypted machine if and only if write_files has a file that is not world-readable (shipped keys: %j)',
+    (keys, exposure) => {
+      files.write(
+        'system.img',
+        Buffer.concat([Buffer.alloc(4096), ...(keys === null ? [] : [trailerOf(keys)])]),
+      )
+      expect(exposureIn(files.path('system.img'))).toEqual(exposure)
+    },
+  )
 
-  it('can remove the last account', () => {
+  it('can remove the machine’s last login account', () => {
     expect(bootSystem(1, {})).toEqual([])
   })
 

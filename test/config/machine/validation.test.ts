@@ -79,9 +79,12 @@ describe('validation of a cloud-config’s machine settings', () => {
       '{macaddress: "52:54:00:00:00:01"}',
       'is also the MAC address of one',
     ],
-  ])('reports a copy-and-paste error in a network entry when %s is replaced by %s', (right, wrong, error) => {
-    expect(errors(THREE_MACHINES.replace(right, wrong))).toEqual([expect.stringContaining(error)])
-  })
+  ])(
+    'reports a duplicate IP or MAC address when %s in one machine’s network entry is changed to %s',
+    (right, wrong, error) => {
+      expect(errors(THREE_MACHINES.replace(right, wrong))).toEqual([expect.stringContaining(error)])
+    },
+  )
 
   it.each([
     ['locale: de_DE.UTF-8\nusers: [default]', ['locale', 'users.0']],
@@ -97,7 +100,7 @@ describe('validation of a cloud-config’s machine settings', () => {
     ['runcmd: [apt-get -y install htop, "curl -sfL https://get.k3s.io | sh -"]', ['runcmd.0', 'runcmd.1']],
     ['runcmd: ["test -e /srv/done || reboot", reboot-notifier]', []],
     ['users:\n- name: anna\n  ssh_authorized_keys:', []],
-  ])('accepts %j, and warns about exactly the keys %j', (text, keys) => {
+  ])('accepts %j, and the list of keys that it warns about is %j', (text, keys) => {
     expect(read(`${HEAD}${text}`)).toMatchObject({
       machineErrors: [],
       review: { warnings: keys.map((key) => ({ key })) },
@@ -115,7 +118,7 @@ describe('validation of a cloud-config’s machine settings', () => {
     expect((await run(['config', 'check', twice])).stdout).toContain('is also the address of one')
   })
 
-  it('requires no MAC address for a single machine', () => {
+  it('accepts a static address without a MAC address match in a single-machine cluster', () => {
     const text = `${HEAD}network: {ethernets: {eth0: {addresses: [192.0.2.11/24]}}}`
     expect(read(text, true).machineErrors).toEqual([])
   })
@@ -126,7 +129,7 @@ describe('validation of a cloud-config’s machine settings', () => {
     ['users: [{name: anna, passwd: open}]', true],
     ['users: [{name: anna, passwd: "*"}]', false],
     [`ssh_authorized_keys: [${SSH_KEY}]`, true],
-  ])('reports for %j that a user can log in: %s', (text, hasLogin) => {
+  ])('determines whether anybody can log in to a machine with %j (can log in: %s)', (text, hasLogin) => {
     expect(read(`${HEAD}${text}`)).toMatchObject({ machineErrors: [], hasLogin })
   })
 })

@@ -64,7 +64,7 @@ async function check(
   return found?.message ?? null
 }
 
-it('an OS image with a working muster passes the check as a directory or file, and is not modified', async () => {
+it('an OS image with a working muster passes the pre-upgrade inspection as a directory or a file, and is not modified', async () => {
   const root = rootWith('[ "$*" = version ] && cat /proc/self/status >/written')
   expect(await check(root)).toBeNull()
   const image = join(directory, 'image')
@@ -95,7 +95,7 @@ it('an OS image is rejected if its muster is too old for the cluster’s format 
   expect(await check(printing('{"level": 16}'), { level: 16 })).toBeNull()
 })
 
-describe('an OS image whose service could point to the wrong muster path', () => {
+describe('an OS image whose service file may start muster from a path where it is not installed', () => {
   const before = 'ExecStart=/usr/local/bin/muster up\n'
 
   it('is rejected under systemd, unless a drop-in corrects the path', async () => {
@@ -141,7 +141,7 @@ it('an OS image is rejected if its muster finds an unknown configuration key, bu
   expect(await check(rootWith(finds({ key: 'muster.ca', message: 'is not there', hint: 'x' })))).toBeNull()
 })
 
-it('a Kairos image is rejected if its own provider would act on the configuration', async () => {
+it('a Kairos OS image is rejected if Kairos’ own Kubernetes provider would also act on muster’s configuration', async () => {
   const fault = { key: 'p2p', ...otherProviderProblem('system/providers/agent-provider-kairos') }
   expect(await check(rootWith(finds(fault)))).toMatch(/agent-provider-kairos.*use a \*core\* image/)
   expect(
@@ -149,7 +149,7 @@ it('a Kairos image is rejected if its own provider would act on the configuratio
   ).toBeNull()
 })
 
-it('an OS image is rejected if it lacks the update tool that muster needs to confirm it', async () => {
+it('an OS image is rejected if it lacks the OS update tool that muster needs to mark its trial boot as successful', async () => {
   const root = rootWith('true')
   expect(await check(root, { tool: 'rpm-ostree' })).toMatch(/it has no rpm-ostree/)
   expect(await check(root, { tool: 'cat' })).toBeNull()

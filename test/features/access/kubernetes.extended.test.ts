@@ -58,7 +58,7 @@ it.each([
   },
 )
 
-it('a reader key may read pod logs only outside kube-system, and nowhere once the binding has no subjects', async () => {
+it('a reader key may read pod logs only outside kube-system, and nowhere once the muster:readers ClusterRoleBinding has no subjects', async () => {
   const site = await startSite()
   const items = ['kube-system', 'shop'].map((name) => ({ metadata: { name } }))
   site.objects.set('/api/v1/namespaces?fieldSelector=status.phase=Active', { items })
@@ -97,7 +97,7 @@ it('the kubectl credential plugin keeps an edited role binding, works while the 
   })
 })
 
-it('a client-supplied user name is sanitised so that it cannot contain a group or a complete key ID', () => {
+it('a user name that a client requests for its Kubernetes certificate is sanitised, so that it cannot claim a group or another operator key’s ID', () => {
   expect(nameFor('anna@laptop.example')).toBe('anna@laptop.example')
   expect(nameFor('x,O=system:masters\n')).toBe('x_O_system_masters_')
   expect(nameFor(`12D3KooW${'a'.repeat(44)}`)).toHaveLength(40)
@@ -142,7 +142,7 @@ it('client certificates can be signed with the RSA CA key of a k0s cluster', asy
   ])
 })
 
-it('the kubeconfig has no secret, and its plugin starts a proxy that finds a working API server', async () => {
+it('the kubeconfig for remote access contains no secret, and its credential plugin starts a local proxy that finds a working API server', async () => {
   const site = await startSite()
   const {
     clusters: [{ cluster }],

@@ -129,7 +129,7 @@ describe('the alert webhook', () => {
     await eventually(() => expect(last()).toMatchObject({ event: 'problem.gone' }))
   })
 
-  it('receives later events after an exception while one event was created', async () => {
+  it('still receives later events after muster hit an exception while it created one event', async () => {
     const cluster = new Cluster()
     const { status } = cluster
     cluster.status = { ...status, nodes: null as never }
@@ -202,7 +202,7 @@ describe('the alert webhook', () => {
     expect(new Set(messages()).size).toBe(new Set(first.recent().map(({ message }) => message)).size + 2)
   })
 
-  it('receives from a follower only the events that no other member has delivered', async () => {
+  it('receives from a non-leader only the events that no other member has delivered', async () => {
     const cluster = new Cluster()
     cluster.status = { ...cluster.status, cluster: { ...cluster.status.cluster, leader: 'another' } }
     const others = new Set<string>()
@@ -217,7 +217,7 @@ describe('the alert webhook', () => {
     await eventually(() => expect(messages()).toEqual(['rack-2 failed with the new settings']))
   })
 
-  it('gets no quorum alert if only this machine was partitioned', async () => {
+  it('gets no "quorum lost" alert from a machine that was merely cut off from a healthy cluster', async () => {
     const cluster = new Cluster()
     const { status } = cluster
     const led = { ...status.cluster, term: 1 }

@@ -109,7 +109,7 @@ it('all servers record the same app outage event, even under a new leader that w
   await servers.allHave('app.down', 'app.up')
 })
 
-it('an app outage is neither closed nor repeated by a daemon restart or an unresponsive Kubernetes', async () => {
+it('an ongoing app outage is neither reported as over nor reported again after a daemon restart or while Kubernetes is unresponsive', async () => {
   servers.start(0)
   await servers.allHave('app.down')
   await servers.stop(0)
@@ -121,14 +121,14 @@ it('an app outage is neither closed nor repeated by a daemon restart or an unres
   await servers.allHave('app.down')
 })
 
-it('intermittent Kubernetes errors do not prevent the app.down event', async () => {
+it('an app outage is still reported as an event if some Kubernetes API requests fail', async () => {
   // A check fails only after the leader has tried all three servers.
   servers.answersEvery = 4
   servers.start(0)
   await servers.allHave('app.down')
 })
 
-it('a new leader does not report an app at risk a second time', async () => {
+it('a new leader does not repeat the previous leader’s alert that an app depends on a single machine', async () => {
   servers.apps = [{ ...STOCK, risk: { machine: 'rack-1', hint: 'give it a second one' } }]
   servers.start(0)
   servers.start(1)

@@ -161,12 +161,15 @@ it.each([
     'shop:2',
     async () => Buffer.from(`\ufeff${Buffer.from(await saved(['shop:2']))}`, 'utf16le'),
   ],
-])('`app apply --image` rejects an archive with the error "%s"', async (words, image, archive) => {
-  const { code, commands, stderr } = await apply(image, await archive())
-  expect([code, commands, stderr]).toEqual([2, [], expect.stringContaining(words)])
-})
+])(
+  '`app apply --image` exits with 2 and changes nothing if the image archive is invalid or does not fit the manifest or cluster, with an error containing "%s"',
+  async (words, image, archive) => {
+    const { code, commands, stderr } = await apply(image, await archive())
+    expect([code, commands, stderr]).toEqual([2, [], expect.stringContaining(words)])
+  },
+)
 
-it('the pull policy is checked for each container that uses an uploaded image', async () => {
+it('`app apply --image` checks the imagePullPolicy of every container that uses an uploaded image', async () => {
   const given = await openArchive(fileWith('shop.tar', await saved(['shop:latest', 'shop:2'])))
   const check = (container: object, otherPolicy: string, architectures = ['amd64']) => {
     const spec = {
@@ -211,13 +214,13 @@ it('a newer archive of an image replaces the older one only for the same archite
 
 it.for([
   [
-    'runs pods reports a fault',
+    'runs pods reports an error',
     true,
     { ready: [], faults: { [FORMER.sha256]: expect.stringContaining('containerd') } },
   ],
   ['has no kubelet needs no import', false, { ready: [FORMER.sha256] }],
 ] as const)(
-  'when app images are imported without containerd, a machine that %s',
+  'if containerd is unavailable for importing uploaded container images, a machine that %s',
   async ([, runsPods, report]) => {
     const images = new AppImages({
       architecture: 'amd64',
@@ -246,7 +249,7 @@ it.for([
   ['shop:2', ['GET', 'PATCH']],
   ['redis:7', ['GET']],
 ] as const)(
-  'an app rollback to an earlier build of shop:2 restarts only Deployments that use it (image: %s)',
+  'an app rollback to an earlier build of the image shop:2 restarts a Deployment if and only if it uses that image (the Deployment uses %s)',
   async ([image, expected]) => {
     const sent: string[] = []
     const request = async (method: string, path: string): Promise<string> => {
@@ -258,7 +261,7 @@ it.for([
   },
 )
 
-it('`app apply --image` checks a dry run with the leader, and warns if the daemon never deletes old uploads', async () => {
+it('`app apply --image --dry-run` asks the leader whether it would accept the change, and warns if the daemon never deletes old uploaded images', async () => {
   await apply('shop:2', await saved(['shop:2']), { flags: ['--dry-run'] })
   expect(lab().daemon.orders.at(-1)?.command).toMatchObject({ verb: 'archives', dryRun: true })
   expect((await apply('shop:2', await saved(['shop:2']))).stderr).toContain('earlier uploads of shop stay')

@@ -38,21 +38,24 @@ describe('`app apply` of a file with the same name as an existing app', () => {
     ['PVC/data Deployment/shop', 'PVC/data Deployment/blog'],
     ['Deployment/redis Deployment/shop PVC/shop', 'Deployment/redis Deployment/blog'],
     ['Deployment/shop PVC/shop', 'Deployment/blog', 'no matches for kind "Ingres"'],
-  ])('refuses to replace the objects [%s] with the unrelated [%s]', (given) => {
-    expect(check(...given)).toThrow('already exists')
-  })
+  ])(
+    'is refused as a different app if the existing app has the objects [%s] and the file has [%s]',
+    (given) => {
+      expect(check(...given)).toThrow('already exists')
+    },
+  )
 
   it.for<[string, string, string?]>([
     ['Namespace/live', 'Namespace/live Deployment/shop'],
     ['Deployment/shop PVC/old', 'Deployment/shop'],
     ['Service/shop Deployment/shop', 'Service/shop StatefulSet/shop'],
     ['ConfigMap/Hours', 'ConfigMap/hours', 'metadata.name: Invalid value'],
-  ])('updates the objects [%s] to the related [%s]', (given) => {
+  ])('is accepted as an update if the existing app has the objects [%s] and the file has [%s]', (given) => {
     expect(check(...given)).not.toThrow()
   })
 })
 
-it('--namespace does not apply to a kind that the cluster reports as cluster-scoped', () => {
+it('`app apply --namespace` adds no namespace to objects whose kind the cluster reports as cluster-scoped', () => {
   const kinds = [{ apiVersion: 'example.org/v1', kind: 'ClusterIssuer', namespaced: false }]
   const text = 'apiVersion: example.org/v1\nkind: ClusterIssuer\nmetadata: {name: acme, namespace: other}\n'
   expect(inNamespace(text, 'web', kinds).text).toBe(text)
@@ -74,24 +77,27 @@ describe('a Helm chart', () => {
     ['tpl .Values.config .', ['values-live.yaml']],
     ['.Files.Glob "sites/*"', ['values-live.yaml']],
     ['.Files.Get (printf "values-%s.yaml" .Values.site)', []],
-  ])('with the template `%s` is uploaded without the unused values files %j', ([template, omitted]) => {
-    const others = [
-      'values.yaml',
-      'values-live.yaml',
-      'sites/rome.yml',
-      'charts/db/values.yaml',
-      'crds/secret.yaml',
-    ]
-    expect(
-      unreadValues(
-        filesOf({
-          'templates/a.yaml': template,
-          ...Object.fromEntries(others.map((path) => [path, 'a: 1'])),
-        }),
-        [],
-      ),
-    ).toEqual(omitted)
-  })
+  ])(
+    'is uploaded without the extra values files that its templates cannot read (template: `%s`, omitted files: %j)',
+    ([template, omitted]) => {
+      const others = [
+        'values.yaml',
+        'values-live.yaml',
+        'sites/rome.yml',
+        'charts/db/values.yaml',
+        'crds/secret.yaml',
+      ]
+      expect(
+        unreadValues(
+          filesOf({
+            'templates/a.yaml': template,
+            ...Object.fromEntries(others.map((path) => [path, 'a: 1'])),
+          }),
+          [],
+        ),
+      ).toEqual(omitted)
+    },
+  )
 
   it('is searched for additional values files inside its archive', async () => {
     const files = filesOf({ 'values.yaml': 'a', 'values-live.yaml': 'a', 'templates/secret.yaml': 'a' })
@@ -103,7 +109,7 @@ describe('a Helm chart', () => {
     ['debug: no', '"debug": false\n'],
     ['# none', '"global": {}\n'],
   ] as const)(
-    'with the defaults %j gets the no-op values %j, which make Helm discard earlier values',
+    'with the values.yaml %j is reset to its defaults by passing the equivalent values %j, so that Helm does not reuse earlier values',
     async ([defaults, neutral]) => {
       expect(await neutralValues(await packChart(filesOf({ 'values.yaml': defaults })))).toBe(neutral)
     },

@@ -82,7 +82,7 @@ describe('`muster app apply` of a chart, without the Helm CLI,', () => {
     expect(manifests).toMatchObject(lab().daemon.manifestsTaken)
   })
 
-  it('keeps the last values if none are passed, and gives Helm a longer timeout', async () => {
+  it('reuses the previously applied Helm values if none are passed, and gives Helm a longer timeout', async () => {
     release = { ...release, values: ['password: old'] }
     await apply(file('till.tgz', ARCHIVE), '--timeout', '30m')
     const { text = '' } = lab().daemon.manifestsTaken[0] ?? {}
@@ -104,7 +104,7 @@ describe('`muster app apply` of a chart, without the Helm CLI,', () => {
     expect(stderr).toContain('Helm cannot move a release')
   })
 
-  it('does not finish a repeated removal while the release exists or cannot be read', async () => {
+  it('does not report a repeated removal of the app as finished while its Helm release still exists or cannot be read', async () => {
     const { daemon, socket } = lab()
     daemon.appsNow = [
       { name: 'till', sha256: NO_OBJECTS_SHA256, state: 'applied', reason: null, objects: [] },
@@ -120,9 +120,12 @@ describe('`muster app apply` of a chart, without the Helm CLI,', () => {
   it.for([
     ['twice', 'a: 1\na: 2'],
     ['no-break space', 'a:\n\u00a0\u00a0b: 2'],
-  ] as const)('prints a warning that contains "%s" for a suspicious values file', async ([words, text]) => {
-    expect((await apply(file('till.tgz', ARCHIVE), '-f', file('v.yaml', text))).stderr).toContain(words)
-  })
+  ] as const)(
+    'warns about a likely mistake in a Helm values file, with a message that contains "%s"',
+    async ([words, text]) => {
+      expect((await apply(file('till.tgz', ARCHIVE), '-f', file('v.yaml', text))).stderr).toContain(words)
+    },
+  )
 
   it('does not replace the release of another chart without --name', async () => {
     lab().daemon.appsNow = [
@@ -160,7 +163,7 @@ describe('`muster app apply` of a chart, without the Helm CLI,', () => {
     expect(stdout).toContain('chart till 1.4.0')
   })
 
-  it('fails if an older server reports the app as applied, but the release has failed', async () => {
+  it('fails if the Helm release has failed, even though a server with an older muster reports the app as applied', async () => {
     release = { ...release, isDeployed: false, error: 'hook failed' }
     expect(await apply(file('till.tgz', ARCHIVE))).toMatchObject({
       code: 1,
@@ -181,9 +184,12 @@ describe('`muster app apply` of a chart, without the Helm CLI,', () => {
     ['needs an exact version', () => ['oci://registry.example/till', '--version', '^1', '--pull-in-cluster']],
     ['must be an https:// URL', () => ['till', '--repo', 'http://charts.example']],
     ['cannot move a release', () => [file('till.tgz', ARCHIVE), '--namespace', 'other']],
-  ])('rejects invalid chart input with the error "%s"', async ([message, words]) => {
-    expect(await apply(...words())).toMatchObject({ code: 2, stderr: expect.stringContaining(message) })
-  })
+  ])(
+    'rejects an invalid chart, values file or option with an error that contains "%s"',
+    async ([message, words]) => {
+      expect(await apply(...words())).toMatchObject({ code: 2, stderr: expect.stringContaining(message) })
+    },
+  )
 
   it.for<[string, string, Partial<ReleaseReport>]>([
     ['only with k3s', 'k0s', {}],
@@ -192,12 +198,15 @@ describe('`muster app apply` of a chart, without the Helm CLI,', () => {
     ['overrides the failure policy', 'k3s', { isPolicyOverridden: true }],
     ['takes over the existing Helm release', 'k3s', { rendered: '' }],
     ['cannot preview', 'k3s', { objects: [{ group: '', kind: 'Service', namespace: 'shop', name: 'till' }] }],
-  ])('stops before the upload with a message that contains "%s"', async ([message, kind, changes]) => {
-    useDistribution(kind)
-    release = { ...release, ...changes }
-    expect((await apply(file('till.tgz', ARCHIVE))).stderr).toContain(message)
-    expect(lab().daemon.manifestsTaken).toEqual([])
-  })
+  ])(
+    'uploads nothing if the cluster or an existing Helm release makes the installation unsafe, and explains that with "%s"',
+    async ([message, kind, changes]) => {
+      useDistribution(kind)
+      release = { ...release, ...changes }
+      expect((await apply(file('till.tgz', ARCHIVE))).stderr).toContain(message)
+      expect(lab().daemon.manifestsTaken).toEqual([])
+    },
+  )
 })
 
 it('a read-only key cannot read a Helm release', () => {
@@ -208,12 +217,15 @@ it.for([
   ['{}', 1],
   ['{failurePolicy: reinstall}', 1],
   ['{failurePolicy: abort}', 0],
-] as const)('a hand-written HelmChart with the spec %s gets %i warnings', ([spec, count]) => {
-  const text = `apiVersion: helm.cattle.io/v1\nkind: HelmChart\nmetadata: {name: till}\nspec: ${spec}`
-  expect(readManifest(Buffer.from(text), 'it')).toHaveProperty('warnings.length', count)
-})
+] as const)(
+  'a hand-written HelmChart gets a warning if a failure would make k3s reinstall the release (spec: %s, warnings: %i)',
+  ([spec, count]) => {
+    const text = `apiVersion: helm.cattle.io/v1\nkind: HelmChart\nmetadata: {name: till}\nspec: ${spec}`
+    expect(readManifest(Buffer.from(text), 'it')).toHaveProperty('warnings.length', count)
+  },
+)
 
-describe('a chart in a cloud-config', () => {
+describe('a Helm chart in a cloud-config', () => {
   it('goes into a disk image together with its values', () => {
     file('till-1.5.0.tgz', ARCHIVE)
     const entry = '{file: till-1.5.0.tgz, values: "a: 1"}'
@@ -224,7 +236,7 @@ describe('a chart in a cloud-config', () => {
     expect(text).not.toContain('values')
   })
 
-  it('has a fixed checksum, because machines with different releases compare their settings', () => {
+  it('always produces a manifest with the same checksum, so that machines with different muster releases agree on their settings', () => {
     const [manifest] = read(config('{chart: till, repo: "https://charts.example", version: 1.5.0}')).manifests
     expect(valuesOf(manifest?.text ?? '')[1]).toMatchObject({
       spec: { chart: 'till', version: '1.5.0', failurePolicy: 'retry' },
@@ -250,7 +262,7 @@ describe('a chart in a cloud-config', () => {
   })
 })
 
-it('a server reports a missing chart archive, and serves it once a bundle has brought it', async () => {
+it('a server reports a missing Helm chart archive, and serves the archive once an offline bundle has supplied it', async () => {
   const { directory } = lab()
   const ensure = vi.fn(async () => file('stored', ARCHIVE)).mockRejectedValueOnce(new Error('no route'))
   const download = { url: 'https://charts.example/till.tgz', sha256: sha256Hex(ARCHIVE) }
@@ -313,9 +325,12 @@ describe('the status check of a Helm chart installation', () => {
     ['pending', [['NEW', 'failed', 'Preparing upgrade']]],
     ['failed', [['OLD', 'deployed'], HOOK_FAILED, ['NEW', 'pending-upgrade']]],
     ['deployed', [HOOK_FAILED, ['NEW', 'deployed']]],
-  ])('reports "%s" if the Helm release history is %j', async ([kind, revisions]) => {
-    expect(await check(revisions)).toMatchObject({ kind, patches: [] })
-  })
+  ])(
+    'reports the NEW chart version as "%s" if the Helm revisions, each as [version, status, description], are %j',
+    async ([kind, revisions]) => {
+      expect(await check(revisions)).toMatchObject({ kind, patches: [] })
+    },
+  )
 
   it('names Helm’s pod and machine, and does not count Helm as running on a dead machine', async () => {
     for (const ready of ['True', 'False']) {
@@ -332,7 +347,7 @@ describe('the status check of a Helm chart installation', () => {
     }
   })
 
-  it('ignores the Job of the previous version', async () => {
+  it('ignores the Helm Job that installed the previous version of the chart', async () => {
     expect((await check([['NEW', 'deployed']], { digest: 'd1' })).kind).toBe('pending')
   })
 
@@ -350,7 +365,7 @@ describe('the status check of a Helm chart installation', () => {
     expect((await check([], { log })).kind).toBe('pending')
   })
 
-  it('suspends a Job once after three failures, and resumes it after ten minutes', async () => {
+  it('suspends the Helm Job once after three failed revisions, and resumes it after ten minutes', async () => {
     const patches = async (job: Parameters<typeof check>[1]) =>
       (await check([HOOK_FAILED, HOOK_FAILED, HOOK_FAILED], job)).patches
     const annotations = { 'muster.dev/paused': 'true' }

@@ -65,7 +65,7 @@ describe('muster app apply', () => {
     expect((await app(['apply', fileWith('till.yaml', HOURS)])).code).toBe(0)
   })
 
-  it('starts again if another command replaces the app during the checks', async () => {
+  it('repeats its checks if another command replaces the app while they run', async () => {
     const { daemon } = lab()
     daemon.appsNow = [appWith('shop', null)]
     daemon.appImages = () => {
@@ -91,7 +91,7 @@ describe('muster app apply', () => {
     expect(await apply()).toMatchObject({ code: 3 })
   })
 
-  it('blames the awaited pod, and not the manifest, if the app has been pending for too long', async () => {
+  it('fails by naming the pod that it waited for, and suggests checking the machines, if the app has been pending for too long', async () => {
     becomes('refused', 'pod helm on rack-2', true)
     const { code, stderr } = await app(['apply', fileWith('shop.yaml', HOURS)])
     expect([code, stderr]).toEqual([1, expect.stringMatching(/on rack-2.*check the machines/s)])
@@ -106,9 +106,19 @@ describe('muster app apply', () => {
 
   const PAGE = '<!DOCTYPE html><html></html>'
   it.for([
-    ['a web page', PAGE, ['--checksum', sumOf(PAGE)], 'is not a manifest'],
-    ['another checksum', HOURS, ['--checksum', sumOf('')], `has the checksum ${sumOf(HOURS)}`],
-    ['a short checksum', HOURS, ['--checksum', 'a'.repeat(63)], 'has 63 digits'],
+    [
+      'a URL that returns a web page instead of a manifest',
+      PAGE,
+      ['--checksum', sumOf(PAGE)],
+      'is not a manifest',
+    ],
+    [
+      'a downloaded manifest that does not match the given checksum',
+      HOURS,
+      ['--checksum', sumOf('')],
+      `has the checksum ${sumOf(HOURS)}`,
+    ],
+    ['a manifest URL with a truncated checksum', HOURS, ['--checksum', 'a'.repeat(63)], 'has 63 digits'],
     ['http:// without a checksum', HOURS, [], 'add --checksum'],
   ] as const)('refuses %s', async ([, body, more, words]) => {
     expect((await app(['apply', await served(body), ...more])).stderr).toContain(words)
@@ -133,7 +143,7 @@ describe('muster app apply', () => {
     expect([code, lab().daemon.orders, lab().daemon.manifestsTaken]).toEqual([1, [], []])
   })
 
-  it('reports that it keeps a claim that another app has taken over', async () => {
+  it('reports that it will not delete a PVC that now belongs to another app', async () => {
     lab().daemon.appsNow = [
       { ...appWith('shop', [hours, stock]), strays: [{ object: stock, fate: 'taken' }] },
     ]
@@ -142,7 +152,7 @@ describe('muster app apply', () => {
     expect(stdout).not.toContain('deletes')
   })
 
-  it('does not promise to keep another app’s claim in a namespace that it deletes', async () => {
+  it('does not report another app’s PVC as kept if it deletes that PVC’s namespace', async () => {
     lab().daemon.appsNow = [
       { ...appWith('shop', [hours, space, stock]), strays: [{ object: stock, fate: 'taken' }] },
     ]
@@ -210,13 +220,13 @@ describe('muster app apply', () => {
       expect(await app([...words, '--dry-run'])).toMatchObject({ code: 1, stdout: '' })
   })
 
-  it('does not replace another project’s install.yaml, even with --yes', async () => {
+  it('does not replace an app with an unrelated manifest that is also named install.yaml, even with --yes', async () => {
     lab().daemon.appsNow = [appWith('install', [stock])]
     const { code, stderr } = await app(['apply', fileWith('install.yaml', HOURS), '--yes'])
     expect([code, stderr]).toEqual([2, expect.stringContaining('choose a different --name')])
   })
 
-  it('refuses to create a second app from a renamed file', async () => {
+  it('refuses to create a second app from an existing app’s manifest under a new file name', async () => {
     lab().daemon.appsNow = [appWith('shop', [hours])]
     const { code, stderr } = await app(['apply', fileWith('shop-new.yaml', HOURS), '--yes'])
     expect([code, stderr]).toEqual([2, expect.stringContaining('`--name shop` updates that app')])
@@ -240,9 +250,12 @@ it.for([
   ['shop-1.5.yaml', ['shop-1-4'], 'shop-1-4'],
   ['shop-1.5.yaml', ['shop', 'shop-1-5'], 'shop-1-5'],
   ['till-2.yaml', ['till-1'], 'till-2'],
-] as const)('the file %s, with the existing apps %j, gets the app name %s', ([file, present, name]) => {
-  expect(appNameOf(file, undefined, present)).toBe(name)
-})
+] as const)(
+  '`app apply %s`, in a cluster with the existing apps %j, names the app "%s"',
+  ([file, present, name]) => {
+    expect(appNameOf(file, undefined, present)).toBe(name)
+  },
+)
 
 describe('a settings change that affects manifests', () => {
   const withManifest = (name: string, sha256: string, distribution: 'k3s' | 'k0s'): ClusterSettings => ({

@@ -72,13 +72,13 @@ describe('an uploaded container image', () => {
     ['its manifest has not been sent yet', plan(6, 'f', [...UPLOADS.slice(1), upload('g')], { index: 5 })],
     ['Helm has not deployed the chart', plan(6, 'g', UPLOADS, { images: null })],
     ['the server lacks the manifest', { ...plan(6, null, UPLOADS), unread: ['shop'] }],
-    ['the server lags behind', plan(4, 'e', UPLOADS)],
-    ['another app names it', plan(6, 'a', UPLOADS, { name: 'till' })],
+    ['the server has an outdated plan', plan(4, 'e', UPLOADS)],
+    ['another app’s manifest refers to it', plan(6, 'a', UPLOADS, { name: 'till' })],
   ])('is not garbage-collected if %s', ([, seen]) => {
     expect(unusedArchives(recordVersions(SIX, seen), seen, [])).toEqual([])
   })
 
-  it('stays with its app version when its tag is uploaded again, and applying the new build adds a version', () => {
+  it('still belongs to its app version after a new build is uploaded under the same tag, and applying that build adds a new version', () => {
     const [first, second] = [upload('a'), upload('a', 'rebuilt')]
     const uploaded = recorded(plan(1, 'a', [first]), plan(2, 'a', [first, second], { index: 1 }))
     expect(sumsOf(uploaded)).toEqual([first.sha256])

@@ -58,7 +58,7 @@ function serverWith(kind: KubernetesKind, text: string | Buffer, given: Record<s
   }
 }
 
-describe('when reading an app’s state from k3s', () => {
+describe('when muster checks whether k3s has applied an app’s manifest,', () => {
   const event = (reason: string, time: string, host = 'rack-1') => ({
     ...{ reason, source: { host }, lastTimestamp: `2026-01-02T${time}Z` },
     message: 'Applying manifest at "/shop.yaml" failed: no',
@@ -67,11 +67,11 @@ describe('when reading an app’s state from k3s', () => {
     [EVENTS]: { items: [event('ApplyingManifest', begun, host), event('ApplyManifestFailed', failed, host)] },
   })
 
-  it('a failure counts if this server started the attempt after the manifest was written', async () => {
+  it('a k3s failure event is reported if this server began that attempt after the manifest was written', async () => {
     expect(await serverWith('k3s', MAP, tried('03:00:01', '03:00:01')).at(0)).toEqual(['refused', 'no'])
   })
 
-  it('a failure no longer counts once the manifest is applied again', async () => {
+  it('a k3s failure event is no longer reported once the manifest is applied again', async () => {
     const server = serverWith('k3s', MAP, tried('03:00:01', '03:00:01'))
     await server.at(0)
     server.applyAgain()
@@ -107,13 +107,13 @@ describe('when reading an app’s state from k3s', () => {
     ])
   })
 
-  it('a dry run supplies the error if k3s emits no event', async () => {
+  it('a Kubernetes dry run supplies the error message if k3s emits no failure event', async () => {
     const server = serverWith('k3s', MAP, { [CREATE]: 'namespaces "shop" not found' })
     expect(await server.at(0)).toEqual(['pending', null])
     expect(await server.at(41)).toEqual(['refused', 'ConfigMap shop/hours: namespaces "shop" not found'])
   })
 
-  it('a non-leader never makes k3s reapply its manifest over a different version', async () => {
+  it('a server that is not the leader never makes k3s reapply the local manifest if the cluster has a different version', async () => {
     const addon = { metadata: { resourceVersion: '7' }, spec: { checksum: 'of a newer text' } }
     const server = serverWith('k3s', MAP, { [ADDON]: addon, [CREATE]: {} })
     await server.at(0)
@@ -121,7 +121,7 @@ describe('when reading an app’s state from k3s', () => {
   })
 })
 
-describe('when reading an app’s state from k0s', () => {
+describe('when muster checks whether k0s has applied an app’s manifest,', () => {
   it('an unavailable admission webhook leaves the app pending, and k0s retries once it responds', async () => {
     const server = serverWith('k0s', MAP, { [CREATE]: 'failed calling webhook "a"' })
     await server.at(0)
@@ -143,13 +143,13 @@ describe('when reading an app’s state from k0s', () => {
     expect(await serverWith('k0s', `${MAP}mode: 0600\non: 1_000\n`, stored).at(0)).toEqual(['pending', null])
   })
 
-  it('an object without a namespace is reported as the error', async () => {
+  it('an object without a namespace is reported as the cause of the failure', async () => {
     const server = serverWith('k0s', MAP.replace(', namespace: shop', ''), {})
     await server.at(0)
     expect(await server.at(9)).toEqual(['refused', expect.stringMatching(/^ConfigMap hours: .*no namespace/)])
   })
 
-  it('a downloaded UTF-16 manifest is reported as the error', async () => {
+  it('the UTF-16 encoding of a downloaded manifest is reported as the cause of the failure', async () => {
     const server = serverWith('k0s', Buffer.from(`\uFEFF${MAP}`, 'utf16le'), {})
     expect(await server.at(0)).toEqual(['refused', expect.stringContaining('it is in UTF-16')])
   })
@@ -186,7 +186,7 @@ it.for([
   ['k0s', { labels: { 'k0s.k0sproject.io/stack': 'till' } }, ['taken']],
   ['k3s', { deletionTimestamp: '2026-01-02T03:00:00Z' }, ['deleted']],
 ] as const)(
-  'with %s, the drift check of the app "shop" reports an object with the metadata %j as %j',
+  'with %s, muster detects whether an object of the app "shop" was deleted or taken by another app (metadata: %j, findings: %j)',
   async ([kind, marks, outcomes]) => {
     const stored = {
       'GET /api/v1/namespaces/shop/configmaps/hours': { metadata: { name: 'hours', ...marks } },

@@ -142,7 +142,7 @@ describe('muster app apply --wait', () => {
     )
   })
 
-  it('fails if the readiness is unknown, or the app was changed', async () => {
+  it('fails if the app’s readiness cannot be determined, or if the app is changed during the wait', async () => {
     expect((await wait()).result).toContain('no server reports')
     expect((await wait(READY, { ...READY, sha256: 'b' })).result).toContain('somebody else changed till')
   })

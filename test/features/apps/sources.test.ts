@@ -34,7 +34,7 @@ describe('a folder passed to `app apply`', () => {
     'extra/d.yaml': map('d'),
   }
 
-  it('is one app with the manifests that kubectl would read', async () => {
+  it('becomes one app that consists of the manifests that `kubectl apply -f` would read there', async () => {
     const { fileName, text, notes } = await read(FILES)
     expect(valuesOf(text)).toEqual(['a', 'b', 'c'].map((name) => JSON.parse(json(name))))
     expect([fileName, notes]).toEqual(['shop', [expect.stringContaining('--recursive')]])
@@ -44,7 +44,7 @@ describe('a folder passed to `app apply`', () => {
     expect((await read(FILES, ['.'], { recursive: true })).names).toEqual(['a', 'b', 'c', 'd'])
   })
 
-  it('can be combined with files, and then has no default name', async () => {
+  it('can be combined with other files, in which case no app name is derived from the folder', async () => {
     expect(await read(FILES, ['extra', 'a.yaml'])).toMatchObject({ fileName: null, names: ['d', 'a'] })
   })
 
@@ -70,7 +70,7 @@ it('`app apply` fails if one of the given manifest files is empty', async () => 
   await expect(read({ 'a.yaml': map('a'), 'b.yaml': '' }, ['a.yaml', 'b.yaml'])).rejects.toThrow('is empty')
 })
 
-it('a rendered Helm hook for deletion causes a warning', async () => {
+it('`app apply` warns if a plain manifest contains a Helm hook that is meant to run only on deletion', async () => {
   const { notes } = await read({ 'a.yaml': `${map('a')}  annotations: {helm.sh/hook: pre-delete}` })
   expect(notes).toEqual([expect.stringContaining('a Helm hook')])
 })

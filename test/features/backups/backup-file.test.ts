@@ -24,7 +24,7 @@ describe('a datastore backup from an earlier release', () => {
   })
 
   it.each(['with-settings.backup', 'level-16.backup'])(
-    'opens with its manifests and its immutable k3s flags: %s',
+    'in the file %s still yields its manifests and the k3s flags that cannot change after bootstrap',
     async (file) => {
       const settings = await opened(file)
       expect(settings).toMatchObject({
@@ -42,7 +42,7 @@ describe('a datastore backup from an earlier release', () => {
   )
 })
 
-describe('a backup file', () => {
+describe('a datastore backup file', () => {
   it.each([15, 16])(
     'at format level %i stores large manifests completely, and encrypts manifests and settings',
     async (level) => {

@@ -113,7 +113,7 @@ const namesOf = async (backups: Backups): Promise<string[]> =>
   (await backups.list()).backups.map(({ about }) => about.name)
 
 describe('a server’s datastore backups', () => {
-  it('are pruned to the newest, and can be opened for a restore', async () => {
+  it('are pruned so that only the newest remain, and can be decrypted for a restore', async () => {
     const { backups, checked } = setUp()
     for (const name of ['a', 'b', 'c']) await backups.save(name)
     expect(await namesOf(backups)).toEqual(['c', 'b'])
@@ -184,7 +184,7 @@ describe('a server’s datastore backups', () => {
     expect(await prepareRestore(command, here, backups)).toMatchObject({ ok: false })
   })
 
-  it('restore their manifests in another cluster, even if the command does not list them', async () => {
+  it('bring their app manifests along when restored in another cluster, even if the restore command does not list the manifests', async () => {
     const old = setUp({}, 'k3s', testDirectory(), { shop: 'version two' })
     await old.backups.save('last')
     const { backups, adopted } = setUp({}, 'k3s', testDirectory(), { shop: 'version one' })

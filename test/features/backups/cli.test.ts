@@ -27,7 +27,7 @@ const BACKUP: ListedBackup = {
   ],
 }
 
-describe('muster snapshot', () => {
+describe('the `muster snapshot` subcommand', () => {
   it('save prints the backup’s size and locations', async () => {
     lab().daemon.found = { backups: [BACKUP], silent: [], unreadable: [] }
     const { code, stdout } = await run(at('save', 'first'))
@@ -72,7 +72,7 @@ describe('muster snapshot', () => {
     })
   })
 
-  it('list on an agent refers to the servers', async () => {
+  it('list tells the user to run it on a server if it is run on an agent', async () => {
     const found = await listBackups([], [{ name: 'rack-1' }, { name: 'rack-2' }])
     lab().daemon.found = found
     expect((await run(at('list'))).stdout.replaceAll(/\s+/g, ' ').trim()).toMatch(
@@ -115,7 +115,7 @@ describe('muster snapshot', () => {
     )
   })
 
-  it('restore names the volumes that keep their data, and those that lose their claims', async () => {
+  it('restore names the volumes that keep their data, and those whose PVCs the restore removes', async () => {
     const { daemon } = lab()
     daemon.found = { backups: [BACKUP], silent: [], unreadable: [] }
     daemon.current = { ...daemon.current, distribution: { ...daemon.current.distribution, kind: 'k3s' } }
@@ -157,7 +157,7 @@ describe('muster snapshot', () => {
     )
   })
 
-  it('commands report a missing datastore or backup, and restore requires --yes when it cannot prompt', async () => {
+  it('fails if there is no datastore or no such backup, and restore requires --yes when it cannot prompt', async () => {
     expect((await run(at('save'))).stderr).toContain('there is no datastore here')
     expect((await run(at('restore', 'second', '--yes'))).stderr).toContain('no backup is called second')
     expect((await run(at('restore', 'first'))).code).toBe(2)

@@ -5,7 +5,7 @@ import { DefaultSchedule } from '../../../src/features/backups/default-schedule.
 import { testDirectory } from '../../directories.ts'
 import { eventually } from '../../eventually.ts'
 
-describe('daily backups by default', () => {
+describe('the default daily datastore backups', () => {
   it('are enabled on machines that form a new cluster, even across a restart', async () => {
     const directory = join(testDirectory(), 'backups')
     const first = new DefaultSchedule(directory, true)
@@ -26,7 +26,7 @@ describe('daily backups by default', () => {
     expect(new DefaultSchedule(directory, false).isDaily).toBe(true)
   })
 
-  it('are not enabled on a machine that was already a member before the update', async () => {
+  it('are not enabled on a machine that became a member under an older muster release', async () => {
     const schedule = new DefaultSchedule(testDirectory(), false)
     await schedule.noteCluster(true)
     expect(schedule.isDaily).toBe(false)

@@ -76,7 +76,7 @@ it('a different off-site backup with the same name is kept, and does not block o
   rmSync(directory, { recursive: true })
 })
 
-it('the first live server copies an unreachable server’s backups off site', () => {
+it('if a server is unreachable, the first reachable server copies that server’s datastore backups off site', () => {
   const servers = [
     { name: 'rack-3', alive: true },
     { name: 'rack-2', alive: true },

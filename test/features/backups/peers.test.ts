@@ -42,7 +42,7 @@ beforeEach(async () => {
 })
 
 describe('over peer RPC, a server', { timeout: 60_000 }, () => {
-  it('lists and serves its backups', async () => {
+  it('lists its datastore backups for another server, and lets that server download them', async () => {
     const made = await backupIn(testDirectory(), 'first', 1_000, 3_000_000)
     copyFileSync(made.path, join(directory, 'first.backup'))
     expect(await server.list()).toMatchObject([{ id: made.id, about: { name: 'first' }, verifiedAt: null }])

@@ -131,15 +131,18 @@ describe('the S3 backup destination', () => {
     await expect(s3.fetch('first', back)).rejects.toThrow(/connection broke|aborted/)
   })
 
-  it.each(['/backups/shop-12', '/shop-12'])('supports virtual-hosted buckets: %s', async (path) => {
-    namesLeadHere()
-    const host = path === '/shop-12' ? 'backups.s3.example' : 's3.example'
-    const { bucket, s3 } = await bucketAt(path, host)
-    bucket.isByHost = true
-    const { path: file, ...backup } = await backupIn(testDirectory())
-    await s3.put(backup, file)
-    expect([...bucket.objects.keys()]).toEqual(['shop-12/first.backup', 'shop-12/first.backup.verified'])
-    expect(await s3.nameIn('s3://backups/shop-12/first')).toBe('first')
-    expect(await s3.nameIn('s3://shop-12/first')).toBeNull()
-  })
+  it.each(['/backups/shop-12', '/shop-12'])(
+    'stores backups in a bucket that requires virtual-hosted-style requests, if the configured URL has the path %s',
+    async (path) => {
+      namesLeadHere()
+      const host = path === '/shop-12' ? 'backups.s3.example' : 's3.example'
+      const { bucket, s3 } = await bucketAt(path, host)
+      bucket.isByHost = true
+      const { path: file, ...backup } = await backupIn(testDirectory())
+      await s3.put(backup, file)
+      expect([...bucket.objects.keys()]).toEqual(['shop-12/first.backup', 'shop-12/first.backup.verified'])
+      expect(await s3.nameIn('s3://backups/shop-12/first')).toBe('first')
+      expect(await s3.nameIn('s3://shop-12/first')).toBeNull()
+    },
+  )
 })

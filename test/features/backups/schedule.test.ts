@@ -22,7 +22,7 @@ const backup = (time: string, more: Partial<BackupSeen> = {}): BackupSeen => ({
   ...more,
 })
 
-describe('the backup schedule', () => {
+describe('a scheduled datastore backup', () => {
   it('is due at the same time every day, and at each interval in between', () => {
     expect(lastDue(NIGHTLY, at('20T02:59'))).toBe(at('19T03:00'))
     expect(lastDue(NIGHTLY, at('20T03:00'))).toBe(at('20T03:00'))
@@ -33,7 +33,7 @@ describe('the backup schedule', () => {
     )
   })
 
-  it('is satisfied by any verified backup since the last due time, but not by an unverified one', () => {
+  it('counts as done if any verified backup was made since the last due time, but not if that backup is unverified', () => {
     const now = at('20T10:00')
     expect(dueSince(NIGHTLY, [backup('20T03:00')], now)).toBeNull()
     expect(dueSince(NIGHTLY, [backup('20T09:00', { isScheduled: false })], now)).toBeNull()
@@ -41,7 +41,7 @@ describe('the backup schedule', () => {
       expect(dueSince(NIGHTLY, seen, now)).toBe(at('20T03:00'))
   })
 
-  it('gives each server its own time window, and rotates the first server daily', () => {
+  it('is attempted by one server at a time, each in its own time window, and a different server goes first each day', () => {
     const servers = ['c', 'a', 'b'].map(nodeId)
     const windowsOn = (due: number, since: number, afterMs: number): string[] =>
       servers.filter((self) =>
@@ -58,7 +58,7 @@ describe('the backup schedule', () => {
     expect(isOwnWindow(NIGHTLY, 0, 0, nodeId('d'), servers, at('20T03:00'))).toBe(false)
   })
 
-  it('is overdue only after every server’s window has passed, and reports by how much', () => {
+  it('is reported as overdue, and by how much, only after every server has had its turn to make it', () => {
     const old = [backup('19T03:01')]
     const due = at('20T03:00')
     expect(overdueMs(NIGHTLY, old, 0, due + BACKUP_LATE_MS - 1)).toBeNull()
@@ -75,7 +75,7 @@ describe('the backup schedule', () => {
     expect(overdueMs(often, [backup('20T02:41')], 0, now)).toBeNull()
   })
 
-  it('is not satisfied by a backup dated in the future', () => {
+  it('does not count as done because of a backup that is dated in the future', () => {
     const future = backup('25T03:00')
     const now = at('20T10:00')
     expect(dueSince(NIGHTLY, [future], now)).toBe(at('20T03:00'))
@@ -120,7 +120,7 @@ describe('backup retention', () => {
     expect(outdatedBackups([...changes, ...days.map((day) => backup(day))], 4, now)).toEqual(['20T01:30'])
   })
 
-  it('does not let datastore backups that new volumes trigger displace daily backups', () => {
+  it('does not delete daily datastore backups to make room for the extra backups made when volumes are created', () => {
     const extra = ['01', '02', '03', '04'].map((hour) => backup(`20T${hour}:30`, { occasion: 'new-volume' }))
     expect(outdatedBackups([...extra, ...days.map((day) => backup(day))], 4, now)).toEqual(['20T01:30'])
   })

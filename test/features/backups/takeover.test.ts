@@ -16,11 +16,14 @@ describe('restoring a datastore backup in another cluster', () => {
     [[], ['--service-cidr=10.53.0.0/16'], '--service-cidr=10.43.0.0/16'],
     [['--secrets-encryption'], [], '--secrets-encryption=true'],
     [[], ['--secrets-encryption'], '--secrets-encryption=false'],
-  ])('is refused if the backup’s cluster was created with %j, and this cluster with %j', (then, now, fix) => {
-    expect(() => takeoverOf(saved(...then), cluster(...now), 'last')).toThrow(
-      expect.objectContaining({ hint: expect.stringContaining(`again with ${fix} in distribution.args`) }),
-    )
-  })
+  ])(
+    'is refused if the backup’s cluster was created with the k3s arguments %j, and the target cluster with %j',
+    (then, now, fix) => {
+      expect(() => takeoverOf(saved(...then), cluster(...now), 'last')).toThrow(
+        expect.objectContaining({ hint: expect.stringContaining(`again with ${fix} in distribution.args`) }),
+      )
+    },
+  )
 
   it('gives no warning if the same flags are only written differently', () => {
     const then = saved('--secrets-encryption=true', '--cluster-cidr=10.42.0.0/16', '--disable', 'traefik')

@@ -110,7 +110,7 @@ async function startMachine(config: string, isFormed = false): Promise<Bundles> 
 }
 
 describe('muster bundle make', () => {
-  it('puts what the configuration names into a plain tar archive', async () => {
+  it('puts the downloads that the configuration refers to into a plain tar archive for offline use', async () => {
     const { code, stdout, stderr } = await make(
       configure(),
       '--os',
@@ -129,7 +129,7 @@ describe('muster bundle make', () => {
     expect(await run(['bundle', 'check', bundlePath()])).toMatchObject({ code: 0, stderr: '' })
   })
 
-  it('adds the release of k3s for a configuration with only the token, if asked', async () => {
+  it('includes the default k3s release on request, even if the configuration contains only a token', async () => {
     const [version, other] = ['v1.36.9+k3s1', Buffer.from('k3s for arm64')]
     const release = `/${encodeURIComponent(version)}`
     files.set(`${release}/k3s`, PROGRAM).set(`${release}/k3s-arm64`, other)

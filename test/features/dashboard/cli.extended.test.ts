@@ -31,7 +31,7 @@ const open = async (...argv: string[]): Promise<Visitor> => {
 }
 
 describe('muster dashboard', () => {
-  it('offers the actions that apply to each machine’s role', async () => {
+  it('offers for each machine only the actions that apply to its role as a server or an agent', async () => {
     const { read, home } = await open()
     lab().daemon.current = {
       ...readyStatus(),
@@ -120,7 +120,7 @@ describe('muster dashboard', () => {
     expect(await read(`${home}do/upgrade?image=nonsense`)).toContain('is not an image')
   })
 
-  it('sends allow-unchecked to the daemon only if its checkbox is ticked', async () => {
+  it('tells the daemon to proceed despite safety checks that could not run only if the allow-unchecked checkbox is ticked', async () => {
     const { home, get, send } = await open()
     const path = `${home}do/node-remove?node=rack-4`
     expect(await (await get(path)).text()).toContain('name="allow-unchecked" value="on">')

@@ -84,7 +84,7 @@ describe('the dashboard', () => {
     )
   })
 
-  it('reveals risks and unresponsive Ingresses only to authenticated users', async () => {
+  it('reveals apps’ single points of failure and unresponsive Ingresses only to authenticated users', async () => {
     const remarks = {
       unanswered: ['the Ingress shop/till'],
       risks: ['rack-2 alone runs shop/stock'],
@@ -107,7 +107,7 @@ describe('the dashboard', () => {
     'http://shop.example/api(/|$)',
     `http://shop.example/"${MARKUP}`,
     '192.0.2.10:5432/TCP',
-  ])('shows the endpoint %s as text, not as a link', async (endpoint) => {
+  ])('shows the unsafe or non-browsable app endpoint %s as text, not as a link', async (endpoint) => {
     const health = healthOf({ ...STOCK, endpoints: [endpoint, 'https://shop.example/a'] })
     const text = String(
       await renderDashboard({ status: readyStatus(), health, history: [] }, NOW, actionLinks('')),

@@ -39,7 +39,7 @@ const [B, C, ROUTER] = [bound(8, 'b'), bound(9, 'c'), bound(10, TANG.id)]
 const left = (id: string, why: 'revoked' | 'removed' | 'dead') => ({ departed: [{ id, why }] })
 
 describe('an encrypted disk', () => {
-  it('binds to the servers and three agents, preferring existing bindings and then nearby encrypted machines', () => {
+  it('uses the servers and three agents as unlock servers, preferring those that it already uses and then nearby encrypted machines', () => {
     const agents = [{ isUnencrypted: true }, { isAlive: false }, {}, {}, {}, {}].map((more, rttMs) =>
       member(`${rttMs}`, { isServer: false, rttMs, ...more }),
     )
@@ -47,7 +47,7 @@ describe('an encrypted disk', () => {
     expect(wanted.map(({ id }) => id)).toEqual(['b', '5', '2', '3'])
   })
 
-  it('binds only to a configured Tang server if there is one, and to nothing once its machine is revoked', () => {
+  it('uses only the configured Tang server as its unlock server if there is one, and none once its machine is revoked', () => {
     expect(wantedUnlockServers(around({ tang: [TANG] }), [B])).toEqual([TANG])
     expect(wantedUnlockServers(around({ tang: [TANG], ...left('a', 'revoked') }), [])).toEqual([])
   })
@@ -61,12 +61,26 @@ describe('an encrypted disk', () => {
 
   const OLD = bound(11, 'c', 'former self')
   it.each<[string, Partial<ClusterView>, Binding[], Binding[], Binding[], boolean]>([
-    ['changes nothing while all unlock servers are unreachable', {}, [B, C], [], [], false],
-    ['keeps an unreachable unlock server', {}, [B, C], [B], [], false],
-    ['changes nothing while it is in no cluster', { others: [] }, [OLD], [], [], false],
+    [
+      'keeps its LUKS key slots unchanged while all unlock servers are unreachable',
+      {},
+      [B, C],
+      [],
+      [],
+      false,
+    ],
+    ['stays bound to an unlock server that is merely unreachable', {}, [B, C], [B], [], false],
+    [
+      'keeps its LUKS key slots unchanged while its machine is in no cluster',
+      { others: [] },
+      [OLD],
+      [],
+      [],
+      false,
+    ],
     ['drops a binding that was made under the machine’s previous identity', {}, [OLD, B], [B], [OLD], false],
     [
-      'drops a revoked unlock server, even if the other is unreachable',
+      'stops using a revoked unlock server, even if its only other unlock server is unreachable',
       left('c', 'revoked'),
       [B, C],
       [],
@@ -74,7 +88,14 @@ describe('an encrypted disk', () => {
       false,
     ],
     ['gets a plain-text key if its last unlock server is revoked', left('b', 'revoked'), [B], [], [B], true],
-    ['drops all bindings when its machine is revoked', left('a', 'revoked'), [B, C], [B], [B, C], false],
+    [
+      'drops its bindings to all unlock servers when its machine is revoked',
+      left('a', 'revoked'),
+      [B, C],
+      [B],
+      [B, C],
+      false,
+    ],
     ['gets no plain-text key after leaving the cluster', left('a', 'removed'), [], [], [], false],
     [
       'keeps its bindings to machines until a configured Tang server works',
@@ -92,7 +113,14 @@ describe('an encrypted disk', () => {
       [B],
       false,
     ],
-    ['drops an unlock server’s older key', {}, [B, bound(12, 'b')], [bound(12, 'b')], [B], false],
+    [
+      'drops a binding that uses an outdated key of an unlock server',
+      {},
+      [B, bound(12, 'b')],
+      [bound(12, 'b')],
+      [B],
+      false,
+    ],
   ])('%s', (_, more, bindings, best, drop, hasClearKey) => {
     expect(settle(around(more), { bindings, hasClearKey: false }, best)).toEqual({ drop, hasClearKey })
   })
@@ -122,32 +150,68 @@ it.each([
   [report({ b: false, c: false }), ['disk.locked-out.a']],
   [report({ b: false, c: true }), ['disk.keeper-fails.a']],
   [report({ b: true, c: false }), []],
-])('the status reports $1 for an encrypted disk whose unlock tests gave %j', (given, codes) => {
-  expect(diskProblems('a', given, new Set('b')).map(({ code }) => code)).toEqual(codes)
-})
+])(
+  'the status reports the problem codes $1 for machine a’s encrypted disk if only unlock server b is reachable and the disk’s unlock test gave %j',
+  (given, codes) => {
+    expect(diskProblems('a', given, new Set('b')).map(({ code }) => code)).toEqual(codes)
+  },
+)
 
 it.each([
-  ['is allowed if c also unlocks a', report({ b: true, c: true }), ['a'], ['a'], 'allowed'],
-  ['is vetoed if c has just become unreachable', report({ b: true, c: true }), ['a'], null, 'vetoed'],
-  ['is vetoed if c fails to unlock a', report({ b: true, c: false }), ['a'], ['a'], 'vetoed'],
-  ['is vetoed if a is off and c has no key for it', null, ['a'], [], 'vetoed'],
-  ['cannot be verified if a is off and c has a key for it', null, ['a'], ['a'], 'unknown'],
-  ['is allowed if b is already dead', report({ b: true }), null, [], 'allowed'],
-  ['cannot be verified if a is about to drop its clear key', report({ b: true }, true), ['a'], [], 'unknown'],
   [
-    'cannot be verified if a cannot reach b, its only unlock server',
+    'is allowed if a third machine also unlocks that disk',
+    report({ b: true, c: true }),
+    ['a'],
+    ['a'],
+    'allowed',
+  ],
+  [
+    'is refused if the only other unlock server has just become unreachable',
+    report({ b: true, c: true }),
+    ['a'],
+    null,
+    'vetoed',
+  ],
+  [
+    'is refused if the only other unlock server fails to unlock that disk',
+    report({ b: true, c: false }),
+    ['a'],
+    ['a'],
+    'vetoed',
+  ],
+  ['is refused if machine a is off and no other machine has a key for its disk', null, ['a'], [], 'vetoed'],
+  [
+    'is refused as unverifiable if machine a is off, even though a third machine has a key for its disk',
+    null,
+    ['a'],
+    ['a'],
+    'unknown',
+  ],
+  ['is allowed if b is already dead', report({ b: true }), null, [], 'allowed'],
+  [
+    'is refused as unverifiable if machine a is about to delete its plain-text disk key',
+    report({ b: true }, true),
+    ['a'],
+    [],
+    'unknown',
+  ],
+  [
+    'is refused as unverifiable if machine a cannot reach b, its only unlock server',
     report({ b: false }),
     ['a'],
     [],
     'unknown',
   ],
-])('removing b, an unlock server of machine a, %s', (_, ofA, keptByB, keptByC, verdict) => {
-  const refusal = lockOutRefusal({ id: 'b', name: 'b', report: null, keeps: keptByB }, [
-    { id: 'a', name: 'a', report: ofA, keeps: ofA && [] },
-    { id: 'c', name: 'c', report: null, keeps: keptByC },
-  ])
-  expect((refusal && (refusal.isUnknown ? 'unknown' : 'vetoed')) ?? 'allowed').toBe(verdict)
-})
+])(
+  'removing machine b, which unlocks the encrypted disk of machine a, %s',
+  (_, ofA, keptByB, keptByC, verdict) => {
+    const refusal = lockOutRefusal({ id: 'b', name: 'b', report: null, keeps: keptByB }, [
+      { id: 'a', name: 'a', report: ofA, keeps: ofA && [] },
+      { id: 'c', name: 'c', report: null, keeps: keptByC },
+    ])
+    expect((refusal && (refusal.isUnknown ? 'unknown' : 'vetoed')) ?? 'allowed').toBe(verdict)
+  },
+)
 
 it.each([
   ['only b', report({ b: true }), 'disk of a UNPROTECTED'],
@@ -157,7 +221,7 @@ it.each([
   ['only a tang server', report({ [TANG.id]: false }), null],
   ['unknown machines', 'unknown', 'disk of a could not be checked'],
 ] as const)(
-  'removing unlock server b warns only if a disk may lose its protection (the disk is unlocked by %s)',
+  'removing machine b gives a warning if and only if an encrypted disk may be left without a working unlock server (the disk is unlocked by %s)',
   (_, disk, warning) => {
     const remaining = [
       { id: 'a', name: 'a', disk },

@@ -29,7 +29,7 @@ beforeEach(async () => {
 })
 
 describe('muster node reset', () => {
-  it('lists the volumes to be erased, and prepares nothing if the user declines', async () => {
+  it('lists the volumes to be erased, and sends no reset request to the machine if the user declines', async () => {
     const { code, stderr } = await reset(['rack-2'], 'n\n')
     expect(stderr).toMatch(
       /ALL ITS DATA IS ERASED.*they are erased with it:\n {2}shop\/till: \/data\/till \(no backup\)\nCluster shop-12: Continue/s,
@@ -37,14 +37,14 @@ describe('muster node reset', () => {
     expect([code, marks, lab().daemon.orders]).toEqual([1, [], []])
   })
 
-  it('records the same reset ID in the removal that it sent to the machine', async () => {
+  it('sends the machine an ID for this factory reset, and records the same ID in the reason for the machine’s removal', async () => {
     expect((await reset(['rack-2', '--why', 'full'], 'y\n')).code).toBe(0)
     expect(lab().daemon.orders).toMatchObject([
       { command: { verb: 'remove', node: id }, by: { why: `factory reset ${marks[0]}: full` } },
     ])
   })
 
-  it('sends the reset ID in its own field from format level 16 on', async () => {
+  it('records the ID of the factory reset in a dedicated field of the removal command from format level 16 on', async () => {
     const { daemon } = lab()
     daemon.current = { ...daemon.current, cluster: { ...daemon.current.cluster, level: 16 } }
     await reset(['rack-2', '--yes'])

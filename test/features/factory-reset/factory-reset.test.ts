@@ -74,9 +74,9 @@ async function tokenOfNewMachine(configured = CONFIGURED): Promise<string | null
   return token && encodeToken(token)
 }
 
-describe('a machine that was prepared for a factory reset', () => {
+describe('a machine that was told to factory-reset itself once it is removed from the cluster', () => {
   it.each([null, MARK_FORGOTTEN, '12345678'])(
-    'erases nothing if it is removed with another reset ID (%j)',
+    'erases nothing if its removal does not carry the ID of that reset request, but %j',
     async (why) => {
       const reset = await start(OWN)
       await reset.prepare(MARK)
@@ -86,7 +86,7 @@ describe('a machine that was prepared for a factory reset', () => {
     },
   )
 
-  it('reports reset.failed if the plan no longer records its reset ID', async () => {
+  it('reports that the reset failed if the plan no longer records the ID of that reset request', async () => {
     const reset = await start(OWN)
     await reset.prepare(MARK)
     removedWith = MARK_FORGOTTEN
@@ -94,14 +94,14 @@ describe('a machine that was prepared for a factory reset', () => {
     expect(reset.problems()).toMatchObject([{ code: 'reset.failed' }])
   })
 
-  it('writes the reset request and reboots once it is removed, even after a restart', async () => {
+  it('schedules the erasure and reboots when it is removed, even if its daemon restarted in between', async () => {
     await (await start(OWN)).prepare(MARK)
     removedWith = MARK
     await (await start([], 'second boot')).reconcileOnce()
     expect([done, inOem()]).toEqual([['reboot'], ['factory-reset', 'muster-cluster', 'muster-rejoin']])
   })
 
-  it('withdraws the request if it boots without being erased, and does not reboot again', async () => {
+  it('cancels the reset if it boots without having been erased, and does not reboot again', async () => {
     await ordered(OWN)
     const reset = await start([], 'second boot')
     await reset.reconcileOnce()
@@ -119,7 +119,7 @@ describe('a machine that was prepared for a factory reset', () => {
     expect(inOem()).toEqual(['muster-cluster'])
   })
 
-  it('rejoins with the newest token, pinned, unless another token was configured since', async () => {
+  it('rejoins after the reset with the newest network token, restricted to the same cluster, unless another token was configured since', async () => {
     await ordered(OWN)
     expect(await rejoinToken(CONFIGURED, { root, stateDirectory: stateDirectory(), isNew: false })).toBeNull()
     for (const _ of ['first start', 'second start'])
@@ -131,7 +131,7 @@ describe('a machine that was prepared for a factory reset', () => {
 it.each([
   ['a package-based system', [], /no factory reset.*deletes nothing/],
   ['an OS image from muster 0.1', ['run/cos/active_mode'], /upgrade the machine/],
-  ['recovery', [...OWN, 'run/cos/recovery_mode'], /boot menu/],
+  ['a machine that runs the recovery system', [...OWN, 'run/cos/recovery_mode'], /boot menu/],
   [
     'Kairos on a disk built by muster 0.1',
     [...KAIROS, 'run/initramfs/cos-state/grub.cfg'],

@@ -60,7 +60,7 @@ const exits = (code: number, text = '') => ({
 })
 const verbs = ({ commands }: FakeSite): string => commands.map(({ verb }) => verb).join()
 
-it('previews the differences, applies them in order, and then changes nothing', async () => {
+it('`fleet apply` previews how each site differs from the fleet file, applies the changes in order, and changes nothing when run again', async () => {
   const { a, b, write, apply } = await setUp()
   write(
     'fleet.yaml',
@@ -82,7 +82,7 @@ it('previews the differences, applies them in order, and then changes nothing', 
   expect([b.settings.replaceAfterMs, b.commands.length]).toEqual([a.settings.replaceAfterMs, 4])
 })
 
-it('halts at a restarting app, also in a second run that finds the app applied', async () => {
+it('`fleet apply` does not proceed to later sites while an app keeps restarting, even in a second run that finds the app already applied', async () => {
   const { a, b, write, apply } = await setUp()
   let restarts = 0
   a.readiness = () => ({ restarts: restarts++, steadyMs: 0 })
@@ -92,7 +92,7 @@ it('halts at a restarting app, also in a second run that finds the app applied',
   expect([verbs(a), verbs(b)]).toEqual(['manifest', ''])
 })
 
-it('halts if another run replaces the release during the soak', async () => {
+it('`fleet apply` halts if another run replaces the deployed version while it waits for a site’s apps to stay ready', async () => {
   const { a, b, write, apply } = await setUp()
   write('till.yaml', `${APP}data: {}\n`)
   a.readiness = () => {
@@ -102,7 +102,7 @@ it('halts if another run replaces the release during the soak', async () => {
   expect([await apply(), verbs(b)]).toEqual([exits(1, 'a: no longer matches the folder'), ''])
 })
 
-it('spreads no release that was reverted in the first wave meanwhile', async () => {
+it('`fleet apply` does not deploy a version to later sites if the first group of sites has meanwhile been reverted', async () => {
   const { a, b, c, write, apply } = await setUp()
   write('fleet.yaml', FLEET.replace('soak:', '  - {name: last, sites: [c]}\nsoak:'))
   write('till.yaml', `${APP}data: {}\n`)
@@ -113,7 +113,7 @@ it('spreads no release that was reverted in the first wave meanwhile', async () 
   expect([await apply(), verbs(c)]).toEqual([exits(1, 'a: no longer matches the folder'), ''])
 })
 
-it('replaces the stuck pod of a StatefulSet whose revert was interrupted', async () => {
+it('`fleet apply` replaces the stuck pod of a StatefulSet whose revert to an earlier version was interrupted', async () => {
   const { a, apply } = await setUp()
   a.readiness = () => ({
     blockers: a.unblocked.includes('db') ? [] : [{ reason: 'StatefulSet shop/db: it crashes' }],
@@ -121,7 +121,7 @@ it('replaces the stuck pod of a StatefulSet whose revert was interrupted', async
   expect(await apply()).toEqual(exits(0, 'replacing the outdated pod db-0'))
 })
 
-it('repeats a failed image only with --retry, and replaces its rollout after a revert', async () => {
+it('`fleet apply` retries a failed OS image only with --retry, and replaces the failed rollout once the fleet file is reverted', async () => {
   const { a, b, write, apply } = await setUp()
   a.nextRollout = { state: 'halted', reason: 'no disk' }
   write('fleet.yaml', FLEET.replace(V1, V2))
@@ -133,7 +133,7 @@ it('repeats a failed image only with --retry, and replaces its rollout after a r
   expect([await apply(), a.rollout?.state, verbs(b)]).toEqual([exits(0), 'done', ''])
 })
 
-it('waits for a maintenance window beyond the timeout', async () => {
+it('`fleet apply` does not time out while a site’s rollout waits for its maintenance window', async () => {
   const { a, write, apply } = await setUp()
   const detail = 'waits for its maintenance window, 02:00-03:00'
   a.nextRollout = { state: 'running', nodes: [{ name: 'till', role: 'server', state: 'waiting', detail }] }
@@ -146,7 +146,7 @@ it('waits for a maintenance window beyond the timeout', async () => {
   expect(await running).toEqual(exits(0, detail))
 })
 
-it('skips an offline site and catches it up, but does not pass an offline first wave', async () => {
+it('`fleet apply` skips an offline site and updates it in a later run, but halts if the whole first group of sites is offline', async () => {
   const { a, b, write, apply } = await setUp()
   write('till.yaml', `${APP}data: {}\n`)
   await b.api.close()
@@ -161,7 +161,7 @@ it('skips an offline site and catches it up, but does not pass an offline first 
   expect([await running, verbs(b)]).toEqual([exits(0), 'manifest'])
 })
 
-it('refuses another cluster, and needs flags to delete a volume or the caller’s key', async () => {
+it('`fleet apply` refuses a site that turns out to be a different cluster, and needs explicit flags to delete a volume or the caller’s operator key', async () => {
   const { a, b, write, apply } = await setUp()
   a.setApp('till', APP.replace('ConfigMap', 'PersistentVolumeClaim'))
   expect([await apply(), verbs(a)]).toEqual([exits(1, 'add --delete-volumes'), ''])
@@ -188,8 +188,11 @@ it.for([
   ['till.yaml', 'till.yaml, values: common.yaml', 'only a Helm chart has values'],
   ['https', 'docker', ':6: image: the digest of this image is unknown'],
   ['apps:', 'sites: {b: {apps: {til: {}}}}\napps:', ':7: sites.b.apps.til: has no source'],
-] as const)('reports %j written as %j before it contacts a site', async ([right, wrong, message]) => {
-  const { a, write, apply } = await setUp()
-  write('fleet.yaml', FLEET.replace(right, wrong))
-  expect([await apply(), a.statusRequests]).toEqual([exits(2, message), 0])
-})
+] as const)(
+  '`fleet apply` exits with 2 before it contacts any site if %j in a valid fleet file is replaced by the mistake %j',
+  async ([right, wrong, message]) => {
+    const { a, write, apply } = await setUp()
+    write('fleet.yaml', FLEET.replace(right, wrong))
+    expect([await apply(), a.statusRequests]).toEqual([exits(2, message), 0])
+  },
+)

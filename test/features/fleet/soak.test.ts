@@ -15,27 +15,66 @@ const [READY, UNREADY, UNKNOWN] = [seen(), seen({ blockers: [{ reason: 'down' }]
 const RULES = { soakMs: 3, timeoutMs: 5, hasChanges: true }
 
 it.for<[string, Observation[], string, boolean?]>([
-  ['passes at once after a reported steady time', [seen({ steadyMs: 3 })], 'passed'],
-  ['waits for the rest of an unfinished soak', [seen({ steadyMs: 1 }), READY], 'soaking', false],
-  ['watches a 0.4.0 site if the run has changes', [READY, READY, READY], 'soaking'],
-  ['accepts a ready 0.4.0 site if the run has no changes', [READY], 'passed', false],
-  ['watches a 0.4.0 site with restarts in any run', [seen({ restarts: 1 })], 'soaking', false],
+  [
+    'passes at once if the site reports that they have already been ready for that long',
+    [seen({ steadyMs: 3 })],
+    'passed',
+  ],
+  [
+    'keeps waiting if they have been ready for only part of that time',
+    [seen({ steadyMs: 1 }), READY],
+    'soaking',
+    false,
+  ],
+  [
+    'waits the full time on a muster 0.4.0 site if the command has changes to apply',
+    [READY, READY, READY],
+    'soaking',
+  ],
+  [
+    'passes at once on a ready muster 0.4.0 site if the command has nothing to change',
+    [READY],
+    'passed',
+    false,
+  ],
+  [
+    'keeps waiting on a muster 0.4.0 site whose pods have restarted, even if the command has nothing to change',
+    [seen({ restarts: 1 })],
+    'soaking',
+    false,
+  ],
   ['does not count time with unknown readiness', [READY, UNKNOWN, UNKNOWN, READY, READY], 'soaking'],
   ['fails if the readiness stays unknown', Array(6).fill(UNKNOWN), 'failed'],
-  ['starts again after one interruption', [READY, UNREADY, READY, READY, READY, READY], 'passed'],
-  ['fails at the second restart', [READY, seen({ restarts: 1 }), UNKNOWN, seen({ restarts: 2 })], 'failed'],
-  ['does not pass while pods are replaced unseen', Array(10).fill(seen({ steadyMs: 1 })), 'failed'],
-  ['fails for an app that has no readiness', [seen({ isUnknown: true })], 'failed'],
-  ['ignores an unchecked app', [seen({ isUnknown: true }, ['till'])], 'passed', false],
-])('a soak %s', ([, observations, verdict, hasChanges = true]) => {
-  const last = observations.reduce(
-    (soak, each) => soakAfter(soak, each, 1, { ...RULES, hasChanges }),
-    NEW_SOAK,
-  )
-  expect(last.verdict).toBe(verdict)
-})
+  [
+    'starts over, and then passes, if an app is unready once',
+    [READY, UNREADY, READY, READY, READY, READY],
+    'passed',
+  ],
+  [
+    'fails at the second pod restart',
+    [READY, seen({ restarts: 1 }), UNKNOWN, seen({ restarts: 2 })],
+    'failed',
+  ],
+  ['fails if pods keep being replaced between two polls', Array(10).fill(seen({ steadyMs: 1 })), 'failed'],
+  ['fails for an app whose readiness the site cannot determine', [seen({ isUnknown: true })], 'failed'],
+  [
+    'ignores an app that the user has exempted from the check',
+    [seen({ isUnknown: true }, ['till'])],
+    'passed',
+    false,
+  ],
+])(
+  'the check in `fleet apply` that a site’s apps stay ready for the soak time %s',
+  ([, observations, verdict, hasChanges = true]) => {
+    const last = observations.reduce(
+      (soak, each) => soakAfter(soak, each, 1, { ...RULES, hasChanges }),
+      NEW_SOAK,
+    )
+    expect(last.verdict).toBe(verdict)
+  },
+)
 
-it('no schedule of crashes, lost answers and killed runs passes a site before a whole steady soak (rule 26)', () => {
+it('`fleet apply` never accepts a site before its apps have stayed ready for the whole soak time, despite random app crashes, lost replies and killed runs (rule 26)', () => {
   const events = fc.array(
     fc.constantFrom('tick', 'tick', 'crash', 'unseen crash', 'down', 'lost', 'killed'),
     { size: 'medium' },

@@ -65,9 +65,9 @@ it('a rollout waits for a degraded Longhorn volume that is in use, but not for r
 })
 
 it.each([
-  ['a StatefulSet moves', 'StatefulSet', ['till'], 'good', UNREACHABLE, 1],
-  ['a Deployment moves', 'ReplicaSet', ['till'], 'good', UNREACHABLE, 1],
-  ['nothing moves before Kubernetes has noticed', 'ReplicaSet', ['till'], 'good', 'gpu', 0],
+  ['the pod of a StatefulSet is moved to another machine', 'StatefulSet', ['till'], 'good', UNREACHABLE, 1],
+  ['the pod of a Deployment is moved to another machine', 'ReplicaSet', ['till'], 'good', UNREACHABLE, 1],
+  ['no pod is moved before Kubernetes has noticed the failure', 'ReplicaSet', ['till'], 'good', 'gpu', 0],
   [
     'a pod that also has a local volume is not moved',
     'ReplicaSet',
@@ -85,20 +85,23 @@ it.each([
     0,
   ],
   ['a pod owned by a Kubernetes operator is not moved', 'Cluster', ['till'], 'good', UNREACHABLE, 0],
-] as const)('in a failover with Longhorn volumes, %s', async (_, kind, claims, other, key, count) => {
-  const api = kubernetes({
-    ...longhorn('degraded', ['good', other]),
-    'rack-1': { metadata: metadata('rack-1'), spec: { taints: [{ key }] } },
-    pods: [podWith(kind, claims)],
-  })
-  await markAsFailed(
-    api,
-    { name: 'rack-1', address: '10.86.0.1', hostName: null },
-    false,
-    readLonghornVolumes,
-  )
-  expect(api.deletions).toMatchObject(Array(count).fill({ gracePeriodSeconds: 1 }))
-})
+] as const)(
+  'when a machine whose pods use Longhorn volumes fails, %s',
+  async (_, kind, claims, other, key, count) => {
+    const api = kubernetes({
+      ...longhorn('degraded', ['good', other]),
+      'rack-1': { metadata: metadata('rack-1'), spec: { taints: [{ key }] } },
+      pods: [podWith(kind, claims)],
+    })
+    await markAsFailed(
+      api,
+      { name: 'rack-1', address: '10.86.0.1', hostName: null },
+      false,
+      readLonghornVolumes,
+    )
+    expect(api.deletions).toMatchObject(Array(count).fill({ gracePeriodSeconds: 1 }))
+  },
+)
 
 it('a shutdown waits for a volume to detach after its pod has stopped, unless its machine is unreachable', async () => {
   const objects = {

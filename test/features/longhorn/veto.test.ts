@@ -61,7 +61,7 @@ beforeEach(async () => {
 })
 
 it.each([REMOVE, REPLACE, ERASE])(
-  'the API refuses %j for a machine with the last Longhorn replica, even with allowUnchecked',
+  'muster’s API refuses the command %j for a machine with a volume’s last Longhorn replica, even with --allow-unchecked',
   async (command) => {
     replicasOn('rack-2', 'removed-long-ago')
     expect((await post(command, { allowUnchecked: true })).message).toContain(
@@ -75,7 +75,7 @@ it.each([REMOVE, REPLACE, ERASE])(
 )
 
 it.each(['remove rack-2', 'replace rack-2 rack-4', 'reset rack-2'])(
-  'node %s needs --allow-unchecked while Kubernetes does not answer',
+  '`muster %s` requires --allow-unchecked if Longhorn replicas cannot be checked because Kubernetes does not answer',
   async (line) => {
     answers.longhorn = [true]
     const words = ['node', ...line.split(' '), '--yes', '--socket', lab().socket]
@@ -101,7 +101,7 @@ it('a machine with the last Longhorn replica can be revoked, and can be removed 
   expect([(await post(REMOVE)).ok, (await post(ERASE)).ok]).toEqual([true, false])
 })
 
-it('an exception in a feature’s veto check blocks both node removal and reboot', async () => {
+it('if a safety check such as the one for Longhorn replicas throws an exception, both removing and rebooting the machine are refused', async () => {
   features = [{ veto: () => Promise.reject(new Error('disk error')) }]
   expect(await post(REMOVE)).toMatchObject({ ok: false, message: expect.stringContaining('disk error') })
   await expect(requireRebootAllowed(features, RACK_2, new AbortController().signal)).rejects.toThrow(

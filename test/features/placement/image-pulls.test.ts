@@ -44,18 +44,28 @@ it('an app’s image is pre-pulled on a machine that lacks it, and retried after
 const crowdedNode = nodeWith('rack-3', ...Array.from({ length: 49 }, (_, n) => `large-${n}`))
 
 it.each([
-  ['the default pull policy', TILL, 'begin', 'images are missing on rack-3'],
-  ['imagePullPolicy: Never', tillWith('Never'), 'none', 'images are missing on rack-3'],
-  ['imagePullPolicy: Always', tillWith('Always'), 'none', 'set `imagePullPolicy: IfNotPresent`'],
-  ['a volume', tillWith('IfNotPresent', claiming('data')), 'none', undefined],
+  ['starts for an app with the default imagePullPolicy', TILL, 'begin', 'images are missing on rack-3'],
   [
-    'a machine that lists only some images',
+    'is skipped with imagePullPolicy: Never, and the missing images are reported',
+    tillWith('Never'),
+    'none',
+    'images are missing on rack-3',
+  ],
+  [
+    'is skipped with imagePullPolicy: Always, and IfNotPresent is suggested',
+    tillWith('Always'),
+    'none',
+    'set `imagePullPolicy: IfNotPresent`',
+  ],
+  ['is skipped for an app with a volume', tillWith('IfNotPresent', claiming('data')), 'none', undefined],
+  [
+    'starts, without a warning, for a Node whose status lists only some of its images',
     { ...TILL, nodes: [nodeWith('rack-1'), crowdedNode] },
     'begin',
     undefined,
   ],
 ])(
-  'an app’s image is pre-pulled for failover only if that avoids a later registry pull (case: %s)',
+  'pre-pulling an app’s container image onto other machines for failover %s',
   async (_, lists, kind, why) => {
     const index = await indexOf(lists)
     expect(nextPull(new Map(), index, true, 0).action.kind).toBe(kind)
@@ -64,13 +74,13 @@ it.each([
 )
 
 it.each([
-  ['is awaited', waiting('ContainerCreating'), true, [], 'wait'],
+  ['is left to finish while its pod is being created', waiting('ContainerCreating'), true, [], 'wait'],
   ['ends when its pod fails', { phase: 'Failed' }, true, [], 'end'],
   ['ends if the registry is unreachable', waiting('ErrImagePull'), true, [], 'end'],
   ['ends if its machine is unreachable', waiting('ContainerCreating'), true, ['rack-3'], 'end'],
   ['is cancelled for a rollout', waiting('ContainerCreating'), false, [], 'end'],
 ])(
-  'a running image pre-pull, even a previous leader’s, %s',
+  'a running pre-pull of a container image, even one that a previous leader started, %s',
   async (_, status, mayPull, unreachable, kind) => {
     const pulling = pod('pull', 'rack-3', { status, metadata: { name: PULL_POD, ownerReferences: [] } })
     const index = await indexOf({ ...TILL, pods: [...TILL.pods, pulling] }, ...unreachable)

@@ -39,7 +39,7 @@ const tolerations = [
   { key: CONTROL_PLANE, operator: 'Exists', effect: 'NoSchedule' },
 ]
 
-describe('Traefik', () => {
+describe('k3s’ bundled Traefik, as configured by muster,', () => {
   const spec = { failurePolicy: 'retry', valuesContent: JSON.stringify({ tolerations }) }
   const withChart = (more = {}) => kubernetes({ [CHART]: { metadata: ownedBy('traefik'), spec }, ...more })
 
@@ -53,7 +53,7 @@ describe('Traefik', () => {
     expect(api.objects.get(CONFIG)).toMatchObject({ spec: { valuesContent: '' } })
   })
 
-  it('gets a readiness delay, but keeps the values of muster 0.3.0 until the replica count changes', async () => {
+  it('gets a readiness probe delay, but Helm values that muster 0.3.0 wrote are not rewritten until the replica count changes', async () => {
     const api = withChart()
     const values = () => (api.objects.get(CONFIG) as { spec: { valuesContent: string } }).spec.valuesContent
     await spreadIngress(api, nodes(3))
@@ -86,13 +86,16 @@ describe('Traefik', () => {
     ['node.kubernetes.io/unreachable', 'NoExecute', true],
     ['muster.dev/lost', 'NoSchedule', true],
     ['node.cloudprovider.kubernetes.io/uninitialized', 'NoSchedule', true],
-  ])('is pinned to servers with the taint %s:%s only if it can run there', async (key, effect, isBound) => {
-    const api = withChart()
-    await spreadIngress(api, [...tainted(nodes(2), key, effect), ...nodes(1, 2)])
-    expect(api.objects.has(CONFIG)).toBe(isBound)
-  })
+  ])(
+    'is restricted to the servers unless a permanent taint that it does not tolerate keeps it off them (servers’ taint: %s:%s)',
+    async (key, effect, isBound) => {
+      const api = withChart()
+      await spreadIngress(api, [...tainted(nodes(2), key, effect), ...nodes(1, 2)])
+      expect(api.objects.has(CONFIG)).toBe(isBound)
+    },
+  )
 
-  it('gets the chart’s failure policy even if an earlier release omitted it, unless the user chose abort', async () => {
+  it('gets the HelmChart’s failurePolicy in its HelmChartConfig, even if an earlier muster omitted it, unless the user chose abort', async () => {
     const api = withChart()
     await spreadIngress(api, nodes(3))
     expect(api.objects.get(CONFIG)).toMatchObject({ spec: { failurePolicy: 'retry' } })
@@ -103,7 +106,7 @@ describe('Traefik', () => {
     }
   })
 
-  it('from a user’s own chart gets no values from muster, and earlier values are removed', async () => {
+  it('has muster’s Helm values removed, and gets no new ones, if the user replaces its chart', async () => {
     const [first, later] = [withChart(), withChart()]
     await spreadIngress(later, nodes(3))
     for (const api of [first, later]) {
@@ -142,7 +145,7 @@ describe('CoreDNS', () => {
     expect(await spreadDns(withDns(1), tainted(nodes(3), CONTROL_PLANE))).toMatchObject([{ replicas: 2 }])
   })
 
-  it('is spread per pod-template-hash, even if an earlier release scaled it', async () => {
+  it('gets its replicas spread over machines separately for each pod-template-hash, even if an earlier muster release scaled it', async () => {
     const earlier = withDns(2)
     earlier.change(COREDNS, { metadata: { annotations: { 'muster.dev/written': '2' } } })
     for (const api of [withDns(1), earlier]) {

@@ -47,7 +47,7 @@ class Leader {
   }
 }
 
-it('one of two co-located replicas is evicted once another machine has been up for a full minute', async () => {
+it('if both replicas of an app run on one machine, muster evicts one once another machine has been up for a full minute', async () => {
   const leader = new Leader()
   expect(await leader.sees(50)).toEqual([])
   expect(await leader.sees(10, {}, 'rack-2', 'rack-3')).toEqual([])
@@ -56,7 +56,7 @@ it('one of two co-located replicas is evicted once another machine has been up f
   expect(await leader.sees(600, { pods: [replica('shop', 1), replica('shop', 3, 'rack-2')] })).toEqual([])
 })
 
-it('pod spreading waits a limited time for a replacement pod before the next app, and never evicts an app’s second pod', async () => {
+it('when muster evicts pods to spread replicas over machines, it waits a limited time for each replacement before the next app, and never evicts an app’s second pod', async () => {
   const leader = new Leader()
   expect(await leader.sees(70, { pods: [...pair('shop'), ...pair('till')] })).toEqual(['evict shop-2'])
   const pods = [replica('shop', 1), replica('shop', 3, 'rack-2', { status: UNREADY }), ...pair('till')]
@@ -69,7 +69,7 @@ it('an eviction that a PodDisruptionBudget refuses is retried, and does not bloc
   expect(await new Leader().sees(140, { pods })).toEqual(['evict shop-2', 'evict till-2', 'evict shop-2'])
 })
 
-it('if an evicted pod returns to the same machine, spreading stops until another machine becomes ready', async () => {
+it('if a pod that muster evicted to spread replicas returns to the same machine, muster evicts no more until another machine becomes ready', async () => {
   const leader = new Leader()
   await leader.sees(70)
   expect(await leader.sees(10, { pods: [replica('shop', 1), replica('shop', 3)] })).toEqual([
@@ -114,12 +114,15 @@ it.each<[string, Lists, string]>([
     'no other machine',
   ],
   ['only failed machines to move to', { nodes: othersWith('muster.dev/lost') }, 'no other machine'],
-])('an app with %s is not spread, and its hint gives the reason', async (_, lists, hint) => {
-  expect(await new Leader().sees(600, lists)).toEqual([])
-  const apps = judgeApps(await indexOf({ ...CROWDED, ...lists }), Date.now())
-  expect(apps.find(({ name }) => name === 'shop')?.risk?.hint).toContain(hint)
-})
+])(
+  'muster evicts no pod to spread an app with %s over several machines, and the app’s status hint says why',
+  async (_, lists, hint) => {
+    expect(await new Leader().sees(600, lists)).toEqual([])
+    const apps = judgeApps(await indexOf({ ...CROWDED, ...lists }), Date.now())
+    expect(apps.find(({ name }) => name === 'shop')?.risk?.hint).toContain(hint)
+  },
+)
 
-it('pod spreading evicts nothing if all other machines are tainted against apps', async () => {
+it('muster evicts no pod to spread replicas if all other machines are tainted against apps', async () => {
   expect(await new Leader().sees(600, { nodes: othersWith('witness') })).toEqual([])
 })

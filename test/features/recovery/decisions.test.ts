@@ -68,9 +68,9 @@ describe('in a disaster recovery, the operator keys', () => {
   it.each([
     ['the backup is not the newest', merge({}, keys('anna'), {}, { mayBeOutdated: true })],
     ['the backup is from this cluster', merge({}, keys('anna'), {}, { isInPlace: true })],
-    ['it was deleted from the configuration file', merge(keys('anna'), keys('anna'), keys())],
-    ['it is now read-only', merge({}, keys('anna'), { readers: [nodeId('anna')] })],
-  ])('do not get a key back from the backup if %s', (_, { wanted, missing }) => {
+    ['that key was deleted from the configuration file', merge(keys('anna'), keys('anna'), keys())],
+    ['that key is now configured as a reader key', merge({}, keys('anna'), { readers: [nodeId('anna')] })],
+  ])('do not include a key that the backup lists if %s', (_, { wanted, missing }) => {
     expect(wanted.operators).toEqual([])
     expect(missing[0]?.why).toContain('`muster operator add anna`')
   })
@@ -78,45 +78,75 @@ describe('in a disaster recovery, the operator keys', () => {
 
 // A backup is written as its cluster's letter and its hour. `b2<a2` is from a cluster that was recovered from a2.
 it.each([
-  ['ignores the new cluster', 'z2 z1 a2 a1', 'a2'],
-  ['ignores a replacement that was never used', 'b1 a2 a1', 'a2'],
-  ['follows an earlier recovery', 'b2<a2 b1 a2 a1', 'b2'],
-  ['does not mistake a trial cluster for a successor', 'b2<a1 a2 b1 a1', 'b2 a2'],
-  ['prefers the cluster whose token it has', 'x2 x1 a2 a1', 'a2'],
-  ['does not guess between two clusters', 'b2 b1 a2 a1', 'b2 a2'],
-  ['does not prefer a test cluster that restored the newest backup', 'x2<a2 a2 a1', 'x2 a2'],
-  ['does not pass over a much newer backup', 'b99 a2 a1', 'b99 a2'],
-  ['ignores the much newer backups of another site', 'x99 x98 a2 a1', 'a2'],
-])('choosing the backup for a disaster recovery %s', (_, listed, expected) => {
-  const backups = listed.split(' ').map((word) => {
-    const [id = '', restoredFrom] = word.split('<')
-    return {
-      id,
-      about: {
-        at: Number(id.slice(1)) * 3_600_000,
-        network: id.charAt(0),
-        cluster: id.charAt(0),
-        isScheduled: true,
-        restoredFrom,
-      },
-    }
-  })
-  expect(recoveryCandidates(backups, 'z', ({ about }) => about.cluster !== 'x').map(({ id }) => id)).toEqual(
-    expected.split(' '),
-  )
-})
+  ['ignores the backups of the new cluster that it runs on', 'z2 z1 a2 a1', 'a2'],
+  ['ignores an abandoned replacement cluster that made only one backup', 'b1 a2 a1', 'a2'],
+  [
+    'prefers a cluster that was itself recovered from the original cluster’s last backup',
+    'b2<a2 b1 a2 a1',
+    'b2',
+  ],
+  [
+    'offers both clusters if the original kept making backups after a copy was recovered from it',
+    'b2<a1 a2 b1 a1',
+    'b2 a2',
+  ],
+  ['prefers the cluster that used the configured network token', 'x2 x1 a2 a1', 'a2'],
+  [
+    'offers the newest backup of each of two equally likely clusters instead of guessing',
+    'b2 b1 a2 a1',
+    'b2 a2',
+  ],
+  [
+    'offers both clusters if one with another token was recovered from the original’s last backup',
+    'x2<a2 a2 a1',
+    'x2 a2',
+  ],
+  [
+    'also offers a cluster with only one backup if that backup is much newer than the rest',
+    'b99 a2 a1',
+    'b99 a2',
+  ],
+  [
+    'ignores an unrelated cluster with another token, even if its backups are much newer',
+    'x99 x98 a2 a1',
+    'a2',
+  ],
+])(
+  'when it chooses among the datastore backups of several clusters, disaster recovery %s',
+  (_, listed, expected) => {
+    const backups = listed.split(' ').map((word) => {
+      const [id = '', restoredFrom] = word.split('<')
+      return {
+        id,
+        about: {
+          at: Number(id.slice(1)) * 3_600_000,
+          network: id.charAt(0),
+          cluster: id.charAt(0),
+          isScheduled: true,
+          restoredFrom,
+        },
+      }
+    })
+    expect(
+      recoveryCandidates(backups, 'z', ({ about }) => about.cluster !== 'x').map(({ id }) => id),
+    ).toEqual(expected.split(' '))
+  },
+)
 
 it.each([
   ['recovered restored', undefined],
   ['restore restored restore', 'running'],
   ['restore restored act-broken', 'done'],
   ['restore act-broken restored', 'cancelled'],
-])('the last datastore restore counts as $1 after the history events "%s"', (causes, state) => {
-  const history = causes
-    .split(' ')
-    .map((cause, index) => ({ cause, index, term: 1, node: null, at: 0, by: null }))
-  expect(lastRestore({ history, settings: CLUSTER })?.state).toBe(state)
-})
+])(
+  'the state of the last datastore restore is $1 if the cluster history has the events "%s" (restore: started, restored: ended, act-broken: lock broken by force)',
+  (causes, state) => {
+    const history = causes
+      .split(' ')
+      .map((cause, index) => ({ cause, index, term: 1, node: null, at: 0, by: null }))
+    expect(lastRestore({ history, settings: CLUSTER })?.state).toBe(state)
+  },
+)
 
 it('disaster recovery does not prefer a backup that is dated in the future, unless all backups of its cluster are', () => {
   const dated = (minutes: number, cluster = 'lost') => ({

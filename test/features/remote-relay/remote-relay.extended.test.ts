@@ -213,7 +213,7 @@ it('an unauthorized client of the rendezvous cannot register for a site, accept 
   expect(await status()).toMatchObject(SUCCESS)
 })
 
-it('a rendezvous cannot pass off its own machine as a server of the site', async () => {
+it('the remote CLI rejects a machine that a malicious rendezvous presents as one of the cluster’s servers', async () => {
   const { startServer, status, at, stopRendezvous, startRendezvous } = await setUp()
   const { id, credentials } = await newIdentity()
   const startImpostor = async (isLookup: boolean) => {
@@ -266,7 +266,7 @@ it('a server that registers under a second address of the rendezvous keeps its f
   expect(await readMessage(first, answerSchema, 60_000)).toEqual({ kind: 'ok' })
 })
 
-it('a site can register although another network has filled the rendezvous', async () => {
+it('a cluster can register at a rendezvous even if clients from another IP network have filled its registrations', async () => {
   const { startServer, status, registerFrom } = await setUp({ maxMachines: 8 })
   const register = () => registerFrom('127.0.0.2')
   for (let i = 0; i < 8; i++) expect(await register()).toEqual({ kind: 'ok' })
@@ -374,7 +374,7 @@ it('a rendezvous with --operator reserves connections for that operator’s site
   await expect(connect(ours.id)).rejects.toMatchObject({ answer: { limit: '--max-connections 5' } })
 })
 
-it('a network that exceeds the connection rate is told the limit, and other networks still connect', async () => {
+it('the rendezvous tells clients from an IP network that exceeds its connection rate about the limit, and other networks still connect', async () => {
   const { startServer, status, registerFrom } = await setUp({ maxConnectionRate: 1 })
   const stopped = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
   onTestFinished(() => stopped.mockRestore())
@@ -388,7 +388,7 @@ it('a network that exceeds the connection rate is told the limit, and other netw
   ])
 })
 
-it('a server that exceeds the rate of signature checks is told the limit', async () => {
+it('the rendezvous names its rate limit for signature checks when it refuses a server that exceeds it', async () => {
   const { at } = await setUp({ maxConnectionRate: 1 })
   const stopped = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
   onTestFinished(() => stopped.mockRestore())
@@ -410,7 +410,7 @@ it.each([
   [1, 'warns and trusts', { code: 0, stderr: expect.stringContaining('now trusts these machines') }],
   [2, 'does not trust', failure(3, /shop is offline/)],
 ])(
-  'after `image serve` saw %i servers, its CLI context %s another server with the token',
+  'after `image serve` has installed %i servers, the CLI context that it created %s an unknown server that has the network token',
   async (count, _, result) => {
     const { startServer, status, type, person, access } = await setUp()
     await type(['context', 'remove', 'shop'])
@@ -426,7 +426,7 @@ it.each([
   },
 )
 
-it('the remote CLI names the site’s uplink if the rendezvous loses the site during a request', async () => {
+it('the remote CLI’s error points to the cluster’s internet connection if the cluster disconnects from the rendezvous during a request', async () => {
   const { startServer, status, stopRendezvous, at } = await setUp()
   const { registration, credentials } = await startServer()
   expect(await status()).toMatchObject(SUCCESS)

@@ -143,7 +143,7 @@ describe('the Rollout controller', () => {
     expect(lines.filter((line) => !line.startsWith('rollouts.ordered'))).toEqual([])
   })
 
-  it('refuses an image that has failed in this cluster, until `resume` is raised', async (test) => {
+  it('refuses an OS image that has already failed in this cluster, until spec.resume is incremented', async (test) => {
     await using api = await ApiServerFake.start()
     const cluster = new Cluster()
     cluster.failed = [{ digest: 'a'.repeat(64), reason: 'rack-1: died' }]
@@ -156,7 +156,7 @@ describe('the Rollout controller', () => {
   })
 })
 
-describe('a Kubernetes watch', () => {
+describe('muster’s watch on Kubernetes objects', () => {
   async function listed(server: ApiServerFake, { onTestFinished }: TestContext) {
     const { server: url, credentials } = parseKubeconfig(server.kubeconfig())
     const api = connectKubernetes(url, credentials)
@@ -170,7 +170,7 @@ describe('a Kubernetes watch', () => {
   }
   const event = (type: string) => ({ value: { type, object: { metadata: { name: 'os' } } } })
 
-  it('yields every change since the list, until it is aborted', async (test) => {
+  it('yields every change since the initial list request, until it is aborted', async (test) => {
     await using server = await ApiServerFake.start()
     const { watch, leaving } = await listed(server, test)
     const events = watch()
@@ -185,7 +185,7 @@ describe('a Kubernetes watch', () => {
     expect(await Array.fromAsync(watch())).toEqual([])
   })
 
-  it('keeps a list until an object changes or the watch breaks', async (test) => {
+  it('caches the listed objects until one of them changes or the watch breaks', async (test) => {
     await using server = await ApiServerFake.start()
     await listed(server, test)
     const item = z.unknown()
@@ -203,7 +203,7 @@ describe('a Kubernetes watch', () => {
       .not.toBe(kept)
   })
 
-  it('ends if the connection breaks, the server refuses, or the version is too old', async (test) => {
+  it('ends if the connection breaks, the API server refuses, or the resourceVersion is too old', async (test) => {
     await using server = await ApiServerFake.start()
     const { watch } = await listed(server, test)
     const events = watch()

@@ -120,7 +120,7 @@ describe('a new Rollout resource', () => {
     })
   })
 
-  it('does not repeat a command that a previous leader already ran', () => {
+  it('does not start its upgrade again if a previous leader has already started it', () => {
     const world = new Fixture()
     world.step()
     world.see(rolloutOf(4), lineOf(world, 41))
@@ -136,7 +136,7 @@ describe('a new Rollout resource', () => {
     expect(world.settle().next?.kind).toBe('order')
   })
 
-  it('with a container image first converts that image, once', () => {
+  it('that names a container image has it converted into an OS image exactly once before the upgrade', () => {
     const world = new Fixture({ images: ['docker://registry.example/os:v2'], architectures: ['arm64'] })
     const { next, status } = world.settle()
     expect(next).toEqual({
@@ -160,7 +160,7 @@ describe('a new Rollout resource', () => {
     expect(world.settle().next).toEqual({ kind: 'image', wanted })
   })
 
-  it('waits for a machine that is mid-step, and for a Kubernetes rollout', () => {
+  it('stays Pending while an earlier rollout is still changing a machine, or while Kubernetes settings are being rolled out', () => {
     const world = new Fixture()
     world.see(rolloutOf(3, { nodes: [node('rack-1', 'changing')] }))
     expect(world.settle()).toMatchObject({
@@ -266,7 +266,7 @@ describe('a running Rollout resource', () => {
     ['Paused', 'pause'],
     ['Aborted', 'abort'],
     ['RolledBack', 'rollback'],
-  ])('that is set to %s sends the %s command once', (state, to) => {
+  ])('whose spec.state is set to %s makes the controller run `rollout %s` exactly once', (state, to) => {
     const world = begun()
     world.change({ state })
     expect(world.settle().next).toMatchObject({ command: { verb: 'rollout', to }, once: { name: 'u-1 2' } })
@@ -278,17 +278,20 @@ describe('a running Rollout resource', () => {
     ['Paused', 'pause'],
     ['Aborted', 'abort'],
     ['RolledBack', 'rollback'],
-  ])('that is set to %s during a Kubernetes rollout sends the %s command afterwards', (state, to) => {
-    const world = begun()
-    world.see(rolloutOf(3, { kind: 'distribution' }))
-    world.change({ state })
-    expect(world.settle()).toMatchObject({
-      status: { phase: 'Pending', message: expect.stringMatching(/^waiting for/), observedGeneration: 1 },
-      next: null,
-    })
-    world.see(rolloutOf(4))
-    expect(world.settle().next).toMatchObject({ command: { verb: 'rollout', to } })
-  })
+  ])(
+    'whose spec.state is set to %s while Kubernetes settings are being rolled out makes the controller run `rollout %s` only afterwards',
+    (state, to) => {
+      const world = begun()
+      world.see(rolloutOf(3, { kind: 'distribution' }))
+      world.change({ state })
+      expect(world.settle()).toMatchObject({
+        status: { phase: 'Pending', message: expect.stringMatching(/^waiting for/), observedGeneration: 1 },
+        next: null,
+      })
+      world.see(rolloutOf(4))
+      expect(world.settle().next).toMatchObject({ command: { verb: 'rollout', to } })
+    },
+  )
 
   it('shows the reason for a halt, and resumes when `resume` is incremented', () => {
     const world = begun()
@@ -380,7 +383,7 @@ describe('a halted or paused Rollout resource', () => {
     expect(world.settle().status.message).toMatch(/^waiting for rack-2 .*`muster lock break`$/)
   })
 
-  it('that was paused by `state` resumes when that is set to Running', () => {
+  it('that was paused through spec.state resumes when spec.state is set to Running', () => {
     const world = begun()
     expect(orderedBy(world, { state: 'Paused' })).toBe('pause')
     world.applied(rolloutOf(4, { state: 'paused' }))

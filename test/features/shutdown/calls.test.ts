@@ -12,7 +12,7 @@ import { GOING, ORDER, planWith, TIMEOUT_MS } from '../../core/shutdown/fixtures
 
 const REPORT = { boot: 'theirs', now: 7_000, stage: null, isServing: false, stays: null }
 
-test('only a server in the plan may order a shutdown', () => {
+test('a machine accepts a cluster shutdown request only from a server of its cluster', () => {
   const plan = planWith(['server', 'agent'].map((role) => ({ id: role, name: role, role })))
   expect(['server', 'agent', 'stranger'].filter((id) => mayOrder(plan, id as NodeId))).toEqual(['server'])
   expect(mayOrder(null, 'server' as NodeId)).toBe(false)
@@ -28,7 +28,7 @@ test('a cluster shutdown reads a member’s clock first, and then sends the dead
   expect(afterCall(told, null, 9_000).callee).toEqual({ ...told, answer: 'none' })
 })
 
-test('a member that cannot power off gives the reason only in its reply to a shutdown request', () => {
+test('a member that cannot power off reports why when it is asked to shut down, but not in its other replies', () => {
   expect(answerToCall(GOING, ORDER, true)).toEqual({ stage: 'announce', stays: null })
   expect(answerToCall(null, null, true)).toEqual({ stage: null, stays: null })
   expect(answerToCall(null, ORDER, false).stays).toBe('it does not know the requesting server')

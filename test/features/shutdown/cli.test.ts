@@ -27,7 +27,7 @@ beforeEach(async () => {
 })
 
 describe('muster shutdown', () => {
-  it('prompts first, and lists the machines', async () => {
+  it('lists the machines and asks for confirmation before it shuts anything down', async () => {
     expect((await type([])).code).toBe(2)
     const declined = await type([], { isInteractive: true, stdin: 'n\n' })
     expect(declined.stderr).toContain('powers off rack-1, rack-2, rack-3, rack-4 within 5m')
@@ -35,7 +35,7 @@ describe('muster shutdown', () => {
     expect((await type([], { isInteractive: true, stdin: 'y\n' })).code).toBe(0)
   })
 
-  it('prints each step once', async () => {
+  it('prints each step of the shutdown’s progress only once', async () => {
     const { code, stdout } = await type(['--yes', '--timeout', '2m', '--why', 'UPS'])
     expect(lab().daemon.shutdowns).toMatchObject([{ timeoutMs: 120_000, why: 'UPS' }])
     expect(stdout.split('\n').slice(1, 5)).toEqual([
@@ -47,7 +47,7 @@ describe('muster shutdown', () => {
     expect(code).toBe(0)
   })
 
-  it.each(['9s', '2h', 'soon'])('refuses the timeout %s', async (timeout) => {
+  it.each(['9s', '2h', 'soon'])('rejects the invalid or out-of-range timeout "%s"', async (timeout) => {
     expect((await type(['--yes', '--timeout', timeout])).code).toBe(2)
   })
 

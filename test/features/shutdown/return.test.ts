@@ -23,13 +23,13 @@ const seeing = (a: Partial<StatusNode> = {}): StatusDocument => ({
   ]),
 })
 
-test('a cluster has returned from a shutdown when it has a leader and all previously running machines are ready', () => {
+test('a cluster counts as fully restarted after a shutdown once it has a leader and all previously running machines are ready', () => {
   expect([areAllBack(BACK, seeing()), mayStartApps(['a'], seeing(), 0)]).toEqual([true, true])
   expect(areAllBack(BACK, { ...seeing(), cluster: { ...status.cluster, leader: null } })).toBe(false)
 })
 
 test.each([{ alive: false }, { stage: 'joining' }] as const)(
-  'after a shutdown, apps wait up to two minutes for a machine whose status is %j',
+  'when a cluster starts after a shutdown, starting the apps is delayed by up to two minutes for a machine that is not ready yet (its status: %j)',
   (a) => {
     expect(areAllBack(BACK, seeing(a))).toBe(false)
     expect([APPS_WAIT_MS - 1, APPS_WAIT_MS].map((ms) => mayStartApps(['a'], seeing(a), ms))).toEqual([
@@ -47,18 +47,24 @@ test.each<[string, ShutdownRecord | null, StatusDocument | null]>([
   ['this machine did not power off with the cluster: denied', { ...BACK, failure: 'denied' }, null],
   ['the cluster is starting after a shutdown', BACK, null],
   ['the cluster is starting after a shutdown, and waits for a', BACK, seeing({ alive: false })],
-])('the status shows the message "%s" in the matching phase of a cluster shutdown', (text, record, seen) => {
-  expect(
-    shutdownProblems(record, seen)
-      .map(({ message }) => message)
-      .join(),
-  ).toBe(text)
-})
+])(
+  'the status describes a cluster shutdown or the restart after it, and says nothing if neither is in progress (expected text: "%s")',
+  (text, record, seen) => {
+    expect(
+      shutdownProblems(record, seen)
+        .map(({ message }) => message)
+        .join(),
+    ).toBe(text)
+  },
+)
 
 test.each([
   [null, 'power on the other machines;'],
   [seeing({ alive: false }), 'power on a;'],
   [seeing({ stage: 'joining' }), 'all machines are on'],
-])('the hint after a cluster shutdown names only machines that are off: "$1"', (seen, hint) => {
-  expect(shutdownProblems(BACK, seen)[0]?.hint).toContain(hint)
-})
+])(
+  'when a cluster starts after a shutdown, the status hint asks to power on only machines that are still off (expected text: "$1")',
+  (seen, hint) => {
+    expect(shutdownProblems(BACK, seen)[0]?.hint).toContain(hint)
+  },
+)

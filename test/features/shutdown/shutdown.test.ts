@@ -169,7 +169,7 @@ describe('a cluster shutdown', () => {
     expect(happened.toSorted()).toEqual(['backup', 'rack-1', 'rack-2', 'rack-3', 'rack-4'])
   })
 
-  it('needs no quorum', async () => {
+  it('powers off the machines even if the cluster has no quorum', async () => {
     cluster()
     for (const index of [1, 2]) cut(at(index))
     const last = await shutDown(at(0))
@@ -216,7 +216,7 @@ describe('a cluster shutdown', () => {
     expect(codesOf(at(0))).toEqual(['shutdown.failed'])
   })
 
-  it('cannot be ordered by an agent, locally or by RPC', () => {
+  it('cannot be started by an agent, either locally or through a request to another machine', () => {
     cluster()
     expect(at(3).daemon?.begin({ who: 'root', why: null, timeoutMs: TIMEOUT_MS })).toMatchObject({
       ok: false,
@@ -226,7 +226,7 @@ describe('a cluster shutdown', () => {
   })
 })
 
-describe('a stale shutdown order', () => {
+describe('an outdated cluster shutdown request', () => {
   it('is ignored after a reboot or after its deadline', () => {
     cluster()
     boot(at(3))
@@ -235,7 +235,7 @@ describe('a stale shutdown order', () => {
     expect(at(2).daemon?.answer(ORDER, idOf(0)).stage).toBeNull()
   })
 
-  it('does not power off a machine that has already rebooted, whose alerts stay suppressed', async () => {
+  it('does not power off a machine that has rebooted since the shutdown began, and that machine still suppresses its alerts', async () => {
     cluster()
     await untilBackupHangs()
     boot(at(3))
@@ -261,7 +261,7 @@ describe('a stale shutdown order', () => {
 describe('alert suppression after a shutdown', () => {
   const areQuiet = (): boolean[] => machines.flatMap(({ daemon }) => daemon?.isQuiet('machines') ?? [])
 
-  it('ends for machines when all are back, and later for apps', async () => {
+  it('ends for machine alerts once all machines are back, and for app alerts only after a further grace period', async () => {
     cluster()
     await shutDown(at(0))
     await expect.poll(isAllOff).toBe(true)

@@ -41,11 +41,14 @@ test.each<[string, Partial<ShutdownPeer>]>([
   ['off', GONE],
   ['silent', { ...GONE, reported: null }],
   ['stays', STAYS],
-])('a cluster shutdown shows a member as "%s" if its last known state is %j', (state, changes) => {
-  expect(stateOfPeer(server(changes))).toBe(state)
-})
+])(
+  'the progress report of a cluster shutdown lists a machine’s power state as "%s" if its last reply and heartbeat were %j',
+  (state, changes) => {
+    expect(stateOfPeer(server(changes))).toBe(state)
+  },
+)
 
-describe('during a cluster shutdown, a server', () => {
+describe('during a cluster shutdown (phases: announce, stop apps, power off agents, backup, power off servers), a server', () => {
   test.each<[ShutdownStage, number, ShutdownPeer]>([
     ['announce', 10, agent(UNTOLD)],
     ['apps', 40, server()],
@@ -53,18 +56,24 @@ describe('during a cluster shutdown, a server', () => {
     ['backup', 70, server()],
     ['servers', 75, server()],
     ['servers', 75, server(UNTOLD)],
-  ])('stops waiting for peers in the stage "%s" %i s after the start', (stage, seconds, peer) => {
-    expect(from(stage, seconds - 0.01, [peer]).stage).toBe(stage)
-    expect(from(stage, seconds + 0.01, [peer]).stage).not.toBe(stage)
-  })
+  ])(
+    'gives up waiting for other machines to finish the "%s" phase %i s after the shutdown began',
+    (stage, seconds, peer) => {
+      expect(from(stage, seconds - 0.01, [peer]).stage).toBe(stage)
+      expect(from(stage, seconds + 0.01, [peer]).stage).not.toBe(stage)
+    },
+  )
 
   test.each<[ShutdownStage, ShutdownStage, ShutdownPeer]>([
     ['announce', 'apps', server()],
     ['agents', 'backup', server()],
     ['servers', 'off', server(reported('servers'))],
-  ])('goes from the stage "%s" to "%s" without waiting for absent machines', (stage, next, peer) => {
-    expect(from(stage, 0, [peer, agent(GONE), agent(STAYS)]).stage).toBe(next)
-  })
+  ])(
+    'proceeds from the "%s" phase to "%s" without waiting for machines that are unreachable or refuse to power off',
+    (stage, next, peer) => {
+      expect(from(stage, 0, [peer, agent(GONE), agent(STAYS)]).stage).toBe(next)
+    },
+  )
 
   test('skips stopping apps and the backup without a majority of the servers', () => {
     expect(from('apps', 0, [server(GONE), server()]).stage).toBe('apps')
@@ -74,7 +83,7 @@ describe('during a cluster shutdown, a server', () => {
     })
   })
 
-  test('starts no backup in the last five seconds of the backup stage', () => {
+  test('starts no datastore backup if less than five seconds remain for the backup phase', () => {
     expect(from('agents', 66, []).remarks.backup).toBe('no backup: there was no time')
   })
 
@@ -89,7 +98,7 @@ describe('during a cluster shutdown, a server', () => {
   )
 })
 
-test('in a shutdown, an agent powers off in the agents stage, or when the time for apps has run out', () => {
+test('in a cluster shutdown, an agent powers off when it is the agents’ turn, or when the time allowed for stopping apps has run out', () => {
   const self = { id: 'm', role: 'agent', isServing: false } as const
   const records = [
     from('apps', 39, [], { self }),

@@ -40,7 +40,7 @@ it.for([
   ['CustomResourceDefinition', null, 'clusters.postgresql.cnpg.io', true],
   ['Deployment', 'shop', 'db', false],
 ] as const)(
-  'the deletion preview of a %s (%s/%s) lists the database’s PVC shop/books as affected: %s',
+  'muster predicts whether deleting the %s %s/%s also deletes the PVC shop/books of the database Cluster shop/db in the Helm release till (PVC is deleted: %s)',
   async ([kind, namespace, name, isDeleted]) => {
     const ownerReferences = [{ apiVersion: 'postgresql.cnpg.io/v1', kind: 'Cluster', name: 'db' }]
     const metadata = {
@@ -64,7 +64,7 @@ it.for([
   },
 )
 
-it('a deleted claim stays until its own final backup has succeeded, even while its machine is unreachable', () => {
+it('a PVC that is being deleted is kept until its final backup has succeeded, even while its machine is unreachable', () => {
   const view: ClusterView = {
     cluster: 'c',
     self: '',
@@ -84,7 +84,7 @@ it('a deleted claim stays until its own final backup has succeeded, even while i
   ])
 })
 
-it('a volume restore ignores the backups that a re-created claim got in its first hour, until a manual backup', () => {
+it('after a PVC is deleted and re-created, a volume restore skips the new volume’s backups from its first hour, unless the user has backed it up manually', () => {
   const backup = (volume: string, minute: number): Snapshot => ({
     id: '',
     at: minute * 60_000,

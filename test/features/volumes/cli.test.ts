@@ -68,7 +68,7 @@ it('`volume restore` shows the backup’s age, and restores exactly the confirme
   expect(ordered).toMatchObject([{ at: BACKUP.at, to: 'rack-3' }])
 })
 
-it('node remove offers to move the volumes, and removes nothing if that fails', async () => {
+it('`node remove` offers to move the machine’s volumes elsewhere, and does not remove the machine if the move fails', async () => {
   till = { ...till, outcome: { id: '1', ok: false, message: 'there is no room', hint: 'make some' } }
   expect((await muster('node remove rack-2', 'y\n')).stderr).toMatch(
     /Move it to another machine first.*there is no room/s,
@@ -77,7 +77,7 @@ it('node remove offers to move the volumes, and removes nothing if that fails', 
   expect((await muster('node revoke rack-2', 'n\n')).stderr).not.toContain('Move it')
 })
 
-it('--at accepts relative ages and absolute times, and rejects invalid ones', () => {
+it('the --at option, which selects a volume backup, accepts relative ages and absolute times, and rejects invalid ones', () => {
   const read = (text: string) =>
     new Date(parseTime(text, new Date('2026-12-20T12:00Z'))).toISOString().slice(8, 19)
   expect(
@@ -87,7 +87,7 @@ it('--at accepts relative ages and absolute times, and rejects invalid ones', ()
     expect(() => read(text)).toThrow('is not a time')
 })
 
-it('`volume list` marks backups of an earlier claim, and of a volume that has shrunk', async () => {
+it('`volume list` marks the backups of a deleted PVC with the same name, and those of a volume that has shrunk', async () => {
   const old = {
     ...BACKUP,
     id: 'a'.repeat(64),

@@ -77,7 +77,7 @@ const jobs = (volume: LocalVolume, unreachable = '', more: Partial<ClusterView> 
     .join(', ')
 
 describe('a volume backup', () => {
-  it('is made by one other server, immediately and then hourly', () => {
+  it('is made by exactly one server other than the volume’s machine, at once for a new volume and then hourly', () => {
     expect([on('a'), on('c'), on('a', savedAgo(0.9)), on('a', savedAgo(1))].map((one) => jobs(one))).toEqual([
       'b: back up',
       'a: back up',
@@ -92,7 +92,7 @@ describe('a volume backup', () => {
     ).toEqual(['b', 'a', 'c'])
   })
 
-  it('goes to a quorum-only server only while no other server can take it', () => {
+  it('is stored on a server that exists only to provide quorum only while no other server can store it', () => {
     const backupServer = (unreachable: string) => {
       const machines = view('a', unreachable).machines.map((one) => ({ ...one, isTainted: one.id === 'b' }))
       return backupServerOf(on('a', savedAgo(1)), view('a', unreachable, { machines }))?.id
@@ -100,7 +100,7 @@ describe('a volume backup', () => {
     expect([backupServer(''), backupServer('c')]).toEqual(['c', 'b'])
   })
 
-  it('is made early after a failure, after its server has left, or if the last one is dated in the future', () => {
+  it('is made ahead of schedule if the last one failed, is dated in the future, or is on a server that has left', () => {
     for (const more of [{ fault: { message: '', hint: '' } }, { keeper: 'gone' }, savedAgo(-48)])
       expect(jobs(on('a', { ...savedAgo(0.1), ...more }))).toBe('b: back up')
   })
@@ -128,7 +128,7 @@ it.each([
   ['swap', 0, 'b', 'a: finish, c: finish'],
   ['bind', 0, '', 'b: finish'],
 ] as const)(
-  'if server b’s volume restore is at the step "%s" for %d h, with [%s] unreachable, the servers decide "%s"',
+  'servers a, b and c start a new volume restore, undo one abandoned before the data swap, and finish one abandoned later (b’s restore is at "%s" for %d h, unreachable: [%s], decisions: "%s")',
   (step, hours, unreachable, expected) => {
     const order: Order = {
       id: '',
@@ -176,9 +176,12 @@ it.each([
   [{ [HOW]: 'Live\n' }, { kind: 'live' }, false],
   [{ [COMMAND]: 'dump' }, { kind: 'dump', command: 'dump' }, false],
   [{ [COMMAND]: 'dump', [HOW]: 'none' }, null, false],
-])('the volume annotations %j select the backup method %j', (annotations, method, isMistake) => {
-  expect(policyOf(annotations)).toEqual({ method, mistake: isMistake ? expect.any(String) : null })
-})
+])(
+  'a PVC with the annotations %j is backed up with the method %j (invalid values give the default, and null means no backup)',
+  (annotations, method, isMistake) => {
+    expect(policyOf(annotations)).toEqual({ method, mistake: isMistake ? expect.any(String) : null })
+  },
+)
 
 describe('among a volume’s backups', () => {
   const made = (hours: number, more: Partial<Snapshot> = {}): Snapshot => ({
@@ -211,7 +214,7 @@ describe('among a volume’s backups', () => {
     expect(ages).toEqual([...Array(24).keys(), 37, 61, 85, 109, 133, 253, 421, 589, 757, 925, 1_093])
   })
 
-  it('a consistent backup is never pruned for inconsistent ones, nor within eight weeks for those of a new volume', () => {
+  it('pruning never deletes a consistent backup in favour of inconsistent ones, nor for eight weeks in favour of backups of a re-created volume', () => {
     const [old, recent] = [made(3_000), made(30.5)]
     expect(expiredSnapshots([old, ...hourly(2_000, { kind: 'unfit' })])).not.toContain(old)
     expect(expiredSnapshots([recent, ...hourly(31, { volume: 'pvc-2' })])).not.toContain(recent)
@@ -221,27 +224,37 @@ describe('among a volume’s backups', () => {
 
   it.each([
     [
-      'this cluster’s live copy before a test cluster’s backup',
+      'this cluster’s backup of an unpaused app over a test cluster’s backup',
       made(2, { kind: 'unfit' }),
       made(1, { cluster: 'test' }),
       null,
     ],
-    ['a consistent backup before a slightly newer live copy', made(2), made(1, { kind: 'unfit' }), null],
-    ['an old backup before a much newer live copy', made(4_320), made(1, { kind: 'unfit' }), '--live --at'],
     [
-      'an old backup before a much newer one of another cluster',
+      'a consistent backup over a slightly newer one of an unpaused app',
+      made(2),
+      made(1, { kind: 'unfit' }),
+      null,
+    ],
+    [
+      'an old backup over a much newer one of an unpaused app',
+      made(4_320),
+      made(1, { kind: 'unfit' }),
+      '--live --at',
+    ],
+    [
+      'an old backup over a much newer one of another cluster',
       made(48),
       made(1, { cluster: 'test' }),
       'much newer backup from another',
     ],
     [
-      'another cluster’s backup if it has none',
+      'another cluster’s backup if this cluster has none',
       made(1, { cluster: 'test' }),
       made(2, { cluster: 'test' }),
       'made by another cluster',
     ],
   ])(
-    'a restore takes %s, warns about a risky choice, and accepts --at for the other backup',
+    'a restore by default picks %s, with a warning only if that choice is doubtful, and --at can select the other backup',
     (_, first, other, doubt) => {
       const all = [other, first]
       expect(chooseSnapshot(all, { at: null, live: false }, 'ours', NOW)).toBe(first)
@@ -272,7 +285,7 @@ describe('among a volume’s backups', () => {
   })
 })
 
-it('volume problems are reported by code, and disappear once their cause is fixed', () => {
+it('each volume backup problem is reported in the status with its own problem code, and disappears once its cause is fixed', () => {
   const codes = (volume: LocalVolume, more: Partial<ClusterView> = {}) =>
     volumeProblems([volume], view('a', '', more)).map(({ code }) => code)
   expect([codes(on('d', savedAgo(1.6))), codes(on('d', savedAgo(1.4)))]).toEqual([
@@ -328,7 +341,7 @@ it('a volume counts as backed up off site only if one location has an intact cop
   expect(state({ cluster: 'lost' }, 's3')).toEqual([null, undefined, false])
 })
 
-it('a volume backup that is stored on the volume’s own machine is a problem until another server has repeated it', () => {
+it('the status reports a volume backup that is stored on the volume’s own machine, until another server has also backed the volume up', () => {
   const storedOn = (place: string, minutes: number) =>
     on('a', {
       ...savedAgo(minutes / 60),
@@ -345,7 +358,7 @@ it('a volume backup that is stored on the volume’s own machine is a problem un
   expect(['', 'b'].map((off) => otherServerOf(storedOn('b', 1), view('a', off)))).toEqual(['b', null])
 })
 
-describe('a volume job that server b runs from machine d to machine c', () => {
+describe('a volume operation with the coordinating server b, the source machine d and the target machine c', () => {
   const running = (kind: Order['kind'], step: Order['step']): LocalVolume => {
     const backup = { id: '', at: 0, kind: 'live', bytes: 1, machine: 'd', volume: '', cluster: '' } as const
     const snapshot =
@@ -362,7 +375,7 @@ describe('a volume job that server b runs from machine d to machine c', () => {
     ['restore', 'prepare', 'd', 'bc'],
     ['save', 'prepare', '', ''],
   ] as const)(
-    'of the kind "%s", at the step "%s" and with [%s] unreachable, blocks removing the machines [%s]',
+    'prevents the removal of the machines whose disks it still needs (operation: %s, step: %s, unreachable: [%s], not removable: [%s])',
     (kind, step, off, blocked) => {
       const isBlocked = (node: string) =>
         jobsNeedingDisk(node, [running(kind, step)], view('a', off)).length > 0
@@ -370,7 +383,7 @@ describe('a volume job that server b runs from machine d to machine c', () => {
     },
   )
 
-  it('is reported as stalled sooner if the app is down', () => {
+  it('is reported as stalled after 2 minutes if it has stopped the app, and otherwise after 30 minutes', () => {
     const problemsAfter = (minutes: number, step: Order['step']) =>
       stalledJobProblems(running('move', step), view('a'), minutes * 60_000)
     expect([...problemsAfter(1, 'stop'), ...problemsAfter(29, 'prepare')]).toEqual([])

@@ -9,7 +9,7 @@ it.each([
   // After a clock jump, muster 0.3.0 drops the sequence number from the volume's record, and a restore follows.
   [104, undefined],
 ] as const)(
-  'simulated volume backups and restores violate no data safety rule with seed %d and the faults %j',
+  'simulated volume backups, restores and disaster recovery violate no data safety invariant (seed %d, injected faults: %j)',
   async (seed, faults) => {
     const scenario = new Scenario(seed, faults)
     expect(await scenario.run()).toBeNull()
@@ -17,8 +17,11 @@ it.each([
   },
 )
 
-it.each(volumeMutants)('the mutation "$name" matches exactly one place in the source', ({ file, from }) => {
-  expect(
-    readFileSync(new URL(`../../../src/core/${file}`, import.meta.url), 'utf8').split(from),
-  ).toHaveLength(2)
-})
+it.each(volumeMutants)(
+  'for mutation testing, the code to be replaced by the deliberate bug $name occurs exactly once in its source file',
+  ({ file, from }) => {
+    expect(
+      readFileSync(new URL(`../../../src/core/${file}`, import.meta.url), 'utf8').split(from),
+    ).toHaveLength(2)
+  },
+)

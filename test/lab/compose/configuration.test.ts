@@ -11,7 +11,7 @@ const TOKEN_FILE = 'token_file: /run/secrets/token'
 const files = makeFiles()
 afterAll(() => files.remove())
 
-describe('the Compose lab configuration', () => {
+describe('the Docker Compose lab’s muster configuration', () => {
   it.each(readdirSync(DIRECTORY).filter((name) => name.endsWith('.yaml')))('%s is valid', (name) => {
     const text = readFileSync(join(DIRECTORY, name), 'utf8')
     expect(text).toContain(TOKEN_FILE)

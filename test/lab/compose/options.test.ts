@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { parseOptions } from '../../../lab/compose/options.ts'
 import { UsageError } from '../../../sim/campaign/flags.ts'
 
-describe('the command line of the Compose test', () => {
+describe('the command line of the Docker Compose test script', () => {
   it('runs the documented walkthrough unless a distribution is given', () => {
     expect(parseOptions([])).toEqual({ kind: 'page', isShort: false, isOfficial: false })
     expect(parseOptions(['--short', '--official'])).toEqual({ kind: 'page', isShort: true, isOfficial: true })

@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { found, needleOfBytes, needleOfText, ProcessWatch } from '../../../lab/compose/secrets.ts'
 
-describe('the search for secrets', () => {
+describe('the test helper that searches for leaked secrets', () => {
   const key = randomBytes(32)
   const needles = [needleOfBytes('the key', key), needleOfText('the token', 'muster1Secret')]
 

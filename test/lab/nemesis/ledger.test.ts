@@ -17,7 +17,7 @@ function written(): Ledger {
 const judge = (content: Readonly<Record<string, string>>): string[] =>
   written().judge(new Map(Object.entries(content)))
 
-describe('the chaos test’s record of client writes', () => {
+describe('the chaos test’s comparison of the final datastore content with the clients’ writes', () => {
   it.for(['2', '3'])(
     'accepts the final value %s if write 2 was acknowledged and write 3 got no answer',
     (value) => {
@@ -26,7 +26,11 @@ describe('the chaos test’s record of client writes', () => {
   )
 
   it.for([
-    ['an older value', { 'nemesis/a/1': '1', 'nemesis/a/2': '1' }, 'nemesis/a/1 is 1'],
+    [
+      'a value older than the last acknowledged write',
+      { 'nemesis/a/1': '1', 'nemesis/a/2': '1' },
+      'nemesis/a/1 is 1',
+    ],
     ['a value that was never written', { 'nemesis/a/1': '4', 'nemesis/a/2': '1' }, 'nemesis/a/1 is 4'],
     ['a lost key', { 'nemesis/a/1': '2' }, 'nemesis/a/2 is not there'],
     [

@@ -120,7 +120,7 @@ describe('the chaos test’s status checker', () => {
   it.for([
     ['that two nodes share', [{ id: 'A', address: '10.0.0.1' }], [{ id: 'B', address: '10.0.0.1' }]],
     ['that changes', [{ id: 'A', address: '10.0.0.1' }], [{ id: 'A', address: '10.0.0.2' }]],
-  ] as const)('detects an address %s', ([, before, after]) => {
+  ] as const)('reports a violation for a node address %s', ([, before, after]) => {
     const checker = new RuleChecker()
     checker.status('one', status(before))
     expect(checker.faults('address')).toEqual([])

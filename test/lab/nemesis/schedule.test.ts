@@ -34,7 +34,7 @@ describe('the chaos test’s fault schedule', () => {
     expect(spent).toBeLessThan(120_000 + 2_600)
   })
 
-  it('always powers off a leader and kills a daemon in a healthy cluster, and keeps agent faults off the leader', () => {
+  it('always powers off a leader and kills a daemon in a healthy cluster, and never applies a fault meant for agents to the leader', () => {
     for (let seed = 1; seed <= 20; seed++) {
       const { servers, agents } = drawSchedule(seed, OPTIONS)
       expect(servers.find(({ kind }) => kind === 'power')?.atLeader).toBe(true)

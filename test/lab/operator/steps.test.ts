@@ -35,12 +35,12 @@ describe('the CLI fuzzer', () => {
     expect(missing.toSorted()).toEqual(Object.keys(NOT_IN_FILES).toSorted())
   })
 
-  it('draws the same steps from the same seed, and others from another', async () => {
+  it('generates the same commands from the same seed, and different commands from another seed', async () => {
     expect(await drawSteps(7, 1)).toEqual(await drawSteps(7, 1))
     expect(await drawSteps(7, 1)).not.toEqual(await drawSteps(8, 1))
   })
 
-  it('names no host and no path outside of the lab', async () => {
+  it('generates no command that refers to a host or path outside the test lab', async () => {
     const text = (await drawSteps(1, 20)).map(stepText).join('\n')
     const found = (pattern: RegExp): string[] => [...new Set([...text.matchAll(pattern)].map(([all]) => all))]
     const hosts = found(/(?<=:\/\/(\w+:\w+@)?)[\w.-]+(?=[:/]\d|\/)|\b\d+(\.\d+){3}\b(?!\/16)/g)

@@ -43,7 +43,7 @@ it.each([
     [...KAIROS, 'opt/k3s'],
     { ...K3S, program: { name: 'k3s', path: '/opt/k3s' } },
   ],
-])('the OS image check accepts a bootable system: %s', async (_, files, wanted) => {
+])('the OS image check reports no problem for a bootable root file system (%s)', async (_, files, wanted) => {
   expect(await checkSystemRequirements(await imageOf(files), wanted)).toEqual([])
 })
 
@@ -56,7 +56,7 @@ it.each([
     /its initrd lacks muster’s script for mounting A\/B slots/,
     /config\/debian\/Dockerfile/,
   ],
-  ['no muster', without('usr/bin/muster'), NOTHING, /it does not contain muster/, /below \/usr/],
+  ['no muster binary', without('usr/bin/muster'), NOTHING, /it does not contain muster/, /below \/usr/],
   [
     'muster in /usr/local, which the persistent partition hides',
     [...without('usr/bin/muster'), 'usr/local/bin/muster'],
@@ -64,7 +64,13 @@ it.each([
     /muster is installed in \/usr\/local\/bin, which .* hides/,
     /below \/usr/,
   ],
-  ['no service', without(SERVICE), NOTHING, /the muster service is not enabled/, /systemctl enable muster/],
+  [
+    'no enabled muster service',
+    without(SERVICE),
+    NOTHING,
+    /the muster service is not enabled/,
+    /systemctl enable muster/,
+  ],
   [
     'a baked-in machine identity',
     [...DEBIAN, 'var/lib/muster/identity'],
@@ -72,9 +78,15 @@ it.each([
     /muster’s keys .* share/,
     /remove/,
   ],
-  ['SSH keys', [...DEBIAN, 'etc/ssh/ssh_host_rsa_key'], NOTHING, /SSH keys .* share/, /remove/],
   [
-    'no k0s',
+    'SSH host keys, which all machines would share',
+    [...DEBIAN, 'etc/ssh/ssh_host_rsa_key'],
+    NOTHING,
+    /SSH keys .* share/,
+    /remove/,
+  ],
+  [
+    'no k0s binary, if k0s is configured without a download',
     DEBIAN,
     { ...K3S, program: { name: 'k0s', path: null } },
     /it has no k0s .* specifies no download/,
@@ -87,14 +99,17 @@ it.each([
     /\/usr\/local\/bin\/k3s, but .* is mounted over/,
     /remove distribution\.bin from/,
   ],
-] as const)('the OS image check rejects %s', async (_, files, wanted, message, hint) => {
-  const refused = checkSystemRequirements(await imageOf(files), wanted)
-  await expect(refused).rejects.toMatchObject({
-    code: 'MUSTER_E_DISK_SYSTEM',
-    message: expect.stringMatching(message),
-    hint: expect.stringMatching(hint),
-  })
-})
+] as const)(
+  'the OS image check rejects a root file system with %s',
+  async (_, files, wanted, message, hint) => {
+    const refused = checkSystemRequirements(await imageOf(files), wanted)
+    await expect(refused).rejects.toMatchObject({
+      code: 'MUSTER_E_DISK_SYSTEM',
+      message: expect.stringMatching(message),
+      hint: expect.stringMatching(hint),
+    })
+  },
+)
 
 it('the OS image check rejects a Kairos image whose own provider would also act on the configuration', async () => {
   const image = await imageOf([...KAIROS, 'system/providers/agent-provider-kairos'])

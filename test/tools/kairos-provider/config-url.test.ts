@@ -59,7 +59,7 @@ it('the Kairos provider fetches `config_url` itself if Kairos failed to fetch it
 })
 
 it.each([null, '<html>Please log in</html>', '#cloud-config\ntoken: [hunter2'])(
-  'the Kairos provider says why it does not start muster if `config_url` never returned a configuration: %j',
+  'the Kairos provider logs why it does not start muster if `config_url` has never returned a valid configuration (response body, or null for none: %j)',
   async (page) => {
     there = page
     const log = expect.stringMatching(/^(?!.*hunter2).*cannot get `config_url`: (http|the response)/s)

@@ -44,9 +44,9 @@ const ask = (name: string, data: unknown = null): Promise<PluginResponse> =>
 const bootstrap = (config: string): Promise<PluginResponse> =>
   ask('agent.bootstrap', { api: 'http://127.0.0.1:8080', config, logfile: '/tmp/log' })
 
-describe('the Kairos provider’s handler of the agent.bootstrap event', () => {
+describe('at boot (the agent.bootstrap event), muster’s Kairos provider plugin', () => {
   it.each([WITH_TOKEN, 'muster: {token: muster1abc}', 'muster: {token_file: /oem/token}'])(
-    'starts the image’s systemd unit for the config %j',
+    'starts muster’s systemd unit if the cloud-config has a token, as in %j',
     async (config) => {
       make('run/systemd/system/x')
       make('usr/lib/systemd/system/muster.service')
@@ -138,7 +138,7 @@ describe('the Kairos provider’s handler of the agent.bootstrap event', () => {
     expect(read).toThrow(/agent-provider-kairos.*use a \*core\* image/s)
   })
 
-  it('stops a new node with a pinned token if it conflicts with Kairos’ own provider', () => {
+  it('reports a configuration error on a new node if Kairos’ own provider would also start k3s, even if the token is pinned to a cluster', () => {
     const pinned = encodeToken(pinToken(parseToken(TOKEN), 'ab'.repeat(32)))
     make('system/providers/agent-provider-kairos')
     make('oem/90_custom.yaml', `#cloud-config\nmuster: {token: ${pinned}}\nk3s: {enabled: true}\n`)
@@ -183,7 +183,7 @@ describe('the Kairos provider’s handler of the agent.bootstrap event', () => {
     'p2p: {network_id: x}\n',
     'p2p: {network_token: ""}\n',
     'muster: {expect: 3}\n',
-  ])('does nothing if the configuration has no cluster: %j', async (config) => {
+  ])('does not start muster if the cloud-config has no network token, as in %j', async (config) => {
     expect(await bootstrap(config)).toMatchObject({ state: '', error: '' })
     expect(ran).toEqual([])
   })
@@ -202,7 +202,7 @@ describe('the Kairos provider’s handler of the agent.bootstrap event', () => {
   )
 
   it.each(['live_mode', 'uki_install_mode', 'autoreset_mode'])(
-    'does not start muster in %s',
+    'does not start muster if Kairos has booted in %s',
     async (mode) => {
       make(`run/cos/${mode}`)
       expect(await bootstrap(WITH_TOKEN)).toMatchObject({ state: '', error: '' })
@@ -210,7 +210,7 @@ describe('the Kairos provider’s handler of the agent.bootstrap event', () => {
     },
   )
 
-  it('leaves starting muster in the recovery system to a boot stage under systemd', () => {
+  it('does not itself start muster in a systemd recovery system, where a Kairos boot stage does that', () => {
     const dockerfile = readFileSync('config/kairos/Dockerfile', 'utf8').replaceAll('\\\n', '')
     const command = /^RUN (.*91_muster\.yaml)$/m.exec(dockerfile)?.[1] ?? ''
     execFileSync('sh', ['-c', command.replaceAll('/system/', `${root}/system/`)])
@@ -250,7 +250,7 @@ describe('the Kairos provider’s handler of the agent.bootstrap event', () => {
   })
 })
 
-it('the Kairos provider returns the token for the QR code, and refuses pairing', async () => {
+it('muster’s Kairos provider gives the Kairos installer the token for its QR code, but refuses installation by pairing', async () => {
   expect((await ask('agent.install.challenge', { config: WITH_TOKEN })).data).toBe('secret-token')
   expect((await ask('agent.install', { token: 'x', config: '' })).error).toMatch(/does not pair/)
 })

@@ -54,7 +54,7 @@ it.each([
   ['a system without shim', { ...DEBIAN_13, [SHIM]: null }, true, /switch Secure Boot off/],
   ['a kernel that is not signed', { ...DEBIAN_13, [KERNEL]: program('', 0) }, true, /switch Secure Boot off/],
 ])(
-  'network boot offers shim for Secure Boot, or explains why it cannot: %s',
+  'network boot serves the signed shim if Secure Boot can work, and otherwise explains why not (setup: %s)',
   async (_, files, isDhcp, why) => {
     const [tftp, any] = [join(directory, 'tftp'), join(directory, 'tree', KERNEL)]
     const installer = { kernel: any, initrd: any, mark: '', programs: await programsOf(files) }

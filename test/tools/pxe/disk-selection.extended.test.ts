@@ -136,13 +136,16 @@ describe('in a network installation', () => {
     [['nobody', 'nobody'], 'asks'],
     [['wait', ''], 'waits'],
     [['wait', 'yes, all of them'], 'waits'],
-  ])('a machine boots its existing OS if the install server answers %j', (answers, report) => {
-    addWindows('sda')
-    const said = askServer(...answers).filter((line) => line !== WINDOWS)
-    expect(said.slice(-2)).toEqual([report, 'boots what it has'])
-  })
+  ])(
+    'a machine boots its existing OS if it asks whether to erase its disk and never gets an exact "yes" (the install server’s replies: %j)',
+    (answers, report) => {
+      addWindows('sda')
+      const said = askServer(...answers).filter((line) => line !== WINDOWS)
+      expect(said.slice(-2)).toEqual([report, 'boots what it has'])
+    },
+  )
 
-  it('declining one disk offers the next, so that Windows can be kept', () => {
+  it('if the user declines to erase one disk, the installer offers the next disk, so that Windows can be kept', () => {
     addWindows('nvme0n1')
     addDisk('sda', '')
     expect(askServer('no', 'yes')).toEqual([
@@ -167,7 +170,7 @@ it('the installer’s confirmation does not apply to a different disk with the s
   )
 })
 
-it('--wipe reinstalls the same image once, on the disk that already has it', () => {
+it('the installer with --wipe reinstalls an already installed OS image only once, on the disk that has it', () => {
   addCopyOfImage('sda')
   addDisk('nvme0n1', '')
   writeFileSync(join(root, 'sys/block/nvme0n1/serial'), 'FAST\n')

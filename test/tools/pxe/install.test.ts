@@ -28,7 +28,7 @@ function disk(size: number, filled: readonly number[]): Buffer {
   return bytes
 }
 
-it('a disk image is split into chunks that skip zeros, with separate first and last chunks', async () => {
+it('for installation, a disk image is split into chunks that omit all-zero regions, and its beginning and end get their own chunks', async () => {
   const bytes = disk(50, [0, 1, 2, 40, 49])
   const sumOf = (at: number, size: number): string =>
     createHash('sha256')
@@ -94,14 +94,14 @@ it.each([
   ['192.0.2.1', expect.stringContaining('is in use by this computer (eth0)')],
   ['192.0.2.130', expect.stringContaining('is not in the network of eth0 (192.0.2.1/25)')],
 ])(
-  'the install server warns in advance only if %s cannot be the shared address on its network',
+  'an install server at 192.0.2.1/25 warns about the shared address if and only if that is its own address or an IPv4 address outside its subnet (shared address: %s)',
   (shared, warning) => {
     const nic = { name: 'eth0', address: '192.0.2.1', netmask: '255.255.255.128' }
     expect(sharedAddressWarning(shared, nic)).toEqual(warning)
   },
 )
 
-describe('network boot tracking', () => {
+describe('the install server’s tracking of machines that boot over the network', () => {
   const follow = () => {
     const updates: Pick<Machine, 'state' | 'address' | 'percent'>[] = []
     const machines = new Machines([0, 7, 9], ({ state, address, percent }) =>
@@ -182,7 +182,7 @@ describe('network boot tracking', () => {
     })
   })
 
-  it('skips a declined machine permanently, but an unanswered machine only once', () => {
+  it('never offers the installer again to a machine whose installation the user declined, but skips only one boot if the prompt went unanswered', () => {
     const { machines, hear } = follow()
     const leavesAfter = (state: string) => {
       machines.reported({ card: MAC, address: '192.0.2.87', state, text: state }, 0)

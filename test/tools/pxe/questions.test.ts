@@ -58,12 +58,15 @@ it.each([
   { boot: 'b' },
   { address: '192.0.2.66' },
   { card: SECOND.card },
-])('a confirmation to erase a disk does not apply to a request that differs in %j', async (other) => {
-  const { answerTo, type } = laptop()
-  answerTo(FIRST)
-  await type('y\r')
-  expect(answerTo({ ...FIRST, ...other })).toBe('wait')
-})
+])(
+  'the user’s confirmation to erase a disk is not reused for an installer request with another prompt text, boot ID, IP or MAC address (changed: %j)',
+  async (other) => {
+    const { answerTo, type } = laptop()
+    answerTo(FIRST)
+    await type('y\r')
+    expect(answerTo({ ...FIRST, ...other })).toBe('wait')
+  },
+)
 
 it('key presses meant for one install prompt do not answer the next', async () => {
   const { answerTo, type, screen } = laptop()
@@ -96,6 +99,6 @@ it('an install prompt ignores invalid input, exits on Ctrl-C, and treats Ctrl-D 
   expect(answerTo(FIRST)).toBe('no')
 })
 
-it('without a terminal, an installing machine is told that nobody can confirm', () => {
+it('if `image serve` has no terminal, it tells a machine that asks to erase its disk that nobody can confirm', () => {
   expect(new Questions(null).answerTo(FIRST, 0)).toBe('nobody')
 })

@@ -27,7 +27,7 @@ describe('the rendezvous server’s store', () => {
     expect(entries.filter((entry) => !store.has(entry))).toEqual(entries.slice(0, 3))
   })
 
-  it('stores no machine with too many addresses', () => {
+  it('does not store a machine that announces too many addresses', () => {
     const [store, peer] = [new RendezvousStore(), key('/peers/one')]
     store.put(peer, new Uint8Array(PEER_BYTES_MAX + 1))
     expect(store.has(peer)).toBe(false)
@@ -35,7 +35,7 @@ describe('the rendezvous server’s store', () => {
     expect(store.has(peer)).toBe(true)
   })
 
-  it('returns the newest machines for a key, and none whose addresses are gone', async () => {
+  it('returns the most recently announced machines for a DHT key, and none whose addresses are gone', async () => {
     const store = new RendezvousStore()
     const ids = await Promise.all(
       Array.from({ length: ANSWERS_MAX + 2 }, async () =>

@@ -61,7 +61,7 @@ it('a rendezvous configured with several addresses relays if one of them works',
   await eventually(() => expect(a.network.connected()).toEqual([b.id]))
 })
 
-it('knowing a rendezvous room’s name without the token yields no connection', async () => {
+it('a client that knows the name under which a cluster meets at the rendezvous, but not the network token, gets no connection to its machines', async () => {
   const rendezvous = [addressOf(await points.open())]
   const token = newToken()
   const one = await home(token, rendezvous)

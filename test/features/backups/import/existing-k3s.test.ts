@@ -15,7 +15,7 @@ const stored = (words: readonly string[]): Uint8Array => {
   return Buffer.concat([Buffer.from('k8s\0'), all.finish()])
 }
 
-describe('the arguments of an existing k3s', () => {
+describe('when importing an existing k3s cluster, its command-line arguments', () => {
   const words = ['--cluster-cidr', '10.52.0.0/16', `--kubelet-arg`, 'x'.repeat(300)]
 
   it('are read from a server’s Node, not an agent’s', () => {
