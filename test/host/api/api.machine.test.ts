@@ -61,7 +61,7 @@ function send(
 }
 
 describe('the local API', () => {
-  it('stops an endless response when the client disconnects', async () => {
+  it('stops producing a streamed response when the client disconnects', async () => {
     await start()
     let ended = false
     daemon.answers.set('rack-1', async function* () {
@@ -181,7 +181,7 @@ describe('the local API', () => {
     await eventually(() => expect(daemon.listeners).toBe(0))
   })
 
-  it('tells a slow client how many events it missed, and bounds its buffer', async () => {
+  it('tells a slow client of its event stream how many events were dropped, and buffers only a limited number', async () => {
     await start()
     const slow = connect(socketPath)
     await once(slow, 'connect')
@@ -267,7 +267,7 @@ describe('on errors, the local API', () => {
   })
 })
 
-describe('the API socket', () => {
+describe('the Unix socket of the daemon’s local API', () => {
   it('is accessible only to its owner', async () => {
     await start()
     expect(statSync(socketPath).mode & 0o777).toBe(0o600)

@@ -38,7 +38,7 @@ function remember(): () => KubernetesSettings | null | undefined {
   return () => known()?.before
 }
 
-it('the previous cluster settings are remembered across a restart', async () => {
+it('the cluster settings from before the last change, which a rollback needs, survive a daemon restart', async () => {
   const before = remember()
   planned(first)
   expect(before()).toBeNull()

@@ -26,7 +26,7 @@ function spreadTo(others: readonly Other[], role: 'server' | 'agent' = 'server')
 }
 
 test.each<[readonly Other[]]>([[[]], [['hangs', 'stores']], [['is silent', 'stores']]])(
-  'a manifest is accepted once a majority of servers stores it (other servers: %j)',
+  'a manifest is accepted once a majority of servers stores it (behaviour of each other server: %j)',
   async (others) => {
     expect(await spreadTo(others)).toEqual({ ok: true, sha256: SHOP.sha256 })
   },
@@ -39,6 +39,6 @@ test('a manifest that no majority stores is rejected, and the error names the un
   })
 })
 
-test('an agent accepts a manifest without waiting for the servers to store it', async () => {
+test('a manifest that is submitted on an agent is accepted without waiting for the servers to store it', async () => {
   expect(await spreadTo(['hangs'], 'agent')).toMatchObject({ ok: true })
 })

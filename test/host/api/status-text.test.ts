@@ -25,6 +25,9 @@ it.for<[string, StatusNode]>([
   ['via rack-3, over TCP, 34 ms', relayed({ via: 'rack-3', udp: false, rttMs: 34, obstacle: null })],
   // A daemon that reports no details about the relay.
   ['relayed', node('relayed')],
-])('the status shows "%s" in the path column for a peer with that kind of connection', ([words, shown]) => {
-  expect(pathText(shown)).toBe(words)
-})
+])(
+  'the status table describes how a peer is reached (directly, through a relay, or blank if not at all), in this case as "%s"',
+  ([words, shown]) => {
+    expect(pathText(shown)).toBe(words)
+  },
+)

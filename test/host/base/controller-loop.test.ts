@@ -5,109 +5,113 @@ import { type Controller, ControllerLoop } from '../../../src/host/base/controll
 
 const HOUR_MS = 3_600_000
 
-describe.each([false, true])('the controller loop (shared timer: %s)', (isCoalesced) => {
-  const loops: ControllerLoop[] = []
-  afterEach(() => Promise.allSettled(loops.splice(0).map((loop) => loop.stop())))
+describe.each([false, true])(
+  'the periodic reconciliation loop (uses the daemon’s shared poll timer: %s)',
+  (isCoalesced) => {
+    const loops: ControllerLoop[] = []
+    afterEach(() => Promise.allSettled(loops.splice(0).map((loop) => loop.stop())))
 
-  /** Each pass lasts until the test ends it. */
-  function start(more: Partial<Controller> = {}, ready: Promise<void> = Promise.resolve()) {
-    const passes: (PromiseWithResolvers<number> & { readonly woken: AbortSignal })[] = []
-    const reconcile = (woken: AbortSignal): Promise<number> => {
-      const pass = { ...Promise.withResolvers<number>(), woken }
-      passes.push(pass)
-      return pass.promise
+    /** Each pass lasts until the test ends it. */
+    function start(more: Partial<Controller> = {}, ready: Promise<void> = Promise.resolve()) {
+      const passes: (PromiseWithResolvers<number> & { readonly woken: AbortSignal })[] = []
+      const reconcile = (woken: AbortSignal): Promise<number> => {
+        const pass = { ...Promise.withResolvers<number>(), woken }
+        passes.push(pass)
+        return pass.promise
+      }
+      const loop = new ControllerLoop(ready.then(() => ({ reconcile, isCoalesced, ...more })))
+      loops.push(loop)
+      loop.stopped.addEventListener('abort', () => setImmediate(() => passes.at(-1)?.resolve(0)))
+      const pass = (number: number) =>
+        vi.waitUntil(() => passes[number - 1], { interval: 1, timeout: 120_000 })
+      return { loop, passes, pass }
     }
-    const loop = new ControllerLoop(ready.then(() => ({ reconcile, isCoalesced, ...more })))
-    loops.push(loop)
-    loop.stopped.addEventListener('abort', () => setImmediate(() => passes.at(-1)?.resolve(0)))
-    const pass = (number: number) => vi.waitUntil(() => passes[number - 1], { interval: 1, timeout: 120_000 })
-    return { loop, passes, pass }
-  }
 
-  it('starts the next pass after the interval, or when woken', async () => {
-    const { loop, passes, pass } = start()
-    ;(await pass(1)).resolve(1)
-    ;(await pass(2)).resolve(HOUR_MS)
-    await nextTurn()
-    expect(passes).toHaveLength(2)
-    loop.wake()
-    expect((await pass(3)).woken.aborted).toBe(false)
-  })
+    it('starts the next reconciliation when its interval has elapsed, or earlier on request', async () => {
+      const { loop, passes, pass } = start()
+      ;(await pass(1)).resolve(1)
+      ;(await pass(2)).resolve(HOUR_MS)
+      await nextTurn()
+      expect(passes).toHaveLength(2)
+      loop.wake()
+      expect((await pass(3)).woken.aborted).toBe(false)
+    })
 
-  it('notifies a running reconciliation of new triggers, and runs only once more for all of them', async () => {
-    const { loop, passes, pass } = start()
-    const first = await pass(1)
-    loop.wake()
-    loop.wake()
-    await nextTurn()
-    expect([first.woken.aborted, passes.length]).toEqual([true, 1])
-    first.resolve(HOUR_MS)
-    ;(await pass(2)).resolve(HOUR_MS)
-    await nextTurn()
-    expect(passes).toHaveLength(2)
-  })
+    it('notifies a running reconciliation of new triggers, and runs only once more for all of them', async () => {
+      const { loop, passes, pass } = start()
+      const first = await pass(1)
+      loop.wake()
+      loop.wake()
+      await nextTurn()
+      expect([first.woken.aborted, passes.length]).toEqual([true, 1])
+      first.resolve(HOUR_MS)
+      ;(await pass(2)).resolve(HOUR_MS)
+      await nextTurn()
+      expect(passes).toHaveLength(2)
+    })
 
-  it('retries a failed reconciliation, and resets the failure count after a success or a wake-up', async () => {
-    const counts: number[] = []
-    const onError = (_: unknown, failures: number): number => (counts.push(failures) === 3 ? HOUR_MS : 0)
-    const { loop, passes, pass } = start({ onError })
-    ;(await pass(1)).reject(new Error('no'))
-    ;(await pass(2)).reject(new Error('no'))
-    ;(await pass(3)).resolve(0)
-    ;(await pass(4)).reject(new Error('no'))
-    await nextTurn()
-    expect(passes).toHaveLength(4)
-    loop.wake()
-    ;(await pass(5)).reject(new Error('no'))
-    await pass(6)
-    expect(counts).toEqual([1, 2, 1, 1])
-  })
+    it('retries a failed reconciliation, and resets the failure count after a success or a wake-up', async () => {
+      const counts: number[] = []
+      const onError = (_: unknown, failures: number): number => (counts.push(failures) === 3 ? HOUR_MS : 0)
+      const { loop, passes, pass } = start({ onError })
+      ;(await pass(1)).reject(new Error('no'))
+      ;(await pass(2)).reject(new Error('no'))
+      ;(await pass(3)).resolve(0)
+      ;(await pass(4)).reject(new Error('no'))
+      await nextTurn()
+      expect(passes).toHaveLength(4)
+      loop.wake()
+      ;(await pass(5)).reject(new Error('no'))
+      await pass(6)
+      expect(counts).toEqual([1, 2, 1, 1])
+    })
 
-  it('treats an error from an interrupted pass as a cancellation', async () => {
-    const onError = vi.fn(() => HOUR_MS)
-    const { loop, pass } = start({ onError })
-    const first = await pass(1)
-    loop.wake()
-    first.reject(first.woken.reason)
-    await pass(2)
-    expect(onError).not.toHaveBeenCalled()
-  })
+    it('does not count an error as a failure if the reconciliation that threw it had been interrupted', async () => {
+      const onError = vi.fn(() => HOUR_MS)
+      const { loop, pass } = start({ onError })
+      const first = await pass(1)
+      loop.wake()
+      first.reject(first.woken.reason)
+      await pass(2)
+      expect(onError).not.toHaveBeenCalled()
+    })
 
-  it('propagates an unhandled error', async () => {
-    const { loop, pass } = start()
-    ;(await pass(1)).reject(new Error('a bug'))
-    await expect(loop.stop()).rejects.toThrow('a bug')
-  })
+    it('propagates an unhandled error', async () => {
+      const { loop, pass } = start()
+      ;(await pass(1)).reject(new Error('a bug'))
+      await expect(loop.stop()).rejects.toThrow('a bug')
+    })
 
-  it('waits for the running pass when stopped, and starts no further pass', async () => {
-    const { loop, passes, pass } = start()
-    const first = await pass(1)
-    const ended = vi.fn()
-    void first.promise.then(ended)
-    await loop.stop()
-    expect(ended).toHaveBeenCalled()
-    loop.wake()
-    await nextTurn()
-    expect([first.woken.aborted, passes.length]).toEqual([true, 1])
-  })
+    it('waits for the running reconciliation when it is stopped, and starts no further one', async () => {
+      const { loop, passes, pass } = start()
+      const first = await pass(1)
+      const ended = vi.fn()
+      void first.promise.then(ended)
+      await loop.stop()
+      expect(ended).toHaveBeenCalled()
+      loop.wake()
+      await nextTurn()
+      expect([first.woken.aborted, passes.length]).toEqual([true, 1])
+    })
 
-  it('stops immediately between passes', async () => {
-    const { loop, passes, pass } = start()
-    ;(await pass(1)).resolve(HOUR_MS)
-    await nextTurn()
-    await loop.stop()
-    expect(passes).toHaveLength(1)
-  })
+    it('stops immediately if no reconciliation is running', async () => {
+      const { loop, passes, pass } = start()
+      ;(await pass(1)).resolve(HOUR_MS)
+      await nextTurn()
+      await loop.stop()
+      expect(passes).toHaveLength(1)
+    })
 
-  it('runs no pass if it is stopped before its controller is ready', async () => {
-    const ready = Promise.withResolvers<void>()
-    const { loop, passes } = start({}, ready.promise)
-    const stopped = loop.stop()
-    ready.resolve()
-    await stopped
-    expect(passes).toEqual([])
-  })
-})
+    it('never reconciles if it is stopped before its start-up has finished', async () => {
+      const ready = Promise.withResolvers<void>()
+      const { loop, passes } = start({}, ready.promise)
+      const stopped = loop.stop()
+      ready.resolve()
+      await stopped
+      expect(passes).toEqual([])
+    })
+  },
+)
 
 it('the retry back-off doubles with each failure, up to its limit', () => {
   const pauses = [1, 2, 3, 4, 5_000].map((failures) => backOffMs(failures, 500, 3_000))

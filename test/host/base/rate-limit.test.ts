@@ -19,7 +19,7 @@ describe('a token bucket', () => {
     )
   })
 
-  it('recovers from overspending after the delay that it returns', () => {
+  it('that was overdrawn allows requests again after the waiting time that it reported', () => {
     const budget = new RateLimit(100, 200, 0)
     const debtMs = budget.spend(500, 0)
     expect(debtMs).toBe(3_000)

@@ -6,7 +6,7 @@ const run = (program: string, args: string[], timeoutMs = 20_000) =>
   shell.run(program, args, { PATH: process.env.PATH }, timeoutMs)
 const parent = async (): Promise<number> => Number((await run('sh', ['-c', 'echo $PPID'])).stdout)
 
-it('one resident shell starts successive programs, and returns their output and exit code', async () => {
+it('the long-lived helper shell runs several programs in a row, and returns the output and exit code of each', async () => {
   const first = await parent()
   const outcome = await run('sh', ['-c', 'cat; echo out; echo err >&2; exit 3'])
   expect(outcome).toMatchObject({ ok: false, exitCode: 3, stdout: 'out', stderr: 'err' })
@@ -15,18 +15,18 @@ it('one resident shell starts successive programs, and returns their output and 
 })
 
 it.for([' $(id) `id` \\ "; *', '', 'two\n\nlines'])(
-  'the resident shell passes %j on unchanged',
+  'the long-lived helper shell passes the argument %j to a program without expanding or changing it',
   async (word) => {
     expect((await run('printf', ['<%s>', word, 'end'])).stdout).toBe(`<${word}><end>`)
   },
 )
 
-it('the resident shell reports missing and forbidden programs as runProgram does', async () => {
+it('the long-lived helper shell reports a missing or non-executable program with the same error as a direct spawn', async () => {
   expect((await run('muster-missing', [])).errno).toBe('ENOENT')
   expect((await run(import.meta.filename, [])).errno).toBe('EACCES')
 })
 
-it('a hanging program delays no other call, and a killed resident shell is replaced', async () => {
+it('a program that hangs in the long-lived helper shell delays no other program, and the shell is replaced if it is killed', async () => {
   const [hung, other] = await Promise.all([run('sleep', ['60'], 100), run('true', [])])
   expect([hung.isTimedOut, other.ok]).toEqual([true, true])
   const killed = await run('sh', ['-c', `kill -KILL ${await parent()}`])

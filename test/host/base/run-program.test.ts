@@ -51,18 +51,23 @@ it('runProgram with latin1 preserves the bytes of stdout, while stderr stays UTF
   expect([stdout, stderr]).toEqual(['/\n\xff\0', 'é'])
 })
 
-it('runProgram returns the start of an output that exceeds outputMax', async () => {
+it('runProgram returns only the start of a program’s output if the output exceeds the size limit', async () => {
   expect(await shell('echo 123456', { outputMax: 3 })).toMatchObject({ ok: false, stdout: '123' })
 })
 
 it.each([
   [false, ['out'], 'error'],
   [true, ['error', 'out'], ''],
-])('streamProgram includes stderr only with mergesStderr (%s: %j)', async (mergesStderr, lines, stderr) => {
-  const { output, ended } = streamProgram('sh', ['-c', 'echo out; echo error >&2; exit 3'], { mergesStderr })
-  expect((await text(output)).trim().split('\n').sort()).toEqual(lines)
-  expect(await ended).toMatchObject({ exitCode: 3, stdout: '', stderr })
-})
+])(
+  'streamProgram includes a program’s stderr only on request (requested: %s, expected lines: %j)',
+  async (mergesStderr, lines, stderr) => {
+    const { output, ended } = streamProgram('sh', ['-c', 'echo out; echo error >&2; exit 3'], {
+      mergesStderr,
+    })
+    expect((await text(output)).trim().split('\n').sort()).toEqual(lines)
+    expect(await ended).toMatchObject({ exitCode: 3, stdout: '', stderr })
+  },
+)
 
 it('streamProgram ends the stream of a missing or stopped program', async () => {
   const missing = streamProgram('/no/such/program', [], { mergesStderr: true })

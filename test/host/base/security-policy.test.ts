@@ -32,7 +32,10 @@ it.each<[string, string, string, string, Record<string, string>]>([
     { ...UBUNTU, '/proc/self/status': 'Uid:\t1000\t1000\t1000\t1000' },
   ],
   ['no module', 'permissive SELinux', 'wg', EACCES, { ...FEDORA, '/sys/fs/selinux/enforce': '0' }],
-  ['no module', 'a kernel without either', 'wg', EACCES, ROOT],
-])('the diagnosis of a permission error blames %s in the case of %s', (module, _, program, error, files) => {
-  expect(likelyDenial(program, error, (path) => files[path] ?? null)?.module ?? 'no module').toBe(module)
-})
+  ['no module', 'a kernel with neither AppArmor nor SELinux', 'wg', EACCES, ROOT],
+])(
+  'the check whether a Linux security module caused a permission error blames %s in the case of %s',
+  (module, _, program, error, files) => {
+    expect(likelyDenial(program, error, (path) => files[path] ?? null)?.module ?? 'no module').toBe(module)
+  },
+)

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { coalescedSleep, pollEvery, runDuePolls } from '../../../src/host/base/shared-timer.ts'
 
-describe('the shared poll timer', () => {
+describe('the timer that batches the daemon’s periodic polls', () => {
   const ends: (() => void)[] = []
   const counted = (everyMs: number) => {
     const look = vi.fn(() => performance.now())
@@ -14,7 +14,7 @@ describe('the shared poll timer', () => {
     vi.useRealTimers()
   })
 
-  it('aligns polls that have different intervals', () => {
+  it('runs polls that have different intervals in the same wake-up', () => {
     const often = counted(1_000)
     vi.advanceTimersByTime(300)
     const seldom = counted(3_000)

@@ -23,7 +23,7 @@ const CODES = [
 ] as const
 
 it.each(CODES)(
-  'a daemon that is %s exits with code %i within seconds if a component hangs',
+  'a daemon that stops with the reason "%s" exits with code %i within seconds if a component hangs',
   async (ending, code) => {
     const ended = run(Promise.resolve({ stop: () => never }), Promise.resolve(ending))
     await vi.advanceTimersByTimeAsync(STOP_MS)
@@ -32,7 +32,7 @@ it.each(CODES)(
 )
 
 it.each(CODES)(
-  'a daemon that is %s exits with code %i within seconds if its start-up hangs',
+  'a daemon that stops with the reason "%s" exits with code %i within seconds if its start-up hangs',
   async (ending, code) => {
     const ended = run(never, Promise.resolve(ending))
     await vi.advanceTimersByTimeAsync(STOP_MS)
@@ -41,7 +41,7 @@ it.each(CODES)(
 )
 
 it.each([...CODES, ['interrupted', 1] as const])(
-  'a daemon that is %s exits with code %i if components throw, and logs every error',
+  'a daemon that stops with the reason "%s" exits with code %i if components throw, and logs every error',
   async (ending, code) => {
     const parts = new AsyncDisposableStack()
     for (const name of ['mesh', 'events']) parts.defer(() => Promise.reject(new Error(`${name} planted`)))
@@ -52,6 +52,6 @@ it.each([...CODES, ['interrupted', 1] as const])(
   },
 )
 
-it('a failed daemon start-up propagates its error', async () => {
+it('an error during the daemon’s start-up is rethrown to the caller', async () => {
   await expect(run(Promise.reject(new Error('no port')), never)).rejects.toThrow('no port')
 })

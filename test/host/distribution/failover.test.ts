@@ -54,14 +54,14 @@ describe('a pod on a failed machine', () => {
     )
 
   it.each(['projected', 'secret', 'configMap', 'emptyDir'])(
-    'is moved if it has a volume of type %s',
+    'is rescheduled early by muster’s failover if it has a volume of type %s',
     (type) => {
       expect(moves({ volumes: [{ name: 'v', [type]: {} }] })).toBe(true)
     },
   )
 
   it.each(['hostPath', 'ephemeral', 'nfs', 'csi', 'oneOfTomorrow'])(
-    'is not moved if it has a volume of type %s',
+    'is not rescheduled early by muster’s failover if it has a volume of type %s',
     (type) => {
       expect(moves({ volumes: [{ name: 'v', [type]: {} }] })).toBe(false)
     },
@@ -75,12 +75,15 @@ describe('a pod on a failed machine', () => {
     [{ key: UNREACHABLE, effect: 'NoExecute', tolerationSeconds: 300 }, true],
     [{ operator: 'Exists', effect: 'NoSchedule' }, true],
     [{ key: 'CriticalAddonsOnly', operator: 'Exists' }, true],
-  ])('with the toleration %j is rescheduled early: %s', (toleration, may) => {
-    expect(moves({ tolerations: [toleration] })).toBe(may)
-  })
+  ])(
+    'is rescheduled early unless it has a custom toleration for unreachable Nodes (toleration: %j, rescheduled early: %s)',
+    (toleration, may) => {
+      expect(moves({ tolerations: [toleration] })).toBe(may)
+    },
+  )
 })
 
-describe('marking a machine as failed', () => {
+describe('the failover of an unreachable machine’s workloads', () => {
   const machine = { name: 'rack-1', address: '10.86.0.1', hostName: 'rack-1' }
   const heldBy = (holderIdentity: string) => ({
     'kube-scheduler': { metadata: metadata('kube-scheduler'), spec: { holderIdentity } },
@@ -92,11 +95,14 @@ describe('marking a machine as failed', () => {
     ['rack-10_5c2f', 'rack-1', false],
     ['rack-1_b_5c2f', 'rack-1', false],
     ['rack-1_5c2f', null, false],
-  ])('frees only its own Leases (holder %s, host %s, freed: %s)', async (holder, hostName, isFreed) => {
-    const api = kubernetes(heldBy(holder))
-    await markAsFailed(api, { ...machine, hostName }, false, noVolumes)
-    expect(api.changes).toEqual(isFreed ? ['PATCH kube-scheduler'] : [])
-  })
+  ])(
+    'releases a leader election Lease only if that machine holds it (holder: %s, machine’s host name: %s, released: %s)',
+    async (holder, hostName, isFreed) => {
+      const api = kubernetes(heldBy(holder))
+      await markAsFailed(api, { ...machine, hostName }, false, noVolumes)
+      expect(api.changes).toEqual(isFreed ? ['PATCH kube-scheduler'] : [])
+    },
+  )
 
   const TAINTED = {
     metadata: metadata('rack-1'),
@@ -112,7 +118,7 @@ describe('marking a machine as failed', () => {
     expect(api.changes).toEqual([])
   })
 
-  it('is undone only when the kubelet is back, not when just the daemon is', async () => {
+  it('is undone only when the machine’s kubelet is back, not when just its muster daemon is', async () => {
     const nodes = { items: [TAINTED] }
     expect(await untaintReturned(kubernetes({ nodes, ...leased('7') }), () => true)).toEqual(['rack-1'])
     const api = kubernetes({ nodes, ...leased('8') })
@@ -146,10 +152,15 @@ describe('marking a machine as failed', () => {
   const HELM = { labels: { 'helmcharts.helm.cattle.io/chart': 'till' } }
   const HOOK = { ownerReferences: [], annotations: { 'helm.sh/hook': 'pre-upgrade' } }
   it.each([
-    ['ends Helm’s pod', HELM, UNREACHABLE, 0],
-    ['ends the pod of a Helm hook', HOOK, UNREACHABLE, 0],
-    ['keeps Helm’s pod until Kubernetes has lost the Node too', HELM, LOST, undefined],
-    ['keeps the pod of another Job', {}, UNREACHABLE, undefined],
+    ['force-deletes the pod of a Helm install Job on that machine', HELM, UNREACHABLE, 0],
+    ['force-deletes the pod of a Helm hook on that machine', HOOK, UNREACHABLE, 0],
+    [
+      'keeps the pod of a Helm install Job until Kubernetes also taints the Node as unreachable',
+      HELM,
+      LOST,
+      undefined,
+    ],
+    ['does not delete the pod of a Job that is unrelated to Helm', {}, UNREACHABLE, undefined],
   ])('%s', async (_, more, key, gracePeriodSeconds) => {
     const api = kubernetes({
       pods: { items: [podOf('Job', more)] },
@@ -178,7 +189,12 @@ describe('marking a machine as failed', () => {
       {},
       'PATCH pod/status',
     ],
-    ['does not mark a deleted pod’s replacement, which has the same name', {}, { uid: 'new' }, 'DELETE pod'],
+    [
+      'does not mark a new pod as not ready just because it has the name of a deleted pod',
+      {},
+      { uid: 'new' },
+      'DELETE pod',
+    ],
   ])('%s', async (_, listed, current, change) => {
     const annotations = { 'muster.dev/end-when-lost': 'true' }
     const api = kubernetes({
@@ -192,21 +208,29 @@ describe('marking a machine as failed', () => {
   it.each([
     [UNREACHABLE, ['DELETE pod']],
     ['gpu', []],
-  ])('moves a pod with a replicated volume only off an unreachable Node (taint %s)', async (key, changes) => {
-    const volumes = [{ name: 'data', persistentVolumeClaim: { claimName: 'till' } }]
-    const api = kubernetes({
-      ...serving({ ...podOf('StatefulSet'), spec: { nodeName: 'rack-1', volumes } }, { db: ALONE }),
-      'rack-1': { metadata: metadata('rack-1'), spec: { taints: [{ key }] } },
-    })
-    const volume = { name: 'pvc-1', claim: 'default/till', isInUse: true, isHealthy: true }
-    await markAsFailed(api, machine, false, async () => [
-      { ...volume, good: BOTH, rebuilding: [], failed: [] },
-    ])
-    expect(api.changes.filter((change) => change.includes('pod'))).toEqual(changes)
-  })
+  ])(
+    'deletes a pod that has a replicated volume only if its Node is tainted as unreachable (the Node’s taint: %s)',
+    async (key, changes) => {
+      const volumes = [{ name: 'data', persistentVolumeClaim: { claimName: 'till' } }]
+      const api = kubernetes({
+        ...serving({ ...podOf('StatefulSet'), spec: { nodeName: 'rack-1', volumes } }, { db: ALONE }),
+        'rack-1': { metadata: metadata('rack-1'), spec: { taints: [{ key }] } },
+      })
+      const volume = { name: 'pvc-1', claim: 'default/till', isInUse: true, isHealthy: true }
+      await markAsFailed(api, machine, false, async () => [
+        { ...volume, good: BOTH, rebuilding: [], failed: [] },
+      ])
+      expect(api.changes.filter((change) => change.includes('pod'))).toEqual(changes)
+    },
+  )
 
   it.each([
-    ['leaves a database that has no second pod as it is', 'StatefulSet', { db: ALONE }, []],
+    [
+      'does not change a StatefulSet pod that is the only endpoint of its Service',
+      'StatefulSet',
+      { db: ALONE },
+      [],
+    ],
     [
       'marks a primary database pod as not ready, so that its operator promotes a replica',
       'Cluster',
@@ -214,12 +238,17 @@ describe('marking a machine as failed', () => {
       ['PATCH pod/status', 'PATCH rw', 'PATCH r'],
     ],
     [
-      'detaches a single replica from its ReplicaSet, and leaves it in its Service',
+      'detaches an app’s only pod from its ReplicaSet so that a replacement starts, but keeps the pod in its Service',
       'ReplicaSet',
       { web: ALONE },
       ['PATCH pod'],
     ],
-    ['deletes a worker without a Service', 'ReplicaSet', {}, ['PATCH pod/status', 'DELETE pod']],
+    [
+      'deletes a ReplicaSet pod that belongs to no Service',
+      'ReplicaSet',
+      {},
+      ['PATCH pod/status', 'DELETE pod'],
+    ],
   ])('%s', async (_, kind, services, changes) => {
     const api = kubernetes(serving(podOf(kind), services))
     await markAsFailed(api, machine, false, noVolumes)
@@ -227,8 +256,8 @@ describe('marking a machine as failed', () => {
   })
 
   it.each([
-    ['again while its kubelet stays unreachable', '7', true],
-    ['even if it still has the taint of an earlier failure', '8', false],
+    ['again while the machine’s kubelet stays unreachable', '7', true],
+    ['even if the Node still has the taint of an earlier failure', '8', false],
   ])('is done %s', async (_, lease, isAgain) => {
     const api = kubernetes({ 'rack-1': TAINTED, ...leased(lease), ...heldBy('rack-1_5c2f') })
     await markAsFailed(api, machine, isAgain, noVolumes)
@@ -255,7 +284,7 @@ describe('marking a machine as failed', () => {
 
   const STEPS = ['DELETE pod', 'PATCH pod/status', 'PATCH rack-1', 'PATCH web']
   it.each(STEPS)(
-    'completes the other steps if %s is rejected, then fails so that it is retried',
+    'makes its other Kubernetes API requests if the request "%s" is rejected, then throws so that it is retried',
     async (refused) => {
       const api = kubernetes(serving(podOf('ReplicaSet'), { web: BOTH }), refused)
       await expect(markAsFailed(api, machine, false, noVolumes)).rejects.toThrow('webhook')
@@ -264,18 +293,30 @@ describe('marking a machine as failed', () => {
   )
 
   it.each([
-    ['stays while no other pod serves', ALONE, false, 'web-c84', []],
-    ['is deleted once another pod serves', BOTH, false, 'web-c84', ['DELETE pod']],
-    ['returns to its ReplicaSet if its kubelet is back first', ALONE, true, 'web-c84', ['PATCH pod']],
-    ['does not outlive its app', ALONE, true, 'another', ['DELETE pod']],
-  ])('leaves a pod detached from its ReplicaSet, which %s', async (_, web, isBack, replicaSet, changes) => {
-    const marks = {
-      labels: { 'muster.dev/released': 'c84' },
-      annotations: { 'muster.dev/released': 'web-c84' },
-    }
-    const api = kubernetes({ ...serving(podOf('ReplicaSet', marks), { web }), [replicaSet]: {} })
-    expect([await resolveReleasedPods(api, () => isBack), api.changes]).toEqual([1 - changes.length, changes])
-  })
+    ['is kept while its Service has no other endpoint', ALONE, false, 'web-c84', []],
+    ['is deleted once its Service has another endpoint', BOTH, false, 'web-c84', ['DELETE pod']],
+    [
+      'returns to its ReplicaSet if its kubelet is back before a replacement pod is ready',
+      ALONE,
+      true,
+      'web-c84',
+      ['PATCH pod'],
+    ],
+    ['is deleted if the ReplicaSet no longer exists', ALONE, true, 'another', ['DELETE pod']],
+  ])(
+    'tracks a pod that it detached from a ReplicaSet, and that pod %s',
+    async (_, web, isBack, replicaSet, changes) => {
+      const marks = {
+        labels: { 'muster.dev/released': 'c84' },
+        annotations: { 'muster.dev/released': 'web-c84' },
+      }
+      const api = kubernetes({ ...serving(podOf('ReplicaSet', marks), { web }), [replicaSet]: {} })
+      expect([await resolveReleasedPods(api, () => isBack), api.changes]).toEqual([
+        1 - changes.length,
+        changes,
+      ])
+    },
+  )
 })
 
 it('a kubelet counts as reachable whether its port accepts or refuses connections', async () => {
@@ -294,7 +335,7 @@ it.each([
   ['120\n', false, '120\n'],
   ['30\n', true, '30\n'],
 ])(
-  'the conntrack SYN timeout is shortened only from its default, and only for failover (was %j, failover %s, now %j)',
+  'the conntrack SYN timeout is shortened only if it has its default value and pod failover is enabled (before: %j, enabled: %s, after: %j)',
   async (before, isOn, after) => {
     const directory = testDirectory()
     const knob = putFile(join(directory, 'timeout'), before)

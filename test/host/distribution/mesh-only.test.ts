@@ -22,7 +22,7 @@ it('a kubeconfig request on a mesh-only cluster explains that there is no Kubern
   })
 })
 
-it('a mesh-only cluster declares that it needs no downloads, so that garbage collection can run', async () => {
+it('a cluster without Kubernetes marks no downloaded file as in use, so that old downloads can be deleted', async () => {
   const directory = testDirectory()
   const kept: (readonly string[])[] = []
   const report = { onFacts: () => undefined, log: () => undefined, count: () => undefined }

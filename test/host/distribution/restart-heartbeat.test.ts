@@ -40,7 +40,7 @@ it.each([
   'E1226 10:00:00.000000 7 server.go:326] "Leaderelection lost"',
   'time="x" level=fatal msg="leaderelection lost for k3s-etcd"',
 ])(
-  'the Node heartbeat sent during a k3s restart updates only lastHeartbeatTime, through another server, after %s',
+  'the Node heartbeat sent during a k3s restart updates only lastHeartbeatTime, through another server, if k3s exited with the log line: %s',
   async (output) => {
     const { writes, exitAndWait } = setUp()
     await exitAndWait(output, 1)

@@ -17,8 +17,8 @@ async function exchange(index: BlockIndex, bytes: Uint8Array): Promise<number> {
   return lacking.length
 }
 
-describe('a delta transfer of an image chunk', () => {
-  it('sends only blocks that no slot contains, regardless of their order', async () => {
+describe('a delta transfer of part of an OS image', () => {
+  it('sends only the blocks that none of the receiver’s installed images contains at any position', async () => {
     const nodes = testNodes()
     const old = Array.from({ length: 6 }, () => noise(BLOCK_BYTES))
     const slots = [old.slice(0, 4), old.slice(3)].map((blocks) => nodes.file(Buffer.concat(blocks)))
@@ -36,7 +36,7 @@ describe('a delta transfer of an image chunk', () => {
     )
   })
 
-  it('is correct even if the slot was corrupted, truncated or deleted after indexing', async () => {
+  it('yields the correct data even if the installed image whose blocks it reuses was corrupted, truncated or deleted after indexing', async () => {
     const bytes = noise(4 * BLOCK_BYTES)
     const slot = await testNodes().file(bytes)
     const index = await BlockIndex.of([join(slot, 'missing'), slot])

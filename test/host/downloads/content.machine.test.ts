@@ -30,7 +30,9 @@ const allConnected = async (all: readonly ContentNode[]): Promise<void> => {
 const fetched = (all: readonly ContentNode[]): Record<string, unknown>[] =>
   all.flatMap(({ log }) => log.filter(({ event }) => event === 'content.fetched').map(({ fields }) => fields))
 
-describe('a download that the machines share', { timeout: 120_000 }, () => {
+describe('a file that machines download from an origin URL and share with each other', {
+  timeout: 120_000,
+}, () => {
   it('is downloaded from its origin once, and reaches all nodes that want it at the same moment', async () => {
     disableOriginFallback()
     const nodes = testNodes()
@@ -209,7 +211,7 @@ describe('a download that the machines share', { timeout: 120_000 }, () => {
     expect(sha256(await readFile(await content.ensure(artefact)))).toBe(artefact.sha256)
   })
 
-  it('can be executed, and is removed when no component needs it', async () => {
+  it('can be made executable, and is deleted when nothing needs it any more', async () => {
     const nodes = testNodes()
     const bytes = new TextEncoder().encode('#!/bin/sh\necho started\n')
     const origin = await nodes.origin(bytes)

@@ -42,7 +42,7 @@ it.each([
   expect(queueMs).toBeLessThan(1_100)
 })
 
-it('exceeding a file transfer’s flow control window is a protocol violation', () => {
+it('a peer that sends more file data than the flow control window allows causes a protocol violation error', () => {
   const window = new FlowWindow(1)
   window.took(128 * 1024, 0)
   expect(() => window.took(2 ** 21, 1)).toThrow(/exceeded the flow control window/)

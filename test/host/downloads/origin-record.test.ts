@@ -34,7 +34,7 @@ describe('a peer’s report of a checksum mismatch at a download’s origin URL'
     expect(record.hasFailed(MINUTE_MS)).toBe(false)
   })
 
-  it('doubles the pause if it comes from a second member', () => {
+  it('pauses the download for twice as long if a second member also reports it', () => {
     const { record, reports } = setUp(ADA)
     record.hear(0)
     reports.push(BEA)
@@ -65,7 +65,7 @@ describe('a peer’s report of a checksum mismatch at a download’s origin URL'
   })
 })
 
-it('an origin that returns HTTP 429 is not contacted until its retry delay has passed', () => {
+it('a download server that returns HTTP 429 is not contacted again until its retry delay has passed', () => {
   const { record } = setUp()
   const error = new OriginError('HTTP status 429', false, { restMs: 30 * MINUTE_MS })
   record.failed(originContentError('k3s', ARTEFACT.url ?? '', error), null, true, 0)

@@ -55,7 +55,7 @@ describe('a partial download', () => {
   })
 })
 
-describe('the content store', () => {
+describe('the local cache of downloaded files', () => {
   it('removes corrupt files', async () => {
     await writeFile(join(root, SUM), BYTES.subarray(1))
     const store = await ContentStore.open(root)
@@ -77,7 +77,7 @@ describe('the content store', () => {
     expect(await store.collect(new Set())).toEqual([SUM])
   })
 
-  it('rejects a file that would use the reserved disk space', async () => {
+  it('rejects a file that would leave less than the minimum of free disk space', async () => {
     const store = await ContentStore.open(root)
     await expect(store.needSpace(2 ** 50, 'an image')).rejects.toMatchObject({
       code: 'MUSTER_E_CONTENT_SPACE',

@@ -23,7 +23,7 @@ const LINES = '10.86.0.1 rack-1.shop-12.muster # muster0\n10.86.0.2 rack-2.shop-
 const USUAL = '127.0.0.1\tlocalhost\n::1 localhost ip6-localhost\n'
 
 describe('editing the contents of /etc/hosts', () => {
-  it('appends the machine names idempotently', () => {
+  it('appends entries for the cluster’s machines, and a second edit changes nothing', () => {
     const text = withNames(USUAL, 'muster0', RACKS)
     expect(text).toBe(USUAL + LINES)
     expect(withNames(text, 'muster0', RACKS)).toBe(text)
@@ -51,7 +51,7 @@ describe('editing the contents of /etc/hosts', () => {
     expect(withNames(other + LINES, 'muster0', [])).toBe(other)
   })
 
-  it('restores any original text exactly when the names are removed', () => {
+  it('restores any original text exactly when muster’s entries are removed', () => {
     const line = fc.string({ unit: 'binary' }).filter((text) => !text.includes('.muster'))
     fc.assert(
       fc.property(fc.array(line), (lines) => {
@@ -63,7 +63,7 @@ describe('editing the contents of /etc/hosts', () => {
   })
 })
 
-describe('/etc/hosts', () => {
+describe('when muster writes the cluster’s machine names to /etc/hosts, the file', () => {
   let directory: string
   let path: string
   beforeEach(() => {

@@ -44,11 +44,14 @@ it('the runner of OS update tools lets scripts reopen their standard streams, as
 it.each([
   'initializing source docker://os:v2: reading manifest v2: toomanyrequests: You have reached your pull rate limit.',
   'error: Fetching manifest: received unexpected HTTP status: 429 Too Many Requests',
-])('a registry rate limit is recognised and reported with a hint: %s', async (output) => {
-  const shell = systemShell({ env: process.env, notes: tmpdir() })
-  const asked = runOrThrow(shell, 'sh', ['-c', `echo '${output}' >&2; exit 1`])
-  await expect(asked).rejects.toMatchObject({
-    code: 'MUSTER_E_SLOT_SOURCE',
-    hint: expect.stringMatching(/registry credentials .* mirror/),
-  })
-})
+])(
+  'a registry rate limit is recognised and reported with a hint if an OS update tool prints "%s"',
+  async (output) => {
+    const shell = systemShell({ env: process.env, notes: tmpdir() })
+    const asked = runOrThrow(shell, 'sh', ['-c', `echo '${output}' >&2; exit 1`])
+    await expect(asked).rejects.toMatchObject({
+      code: 'MUSTER_E_SLOT_SOURCE',
+      hint: expect.stringMatching(/registry credentials .* mirror/),
+    })
+  },
+)

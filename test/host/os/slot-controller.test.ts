@@ -47,7 +47,7 @@ describe('an OS image download', () => {
   })
 })
 
-test('unreadable slots are reported with the reason until they become readable', async () => {
+test('OS slots that cannot be read are reported as a problem with the reason, until they become readable', async () => {
   const { status } = machine
   const fail = async () => {
     throw new SlotError('MUSTER_E_SLOT_LAYOUT', 'slots.json is damaged', 'remove it')
@@ -73,7 +73,7 @@ test('an unconfirmed OS image is repeatedly marked as on trial, in case another 
   await eventually(() => expect(held).toBeGreaterThan(3))
 })
 
-test('a recovered cluster that reuses a rollout number does not boot the earlier rollout’s image', async () => {
+test('after a recovery from quorum loss, a rollout that has the same number as an earlier one does not boot the earlier rollout’s OS image', async () => {
   const wanted = 'c'.repeat(64)
   const slots = start({
     prepare: async ({ images }) => ({
@@ -98,8 +98,8 @@ test('a recovered cluster that reuses a rollout number does not boot the earlier
   expect(machine.armed).toEqual({ attempt: 7, digest: wanted })
 })
 
-describe('a machine’s step in an OS rollout', () => {
-  test('stages, drains, sets the next boot, reboots once, confirms and uncordons, in that order', async () => {
+describe('a machine that upgrades its OS in a rollout', () => {
+  test('writes the image, drains, selects the image for booting, reboots once, marks it as good and uncordons, in that order', async () => {
     let slots = start()
     // Its maintenance window is not known yet.
     await expectFacts({ isOpen: false })
@@ -140,7 +140,7 @@ describe('a machine’s step in an OS rollout', () => {
     await expectFacts({ drained: null, staged: 1 })
   })
 
-  test('rolls back, reboots and reports the reason when it fails', async () => {
+  test('rolls back, reboots and reports the reason if the new image fails', async () => {
     const slots = start()
     machine.armed = { attempt: 7, digest: NEW }
     machine.boot()
@@ -152,7 +152,7 @@ describe('a machine’s step in an OS rollout', () => {
     expect(machine.calls).toEqual(['rollback 7', 'reboot'])
   })
 
-  test('ignores a confirmation or rollback for a different attempt', async () => {
+  test('ignores a request to keep or roll back the image if the request belongs to a different upgrade attempt', async () => {
     const slots = start()
     machine.armed = { attempt: 7, digest: NEW }
     machine.boot()
@@ -165,7 +165,7 @@ describe('a machine’s step in an OS rollout', () => {
   })
 })
 
-test('an OS image that was never set to boot is tried again, even with an update tool that reboots, unless the attempt is refused', async () => {
+test('an OS upgrade that was interrupted before its image was selected for booting is retried, and counts as failed only if the rollout rejects the image', async () => {
   machine.declares = { ...NO_TRAITS, armReboots: true }
   machine.fallback = { from: NEW, attempt: 7, reason: 'never-armed', evidence: '' }
   const slots = start()
@@ -207,15 +207,20 @@ describe('a requested rollback to the previous OS image', () => {
   })
 
   test.each([
-    ['continues on a broken machine if the drain fails', true, PodsRemainError, { drained: 9 }],
     [
-      'stops on a working machine if the drain fails',
+      'continues despite pods that cannot be evicted if the machine is already unhealthy',
+      true,
+      PodsRemainError,
+      { drained: 9 },
+    ],
+    [
+      'is aborted if pods cannot be evicted and the machine is healthy',
       false,
       PodsRemainError,
       { fallback: { attempt: 9, reason: 'did not reboot: x' } },
     ],
     [
-      'stops on a broken machine if its reboot is vetoed',
+      'is aborted even on an unhealthy machine if the drain is refused for a reason other than remaining pods',
       true,
       DrainError,
       { fallback: { attempt: 9, reason: 'did not reboot: x' } },
@@ -247,7 +252,7 @@ describe('a requested rollback to the previous OS image', () => {
     expect(machine.calls).toEqual(['empty', 'restore'])
   })
 
-  test('is reported and not repeated if it boots the same image again', async () => {
+  test('is reported as a problem and not repeated if the machine comes back with the image that it was meant to leave', async () => {
     machine.former = NEW
     const slots = start()
     slots.apply(wayBack({ kind: 'drain', attempt: 9 }))
@@ -314,7 +319,7 @@ describe('in an OS upgrade, a reboot that does not happen', () => {
     expect(reboots()).toBeGreaterThan(1)
   })
 
-  test('after a rollback leaves the image on trial and never confirms it', async () => {
+  test('after a rollback never causes the rejected image, which is still running, to be marked as good', async () => {
     start({ reboot })
     machine.armed = { attempt: 7, digest: NEW }
     machine.boot()
@@ -342,7 +347,7 @@ describe('in an OS upgrade, a reboot that does not happen', () => {
 describe('with an update tool that sets an image to boot next as soon as it is staged, an OS upgrade', () => {
   const emptied = (): void => running?.apply(order({ kind: 'drain', attempt: 7 }))
 
-  test('prefetches early, but stages and drains only in the machine’s rollout step', async () => {
+  test('downloads the image early, but stages it and drains only when the rollout reaches this machine', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true }
     machine.prefetch = async () => {
       machine.calls.push('prefetch')
@@ -383,7 +388,7 @@ describe('with an update tool that sets an image to boot next as soon as it is s
     expect(machine.calls).toEqual([])
   })
 
-  test('drains first if cancelling would need a reboot, and lets the tool reboot', async () => {
+  test('drains before staging if the staging cannot be undone without a reboot, and leaves the reboot to the tool', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true, armReboots: true, rollbackReboots: true }
     const arm = machine.arm
     machine.arm = async (trial) => {
@@ -399,8 +404,8 @@ describe('with an update tool that sets an image to boot next as soon as it is s
   })
 })
 
-describe('a drain in a rollout step', () => {
-  test('that fails leaves the next boot unchanged, and ends the attempt with the reason', async () => {
+describe('a Node drain before an OS upgrade', () => {
+  test('that fails keeps the current image selected for booting, and fails the upgrade attempt with the reason', async () => {
     let stays = true
     const slots = start({
       drainer: {
@@ -449,7 +454,7 @@ describe('a drain in a rollout step', () => {
   })
 })
 
-test('the recovery image is updated once while idle, and a failed update does not affect the rollout', async () => {
+test('the recovery system’s image is updated once while no upgrade is running, and a failure of that update does not affect the rollout', async () => {
   machine.renewRecovery = async () => {
     machine.calls.push('renew')
     throw new SlotError('MUSTER_E_SLOT_SPACE', 'no room', 'make some')
@@ -466,8 +471,8 @@ test('the recovery image is updated once while idle, and a failed update does no
   expect(machine.calls).toEqual(['renew', 'stage b'])
 })
 
-describe('staging an OS image', () => {
-  test('reports a failure and retries without other changes', async () => {
+describe('staging an OS image (writing it to disk before the reboot)', () => {
+  test('reports a failure and is retried, without changing anything else on the machine', async () => {
     let isFull = true
     const slots = start({
       prepare: async () => {
@@ -497,7 +502,7 @@ describe('staging an OS image', () => {
     await expectFacts({ staged: 1, problem: null })
   })
 
-  test('is cancelled when the desired state changes', async () => {
+  test('is cancelled when the rollout no longer asks for that image', async () => {
     const slots = start({
       prepare: (_target, signal) =>
         new Promise((_resolve, reject) => signal.addEventListener('abort', () => reject(signal.reason))),
@@ -509,7 +514,7 @@ describe('staging an OS image', () => {
   })
 })
 
-test('a corrupt rollout.json is treated as empty', async () => {
+test('a corrupt OS upgrade progress file (rollout.json) is treated as if no upgrade were in progress', async () => {
   const { writeFile } = await import('node:fs/promises')
   await writeFile(join(directory, 'rollout.json'), '{"staged": 7')
   start()

@@ -46,7 +46,7 @@ it.each([
   ['Talos v1.12.4', () => new TalosFake('v1.12.4')],
   ['Talos v1.13.2', () => new TalosFake('v1.13.2')],
   ['Ubuntu Core', () => new SnapFake(true)],
-])('%s does not reboot while an OS image is staged', async (_, make) => {
+])('%s does not reboot while muster only prepares a new OS image', async (_, make) => {
   const machine = make()
   onTestFinished(() => machine.remove())
   const engine = await machine.engine()
@@ -58,7 +58,7 @@ it.each([
 })
 
 it.each(['reboot', 'poweroff'])(
-  'kairos-agent refuses to stage if its upgrades are configured to end with a %s',
+  'muster refuses to stage an OS image through kairos-agent if that tool’s upgrades are configured to end with a %s',
   async (key) => {
     const machine = new KairosUkiFake()
     machine.config[`upgrade.${key}`] = 'true\n'

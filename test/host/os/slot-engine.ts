@@ -65,7 +65,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect((await status()).booted.slot).not.toBeNull()
     })
 
-    it('stages, trial-boots and confirms a new image, which then persists', async () => {
+    it('installs a new image, boots it on trial and marks it as good, after which the machine keeps booting it', async () => {
       const target = machine.target('v2')
       const engine = await machine.engine()
       const before = (await status()).next.slot
@@ -104,7 +104,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       })
     })
 
-    it('stages an image from another slot without the image file', async (test) => {
+    it('can prepare an upgrade without the image file if another slot already contains that image', async (test) => {
       const { declares } = await machine.engine()
       for (const [attempt, version] of (['v2', 'v3'] as const).entries()) {
         expect(await upgrade(version, attempt)).toBe(version)
@@ -151,14 +151,14 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await upgrade('v2', 6)).toBe('v2')
     })
 
-    it('offers no rollback once another image has been staged', async () => {
+    it('offers no rollback to the previous image once a further image has been written to disk', async () => {
       await upgrade('v2', 5)
       await (await machine.engine()).confirm(5)
       await (await machine.engine()).stage(machine.target('v3'))
       expect((await status()).reversible).toBeNull()
     })
 
-    it('does not boot an image that is only staged, unless its tool always boots staged images', async () => {
+    it('does not boot an image that was written but not yet activated, unless the OS’s update tool does both in one step', async () => {
       const engine = await machine.engine()
       await engine.stage(machine.target('v2'))
       expect(await machine.boot()).toBe(engine.declares.stageArms ? 'v2' : 'v1')
@@ -187,7 +187,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       })
     }
 
-    it('keeps a rollback and its reason across reboots, and allows another upgrade', async () => {
+    it('stays on the previous image across reboots after a rollback, remembers the reason, and allows another upgrade', async () => {
       await upgrade('v2', 1)
       await (await machine.engine()).rollback(1, 'the till does not answer')
       for (let i = 0; i < 3; i++) expect(await machine.boot()).toBe('v1')
@@ -212,7 +212,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await upgrade('v3', 4)).toBe('v3')
     })
 
-    it('can discard a staged image if staging also sets it to boot next', async (test) => {
+    it('can discard a new image before the reboot, even if writing the image also selected it for booting', async (test) => {
       const engine = await machine.engine()
       if (!engine.declares.stageArms || engine.declares.rollbackReboots)
         notApplicable(test, 'an engine that arms when it stages, and rolls back without a reboot')
@@ -225,7 +225,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await upgrade('v3', 2)).toBe('v3')
     })
 
-    it('can schedule the trial boot of a not yet booted image again for a new attempt', async (test) => {
+    it('can schedule an image’s trial boot again if the upgrade is retried before that image has booted', async (test) => {
       const target = machine.target('v2')
       const engine = await machine.engine()
       for (const attempt of [1, 2]) {
@@ -249,7 +249,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await machine.boot()).toBe('v1')
     })
 
-    it('can repeat a rollback that the tool completed but muster did not record', async (test) => {
+    it('can safely repeat a rollback that the OS’s update tool completed but muster did not record', async (test) => {
       const engine = await machine.engine()
       if (machine.record === undefined || engine.declares.rollbackReboots)
         notApplicable(test, 'an engine that has a state file, and rolls back without a reboot')
@@ -277,7 +277,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await upgrade('v3', 2)).toBe('v3')
     })
 
-    it('refuses to boot an unstaged image, to end a trial boot that is not running, or to stage during one', async () => {
+    it('refuses to boot an image that was not written, to end a trial boot when none is running, or to write an image during a trial boot', async () => {
       const { digest } = machine.target('v2')
       const arm = (await machine.engine()).arm({ attempt: 1, digest })
       await expect(arm).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_NOT_STAGED' })

@@ -86,9 +86,9 @@ async function change(
   return { ...(await round()), isUncordoned: machine.uncordon.mock.calls.length > 0 }
 }
 
-describe('if Kubernetes did not answer the health checks before a rollout step,', () => {
+describe('if Kubernetes was unreachable when a machine’s health was recorded before a rollout changed it,', () => {
   test.each([NO_PODS, till({ isReady: false }), null])(
-    'a new OS image fails on any check that fails afterwards (case %$)',
+    'a new OS image is rejected if any health check fails after the upgrade (sample failure %$)',
     async (after) => {
       expect((await change(null, after)).failure).toContain('its result before the change is unknown')
     },
@@ -103,8 +103,8 @@ describe('if Kubernetes did not answer the health checks before a rollout step,'
   })
 })
 
-describe('a pre-upgrade health baseline that cannot be saved', () => {
-  test('delays a new image until it is saved, and the status says why', async () => {
+describe('a failure to save a machine’s pre-upgrade health check results', () => {
+  test('delays the OS upgrade until they are saved, and the status says why', async () => {
     const { machine, checks, round } = start({ phase: 'before' }, {})
     machine.saveBaseline.mockRejectedValueOnce(new Error('ENOSPC'))
     expect((await round())?.failure).toBe('the serving checks cannot save their baseline: ENOSPC')
@@ -113,7 +113,7 @@ describe('a pre-upgrade health baseline that cannot be saved', () => {
     expect(checks.awaitsBaseline).toBe(false)
   })
 
-  test('does not delay a rollback or a command', async () => {
+  test('does not delay an OS rollback or a guarded command', async () => {
     const { machine, checks, round } = start({ phase: 'before', isTrial: false }, {})
     machine.saveBaseline.mockRejectedValue(new Error('ENOSPC'))
     await round()
@@ -121,18 +121,18 @@ describe('a pre-upgrade health baseline that cannot be saved', () => {
   })
 })
 
-describe('without a pre-upgrade health baseline, as after an upgrade from 0.3.0,', () => {
+describe('if no health check results were saved before an OS upgrade, as with muster 0.3.0,', () => {
   test('a working OS image passes the health checks', async () => {
     expect(await start({}, {}).round()).toMatchObject({ failure: null, skipped: null })
   })
 
-  test('an image on which no pod starts still fails at the deadline', async () => {
+  test('an image on which no pod starts is still rejected when the health check times out', async () => {
     const { round } = start({}, NO_PODS)
     vi.advanceTimersByTime(600_000)
     expect(await round()).toMatchObject({ failure: expect.stringContaining('no runc'), isOverdue: true })
   })
 
-  test('a broken app is awaited for half of the deadline, and then reported as unknown', async () => {
+  test('the health check waits for a broken app for half of its timeout, and then reports the result as unknown', async () => {
     const { round } = start({}, till({ isReady: false }))
     expect((await round())?.failure).toContain('default/till')
     vi.advanceTimersByTime(300_000)
@@ -165,9 +165,12 @@ test.each([
   ['registry.example.org:5001/pause:3.10', false],
   ['example.org/rancher/mirrored-pause:3.10', false],
   ['busybox', false],
-])('an agent’s health check pod may use only a pause image (%s, allowed: %s)', (image, isAllowed) => {
-  expect(isSandboxImage(image, 'registry.example.org:5000/pause:3.10', null)).toBe(isAllowed)
-})
+])(
+  'the test pod that an agent requests for its health check may use only the default or configured pause image repository (image: %s, allowed: %s)',
+  (image, isAllowed) => {
+    expect(isSandboxImage(image, 'registry.example.org:5000/pause:3.10', null)).toBe(isAllowed)
+  },
+)
 
 test('the post-upgrade health check has other servers probe the NodePort, which their kube-proxy does not intercept', async () => {
   const { machine, round } = start({ phase: 'before' }, {})
@@ -175,8 +178,8 @@ test('the post-upgrade health check has other servers probe the NodePort, which 
   expect(machine.probeFromLan).toHaveBeenCalledWith(30_080)
 })
 
-describe('a machine’s health check after a rollout step', () => {
-  test('keeps the cause of its failure when a later request to Kubernetes is lost', async () => {
+describe('the health check of a machine that a rollout has just changed', () => {
+  test('keeps reporting the original cause of a failure when a later request to Kubernetes gets no answer', async () => {
     expect((await change({}, NO_PODS, { losesLastRequest: true })).failure).toBe(
       'the pod check fails: a new pod does not start: no runc; now Kubernetes does not answer: timeout',
     )
@@ -184,7 +187,11 @@ describe('a machine’s health check after a rollout step', () => {
 
   test.each([
     ['no pod starts', NO_PODS, 'the pod check fails: a new pod does not start: no runc'],
-    ['an app is not ready again', till({ isReady: false }), 'default/till is not ready again'],
+    [
+      'a previously ready app does not become ready again',
+      till({ isReady: false }),
+      'default/till is not ready again',
+    ],
     [
       'an app was only ready in the previous boot',
       till({ container: 'gone' }),
@@ -196,8 +203,8 @@ describe('a machine’s health check after a rollout step', () => {
   })
 
   test.each([
-    ['an app was broken before', till({ isReady: false }), till({ isReady: false })],
-    ['an app has moved away', {}, { pods: [] }],
+    ['a broken app was already broken before the change', till({ isReady: false }), till({ isReady: false })],
+    ['an app has moved to another machine', {}, { pods: [] }],
     ['a slow app runs, but is not ready yet', till({ startupMs: 900_000 }), till({ isReady: false })],
   ])('passes if %s', async (_, before, after) => {
     expect(await change(before, after)).toMatchObject({ failure: null, skipped: null })
@@ -221,22 +228,25 @@ describe('a machine’s health check after a rollout step', () => {
       {},
       { ...NO_PODS, skipAnnotation: 'pod' },
     ],
-  ] as const)('passes, and reports the skipped checks as "%s"', async (skipped, before, after) => {
-    expect(await change(before, after)).toMatchObject({ failure: null, skipped })
-  })
+  ] as const)(
+    'passes if checks have to be skipped, and lists them with the reason as "%s"',
+    async (skipped, before, after) => {
+      expect(await change(before, after)).toMatchObject({ failure: null, skipped })
+    },
+  )
 
   test('passes if Kubernetes was down before the change and works afterwards', async () => {
     expect((await change(null, {})).failure).toBeNull()
   })
 
-  test('lets an evicted pod return if the test pod is refused, because it may be an admission webhook', async () => {
+  test('uncordons the Node if its test pod is refused, because an evicted pod may be the admission webhook that is needed', async () => {
     const testPod = { state: 'refused', reason: 'failed calling webhook' } as const
     expect(await change({}, { ...till({ isScheduled: false, isReady: false }), testPod })).toMatchObject({
       isUncordoned: true,
     })
   })
 
-  test('lets an evicted pod return only once the other checks pass', async () => {
+  test('uncordons the Node for an evicted pod that waits for it only once the other checks pass', async () => {
     const evicted = till({ isScheduled: false, isReady: false, container: null })
     expect(await change({}, { ...evicted, ...NO_PODS })).toMatchObject({ isUncordoned: false })
     expect(await change({}, evicted)).toMatchObject({ isUncordoned: true })
@@ -247,16 +257,19 @@ test.each([
   ['..xx.xx.xx.', []],
   ['xxx..x..x', ['refused']],
   ['xxx...', ['refused', null]],
-])('the Ingress monitor needs three equal probes in a row (%s, x = failed)', async (rounds, expected) => {
-  const [left, changes] = [[...rounds], [] as (string | null)[]]
-  const round = watchEntryPoint({
-    find: async () => HEALTHY.entryPoint,
-    probe: async () => (left.shift() === 'x' ? failed('refused') : PASSED),
-    onChange: (failure) => changes.push(failure),
-  })
-  while (left.length > 0) await round()
-  expect(changes).toEqual(expected)
-})
+])(
+  'the Ingress is reported as down or up again only after three consecutive probes agree (probes: "%s", where x failed and a dot passed)',
+  async (rounds, expected) => {
+    const [left, changes] = [[...rounds], [] as (string | null)[]]
+    const round = watchEntryPoint({
+      find: async () => HEALTHY.entryPoint,
+      probe: async () => (left.shift() === 'x' ? failed('refused') : PASSED),
+      onChange: (failure) => changes.push(failure),
+    })
+    while (left.length > 0) await round()
+    expect(changes).toEqual(expected)
+  },
+)
 
 test('a new OS image fails its health check if the directory of a volume is missing after the reboot', async () => {
   const { failure } = await change({ volumes: ['/tmp'] }, { volumes: ['/tmp', '/unmounted/till'] })
@@ -264,10 +277,14 @@ test('a new OS image fails its health check if the directory of a volume is miss
 })
 
 test.each([
-  ['lost full-size packets fail the image', 'packet-size', 'the packet-size check fails: timeout'],
-  ['blocked egress does not fail the image', 'egress', null],
+  [
+    'the new image is rejected if it drops full-size packets',
+    'packet-size',
+    'the packet-size check fails: timeout',
+  ],
+  ['the new image is not rejected for blocked egress', 'egress', null],
 ])(
-  'when an OS upgrade is checked against results that muster 0.4.0 recorded, %s',
+  'if muster 0.4.0, which had fewer health checks, recorded a machine’s health before an OS upgrade, %s',
   async (_, check, failure) => {
     const outcomes = { pod: PASSED, service: PASSED, dns: PASSED, workloads: PASSED }
     const { machine, round } = start({}, {}, { change: 'a', image: 'pause', outcomes, workloads: [] })
@@ -280,7 +297,7 @@ test.each([
   ['inbound', 'other servers cannot reach its pods', { probeInbound: async () => failed('') }],
   ['service', 'the image lacks nsenter', { probeFromPod: async () => wholePodNetwork(unknown('')) }],
   ['system', 'it has lost its name server', { prerequisites: async () => ({ nameServer: false }) }],
-])('a machine fails the %s check after an OS upgrade if %s', async (check, _, defect) => {
+])('a machine fails the "%s" health check after an OS upgrade if %s', async (check, _, defect) => {
   const before = start({ phase: 'before' }, {})
   await before.round()
   const { machine, round } = start({}, {}, before.machine.saveBaseline.mock.lastCall?.[0])

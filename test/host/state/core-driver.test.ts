@@ -112,7 +112,7 @@ class Notes implements CoreHost {
   }
 }
 
-describe('the daemon’s driver of the consensus state machine', () => {
+describe('the daemon’s consensus event loop', () => {
   let machine: Notes
   let driver: CoreDriver | null = null
   beforeEach(() => {
@@ -129,7 +129,7 @@ describe('the daemon’s driver of the consensus state machine', () => {
   }
   const sent = (): string[] => machine.done.filter((what) => what.startsWith('sent'))
 
-  it('sends no message until the state is on disk', async () => {
+  it('sends no message to peers until the state change behind it is saved to disk', async () => {
     const writing = Promise.withResolvers<void>()
     machine.disk = () => writing.promise
     const node = run()
@@ -141,7 +141,7 @@ describe('the daemon’s driver of the consensus state machine', () => {
     expect(machine.done[0]).toBe('saved')
   })
 
-  it('saves the initial members’ format levels and then its bootstrap promise, before it sends the promise', async () => {
+  it('saves the initial members’ format levels and then its vote for a new cluster, before it sends that vote', async () => {
     const node = run()
     await eventually(() => expect(machine.done).toEqual(['saved']))
     node.handle({ kind: 'connected', peer })
@@ -156,7 +156,7 @@ describe('the daemon’s driver of the consensus state machine', () => {
     expect(answer).toMatchObject({ ok: false, message: expect.stringMatching(/not in a cluster/) })
   })
 
-  it('sends nothing while saves fail, reports that in the status, and recovers by itself', async () => {
+  it('sends nothing to peers while its state cannot be saved, reports that in the status, and recovers by itself', async () => {
     machine.disk = async () => {
       throw new StoreError('MUSTER_E_STATE_FULL', 'no space left', 'free some')
     }
@@ -173,7 +173,7 @@ describe('the daemon’s driver of the consensus state machine', () => {
     expect(node.status().problems.map(({ code }) => code)).not.toContain('store.failed')
   })
 
-  it('keeps the start time of a state save failure constant in the status', async () => {
+  it('keeps showing the time of the first failure in the status while saving its state keeps failing', async () => {
     machine.disk = async () => {
       throw new StoreError('MUSTER_E_STATE_FULL', 'no space left', 'free some')
     }
@@ -200,7 +200,7 @@ describe('the daemon’s driver of the consensus state machine', () => {
     expect(await node.survey(null, by)).toMatchObject({ refused: { hint: expect.stringContaining('free') } })
   })
 
-  it('answers a command that was accepted just before a save failed', async () => {
+  it('still answers a user’s command that it accepted just before saving its state failed', async () => {
     machine.disk = () => Promise.reject(new Error('no space left'))
     const answer = await run().command(
       { verb: 'remove', node: 'node-2' },
@@ -209,7 +209,7 @@ describe('the daemon’s driver of the consensus state machine', () => {
     expect(answer).toMatchObject({ ok: false, message: expect.stringMatching(/not finished.*no space left/) })
   })
 
-  it('queues only the latest status report from the host while the state cannot be saved', async () => {
+  it('queues only the latest mesh status update, not all of them, while its state cannot be saved', async () => {
     machine.disk = async () => {
       throw new Error('no space left')
     }
@@ -272,7 +272,7 @@ describe('the daemon’s driver of the consensus state machine', () => {
     await eventually(() => expect(driver?.history().some(isDatedNow)).toBe(true))
   })
 
-  it('batches simultaneous events into few saves', async () => {
+  it('handles many simultaneous events with only a few writes of its state to disk', async () => {
     const node = run()
     for (let i = 0; i < 100; i++) {
       node.handle({
@@ -300,7 +300,7 @@ describe('the daemon’s driver of the consensus state machine', () => {
     expect(machine.failures).toEqual([])
   })
 
-  it('passes an exception in the core to the daemon, and stops sending', async () => {
+  it('reports an exception in the consensus logic to the daemon, and stops sending messages to peers', async () => {
     const node = run()
     // No real host reports such facts.
     node.handle(Object.freeze({ kind: 'mesh', facts: null }) as never)
@@ -310,7 +310,7 @@ describe('the daemon’s driver of the consensus state machine', () => {
     expect(sent()).toEqual([])
   })
 
-  it('reports an exception in a problem check as a problem, logs it once, and continues', async () => {
+  it('shows an exception in a diagnostic check as a problem in the status, logs it once, and keeps running', async () => {
     const { settings } = given()
     let polls = 0
     // Only the comparison of this machine's file with the plan asks whether the file names keys.
@@ -337,7 +337,7 @@ describe('the daemon’s driver of the consensus state machine', () => {
     expect(machine.failures).toEqual([])
   })
 
-  it('still shows the core’s problems if collecting the host’s problems throws', () => {
+  it('still shows cluster problems in the status if collecting the local machine’s problems throws', () => {
     machine.problems = () => {
       throw new Error('planted')
     }
@@ -369,8 +369,8 @@ describe('the daemon’s driver of the consensus state machine', () => {
   })
 })
 
-describe('a node that lost its state', () => {
-  it('is blocked, reports the damage, and writes nothing', async () => {
+describe('a machine that lost its saved cluster state', () => {
+  it('takes no part in the cluster, reports the damage, and writes no new state', async () => {
     const damaged = { message: 'the state cannot be read', hint: 'reset' }
     const node = startReadOnlyDriver(createCrypto(own), new Notes().bugs, given({ damaged }))
     node.handle({ kind: 'connected', peer })

@@ -6,7 +6,7 @@ import { putFile, useEmptyDirectory } from '../../directories.ts'
 const DISK = '36 1 8:1 / / rw,relatime - ext4 /dev/sda1 rw'
 const STATE = '/var/lib/muster'
 
-describe('a state directory', () => {
+describe('in the check whether muster’s state survives a reboot, a state directory', () => {
   const root = useEmptyDirectory()
 
   const put = (path: string, text: string): string => putFile(join(root, path), text)
@@ -45,7 +45,7 @@ describe('a state directory', () => {
     expect(whyEphemeral(STATE, root)).toBeNull()
   })
 
-  it('in a container counts as persistent, because the upper directory is not visible', () => {
+  it('in a container counts as persistent, because the overlay’s upper directory cannot be inspected', () => {
     mounts('36 1 0:9 / / rw - overlay overlay rw,lowerdir=/a,upperdir=/var/lib/docker/x/diff,workdir=/w')
     expect(whyEphemeral(STATE, root)).toBeNull()
   })

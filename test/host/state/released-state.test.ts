@@ -115,7 +115,7 @@ describe.each([
     return { store, durable: loaded.value, identity, crypto: createCrypto(identity) }
   }
 
-  it('loads with its identity, its votes and a plan whose signatures still verify', async () => {
+  it('loads in the current release with the machine’s identity, its consensus votes and a plan whose signatures still verify', async () => {
     const { store, durable, identity, crypto } = await open()
     await store.close()
     expect(identity.id).toBe(id)
@@ -130,7 +130,7 @@ describe.each([
     ).toBe(true)
   })
 
-  it('lets the node resume, and is saved again without new keys', async () => {
+  it('lets the current release start on that machine, and gains no new fields when it is saved again', async () => {
     const { store, durable, identity, crypto } = await open()
     const { state, effects } = start(crypto, millis(0), {
       ...FIRST_START,
@@ -170,7 +170,7 @@ describe('the auxiliary state files that release b34da5e0 wrote', () => {
   const [server, agent] = [join(written, 'node-1'), join(written, 'node-4')]
   const image = '69bda83b1c623632d9ea37a7cb51fadfd36585cf81db24a59181e21433ec9cb6'
 
-  it('still yield the former keys, hardware IDs and queued events', () => {
+  it('can still be read for the keys of replaced network tokens, the hardware IDs and the queued events', () => {
     expect(readFormerKeys(server)).toHaveLength(2)
     expect(readHardwareIds(server)?.disks).toHaveLength(1)
     expect(openClusterEventOutbox(server).entries.map(({ notice }) => notice.event)).toEqual([
@@ -179,7 +179,7 @@ describe('the auxiliary state files that release b34da5e0 wrote', () => {
     ])
   })
 
-  it('still yield the rollout progress', async () => {
+  it('can still be read for the progress of an OS rollout', async () => {
     expect(await readRolloutStep(join(server, 'os'))).toMatchObject({
       image: { number: 1, digest: image },
       state: { kind: 'up', attempt: 9 },
@@ -224,20 +224,20 @@ describe('the data that release ff7c959e stored', () => {
     cpSync(join(FIXTURES, 'ff7c959e'), directory, { recursive: true })
   })
 
-  it('keeps every field of the state, and both backup schedules', () => {
+  it('is read by the current release without losing any state field or backup schedule', () => {
     const durable = STATE_FORMAT.parse(rawState(at('node-2')))
     expect(durable).toEqual(rawState(at('node-2')))
     expect(durable.certified?.plan.settings.volumeBackupsMs).toBe(3_600_000)
     expect(new DefaultSchedule(at('node-2/backups'), false).isDaily).toBe(true)
   })
 
-  it('still yields the known peers and the k3s start parameters', async () => {
+  it('can still be read for the known peers and the parameters with which k3s was started', async () => {
     expect(readRememberedPeers(at('node-2'))).toMatchObject([{ addresses: ['/ip4/10.77.0.1/tcp/7946'] }])
     expect(lastStart(at('node-2/k3s')).started).toMatchObject({ role: 'server', k3s: 'v1.33.10+k3s1' })
     expect(lastStart(at('node-1/k3s')).started).toMatchObject({ role: 'agent' })
   })
 
-  it('has a datastore backup with its snapshot, password, flags and manifest', async () => {
+  it('includes a datastore backup whose snapshot, password, flags and manifest the current release can read', async () => {
     const file = at('node-2/backups/lab-20261229-021726.backup')
     const { path, secrets, settings } = await openBackup(
       file,
@@ -257,7 +257,7 @@ describe('the data that release ff7c959e stored', () => {
     expect(String(gunzipSync(Buffer.from(packed ?? '', 'base64')))).toBe(read(`node-2/content/${sha256}`))
   })
 
-  it('has the record of a volume, and the key of its backups', async () => {
+  it('includes a volume’s metadata and backup encryption key, which the current release can read', async () => {
     const configMap = JSON.parse(read('volume-record.json'))
     expect(recordName('pvc-till')).toBe(configMap.metadata.name)
     const records = await readRecords({ request: async () => JSON.stringify({ items: [configMap] }) })
@@ -266,7 +266,7 @@ describe('the data that release ff7c959e stored', () => {
     expect(key).toBe(read('node-2/volumes/key'))
   })
 
-  it('has the format level of the image that it ran on', async () => {
+  it('includes the format level that its OS image supports, which the current release can read', async () => {
     const slot = { slot: 'a', digest: 'a'.repeat(64), version: null, state: 'good' } as const
     const booted = { ...slot, slot: 'b', digest: 'b'.repeat(64) }
     const levelsOf = trackSlotLevels(at('os'), false)
@@ -281,7 +281,7 @@ it.each([
   ['level-16', 16, 45_000],
   ['ff7c959e', 16, 6_000],
 ])(
-  'the state of release %s keeps format version %i, its reader key and its failover delay',
+  'a state file written by release %s still loads with format version %i, and with its reader key and failover delay settings intact',
   (release, version, failoverAfterMs) => {
     const durable = STATE_FORMAT.parse(rawState(join(FIXTURES, release, 'node-1')))
     expect(STATE_FORMAT.versionOf?.(durable)).toBe(version)

@@ -47,7 +47,7 @@ describe('resetting the state directory', () => {
     expect(await used()).not.toBe(id)
   })
 
-  it('leaves what an earlier reset moved aside', async () => {
+  it('does not touch the files that an earlier reset moved aside', async () => {
     await used()
     const first = await resetDirectory(directory, new Date(1))
     await used()

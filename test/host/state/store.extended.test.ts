@@ -59,14 +59,14 @@ describe('the daemon’s state directory', () => {
     }
   })
 
-  it('returns the last saved value', async () => {
+  it('yields the most recently saved state when it is opened again', async () => {
     const store = await open()
     await Promise.all([store.save({ n: 1 }), store.save({ n: 2 }), store.save({ n: 3 })])
     await store.close()
     expect((await open()).load()).toEqual({ kind: 'state', value: { n: 3 }, version: 1 })
   })
 
-  it('is still fresh after a start at which nothing was saved', async () => {
+  it('still counts as new, not as damaged, after a daemon run that saved nothing', async () => {
     const store = await open()
     await loadOrCreateIdentity(store)
     await store.close()
@@ -114,7 +114,7 @@ describe('the state directory lock', () => {
 })
 
 describe('kill -9 while saving the state', () => {
-  it('leaves the last acknowledged value or the one after it', async () => {
+  it('leaves on disk either the last state whose save completed or the state that was being saved', async () => {
     for (const acknowledgements of [1, 2, 5, 9, 14]) {
       const writer = startWriter(directory)
       let last = -1
@@ -201,7 +201,7 @@ describe('a state file', () => {
     expect(loaded).toMatchObject({ kind: 'damaged' })
   })
 
-  it('counts as damaged if it is missing while the identity exists', async () => {
+  it('counts as damaged if it is missing although the machine’s identity key exists', async () => {
     const first = await open()
     await loadOrCreateIdentity(first)
     await first.close()
@@ -234,7 +234,7 @@ describe('a file of random bytes', () => {
   })
 })
 
-describe('the state store', () => {
+describe('the daemon’s on-disk state store', () => {
   function mountTmpfs(options: string): void {
     mkdirSync(directory, { recursive: true })
     execFileSync('mount', ['-t', 'tmpfs', '-o', `size=128k,${options}`, 'tmpfs', directory])

@@ -66,7 +66,7 @@ describe('the TLS certificate of an identity key', () => {
     expect((await credentialsOf(privateKey)).cert).toBe(cert)
   })
 
-  it('yields no peer ID unless the key is Ed25519', () => {
+  it('can be turned into a libp2p peer ID only if the key is Ed25519', () => {
     expect(peerIdOf(generateKeyPairSync('ed448').publicKey)).toBeNull()
   })
 })
@@ -198,7 +198,7 @@ describe('remote API clients', () => {
     expect(opened.filter(({ closed }) => closed)).toEqual([])
   })
 
-  it('are served on the shared address while it is on the same interface as a listen address', async () => {
+  it('are served on the shared address as long as that address is on a network interface where the API already listens', async () => {
     const { daemon: view } = await startMember()
     const planned = defined(view.planSettings)
     const [{ credentials }, port] = [await newKey(), await freePort()]

@@ -153,7 +153,7 @@ describe('a log file', () => {
     expect(sizeAfterYears('w')).toEqual({ now: 20 * MIB, before: null })
   })
 
-  it('does not buffer without limit while the disk is full', () => {
+  it('does not make log lines pile up in memory without limit while the disk is full', () => {
     setFlagsFromString('--expose-gc')
     const collect: () => void = runInNewContext('gc')
     const file = openSync('/dev/full', 'a')

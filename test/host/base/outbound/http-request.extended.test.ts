@@ -43,7 +43,7 @@ async function setUp(hosts = ['127.0.0.1', 'localhost']) {
 const download = (url: string, env: Variables, signal = new AbortController().signal): Promise<string> =>
   fetchText(url, { caFile: null, env: outboundVariables(env) }, signal)
 
-it('a download takes the same route and trusts the same CAs as curl', async () => {
+it('a download chooses the same proxy and trusts the same CAs as curl does', async () => {
   const { directory, ca, proxy, tlsProxy, dead, http, https } = await setUp()
   await execa('openssl', ['rehash', directory])
   const trust = { CURL_CA_BUNDLE: ca }
@@ -88,7 +88,7 @@ it('a download works through an https:// proxy that has a private CA', async () 
     expect(await download(url, { ALL_PROXY: tlsProxy, SSL_CERT_FILE: ca })).toBe('proxied')
 })
 
-it('a failed download names the proxy or the setting, and never the password', async () => {
+it('the error of a failed download names the responsible proxy or setting, and never contains the proxy password', async () => {
   const { ca, proxy, dead, http, https } = await setUp(['127.0.0.1'])
   const wrong = proxy.replace('hunter2', 'hunter3')
   const cases: [url: string, env: Variables, message: RegExp][] = [
@@ -115,7 +115,7 @@ it('a failed download names the proxy or the setting, and never the password', a
   }
 })
 
-it('a download that is cancelled while the proxy does not respond names the proxy', async () => {
+it('the error of a download that is cancelled while its proxy does not respond names that proxy', async () => {
   const deadline = new AbortController()
   const port = await listen(createTcpServer((client) => client.once('data', () => deadline.abort())))
   const failed = download('https://files.example', { HTTPS_PROXY: `127.0.0.1:${port}` }, deadline.signal)

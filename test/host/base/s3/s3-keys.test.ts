@@ -42,12 +42,12 @@ describe('an S3 credentials file', () => {
     ],
     ['saved by a spreadsheet', `sep=;\n"Access key ID";"Secret access key"\n"${ID}";"${SECRET}"\n`, KEYS],
     [
-      'create-access-key',
+      'the output of `aws iam create-access-key`',
       JSON.stringify({ AccessKey: { UserName: 'shop', AccessKeyId: ID, SecretAccessKey: SECRET } }),
       KEYS,
     ],
     [
-      'export-credentials',
+      'the output of `aws configure export-credentials`',
       JSON.stringify({ Version: 1, AccessKeyId: ID, SecretAccessKey: SECRET, SessionToken: TOKEN }),
       WITH_TOKEN,
     ],
@@ -59,7 +59,7 @@ describe('an S3 credentials file', () => {
       'aws_access_key_id = shop\naws_secret_access_key = a;b#c,d"e\n',
       { id: 'shop', secret: 'a;b#c,d"e', sessionToken: null },
     ],
-  ])('is accepted in this form: %s', (_, text, keys) => {
+  ])('is parsed into its access key and secret key (file format or origin: %s)', (_, text, keys) => {
     const path = file(text)
     expect(readKeys(path)).toEqual(keys)
     expect(keysWarning(path)).toBeNull()

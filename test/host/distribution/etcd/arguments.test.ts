@@ -51,7 +51,7 @@ describe('the command line of etcd', () => {
     expect(isSameMember(flags(), far)).toBe(true)
   })
 
-  it('is recognised as the same running member only if name, address, data directory and keys match', () => {
+  it('of a running process is accepted as this machine’s member only if name, address, data directory and keys match', () => {
     expect(isSameMember([...flags(), '--experimental-more'], flags())).toBe(true)
     for (const change of [
       { name: 'other' },

@@ -12,11 +12,14 @@ const hardState = (commit: number) =>
 it.each([
   ['is blank if the member has only learned the leader’s term', [0], true],
   ['is not blank once an entry is committed', [0, 1], false],
-])('an etcd WAL %s', (_, commits, isBlank) => {
-  const directory = testDirectory()
-  const wal = join(directory, 'member/wal')
-  mkdirSync(wal, { recursive: true })
-  const log = Buffer.concat([...commits.map(hardState), Buffer.alloc(64)])
-  writeFileSync(join(wal, '0000000000000000-0000000000000000.wal'), log)
-  expect(isLogBlank(directory)).toBe(isBlank)
-})
+])(
+  'the check for an etcd member without committed data finds that its write-ahead log %s',
+  (_, commits, isBlank) => {
+    const directory = testDirectory()
+    const wal = join(directory, 'member/wal')
+    mkdirSync(wal, { recursive: true })
+    const log = Buffer.concat([...commits.map(hardState), Buffer.alloc(64)])
+    writeFileSync(join(wal, '0000000000000000-0000000000000000.wal'), log)
+    expect(isLogBlank(directory)).toBe(isBlank)
+  },
+)

@@ -118,7 +118,7 @@ export function formationContract(): void {
     await b.until('its version', ({ version }) => version === a.facts.version)
   })
 
-  it('are restarted after being killed, whether adopted or not', async () => {
+  it('are restarted after being killed, whether the current daemon or an earlier one started them', async () => {
     for (const member of [b, c]) {
       const pid = member.etcdPid
       await member.kill()
@@ -293,9 +293,9 @@ export function machineContract(
 
     it.each([
       ['of another cluster', { genesis: OTHER_GENESIS, epoch: 1 }],
-      ['of a later initialisation', { genesis: GENESIS, epoch: 2 }],
-      ['with a marker that cannot be read', '{"version":1,"genesis":"a1'],
-      ['with a marker of a later version', { version: 2, genesis: GENESIS, epoch: 1 }],
+      ['from a newer datastore instance than this machine knows of', { genesis: GENESIS, epoch: 2 }],
+      ['whose ownership marker file is unreadable', '{"version":1,"genesis":"a1'],
+      ['whose ownership marker file has a newer format', { version: 2, genesis: GENESIS, epoch: 1 }],
     ])('%s is never modified, and etcd is not started', async (_what, marker) => {
       const { node } = machine()
       const file = put(node, marker)
@@ -321,7 +321,7 @@ export function machineContract(
       expect(node.events).toEqual([])
     })
 
-    it('from an obsolete initialisation is moved to a new directory each time, and never deleted', async () => {
+    it('left by a replaced datastore instance is moved to a new directory each time, and never deleted', async () => {
       const { node } = machine()
       const first = put(node, { genesis: GENESIS, epoch: 1 })
       node.start().apply('initialise', { epoch: 2 })
@@ -448,7 +448,7 @@ export function machineContract(
       await node.untilHealthy()
     })
 
-    it('an address that this machine does not have yet', async () => {
+    it('a listen address that no network interface has yet', async () => {
       const { node } = machine()
       const missing = { ...node.self, address: '203.0.113.9' }
       node.start().apply('initialise', { self: missing })

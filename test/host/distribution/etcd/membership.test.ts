@@ -50,8 +50,8 @@ const joining = (n: number): JoiningMember => ({
   members: [{ name: 'node-1', clientUrl: 'https://10.86.0.1:2379' }],
 })
 
-describe('joining etcd', () => {
-  it('adds a learner and returns the peer URLs of the other members', async () => {
+describe('a machine that joins the etcd cluster', () => {
+  it('adds itself as a learner, and gets the peer URLs of the other members', async () => {
     const { api, done } = cluster([member(1), member(2)])
     expect(await addAsLearner(api, joining(3))).toEqual(['https://10.86.0.1:2380', 'https://10.86.0.2:2380'])
     expect(done).toEqual(['add https://10.86.0.3:2380'])
@@ -102,17 +102,29 @@ describe('before it joins etcd, a k3s server without data', () => {
   const remove = (api: EtcdClient) => removeStaleLearner(api, 'https://10.86.0.1:2379', '10.86.0.3')
 
   it.each([
-    ['removes its own started learner', member(3, { isLearner: true }), ['remove 3']],
-    ['keeps its own learner that never started', member(3, { isLearner: true, name: '' }), []],
-    ['keeps its own voter', member(3), []],
-    ['keeps a learner with its name at another address', member(2, { isLearner: true, name: 'node-3' }), []],
+    [
+      'removes its old etcd learner entry if that learner had already started',
+      member(3, { isLearner: true }),
+      ['remove 3'],
+    ],
+    [
+      'keeps its old etcd learner entry if that learner never started',
+      member(3, { isLearner: true, name: '' }),
+      [],
+    ],
+    ['does not remove its old etcd member entry if that entry is a voter', member(3), []],
+    [
+      'does not remove an etcd learner that has the same name but another address',
+      member(2, { isLearner: true, name: 'node-3' }),
+      [],
+    ],
   ])('%s', async (_, listed, changes) => {
     const { api, done } = cluster([member(1), listed])
     expect(await remove(api)).toBe(changes.length > 0)
     expect(done).toEqual(changes)
   })
 
-  it('removes nothing if the member list may be outdated', async () => {
+  it('removes no etcd member if the member list may be outdated', async () => {
     const { api, done } = cluster([member(1), member(3, { isLearner: true })])
     const linearizableRead = () => Promise.reject(new EtcdError('MUSTER_E_ETCD_REFUSED', 'no leader'))
     expect(await remove({ ...api, linearizableRead })).toBe(false)

@@ -80,11 +80,14 @@ describe('the command line of k0s', () => {
     ['--disable-components=metrics-server,control-api', 'disable-components=control-api'],
     // Running clusters may have this flag.
     ['--disable-components=system-rbac', null],
-  ])('is checked for flags that muster reserves: in `%s` the check finds %s', (word, flag) => {
-    expect(reservedFlag('k0s', [word])?.name ?? null).toBe(flag)
-  })
+  ])(
+    'is checked for user arguments that only muster may set (argument: `%s`, forbidden flag or null if allowed: %s)',
+    (word, flag) => {
+      expect(reservedFlag('k0s', [word])?.name ?? null).toBe(flag)
+    },
+  )
 
-  it('determines through --enable-worker whether a controller has a Node', () => {
+  it('determines through --enable-worker whether a server is expected to have a Kubernetes Node', () => {
     expect(hasNode(withArgs())).toBe(true)
     expect(hasNode(withArgs('--enable-worker=false'))).toBe(false)
     expect(hasNode({ ...withArgs('--enable-worker=false'), role: 'agent' })).toBe(true)
@@ -139,7 +142,7 @@ describe('the k0s network configuration', () => {
       .network
   }
 
-  it('enables kube-router’s full overlay over a tunnel, which would drop pod source addresses', () => {
+  it('enables kube-router’s full overlay when pod traffic crosses a VPN tunnel, because the tunnel drops packets from pod addresses', () => {
     expect(network({ isTunnel: true }, null).kuberouter).toMatchObject({
       extraArgs: { 'overlay-type': 'full' },
     })
@@ -192,7 +195,7 @@ describe('the k0s network configuration', () => {
 describe('k0s join tokens', () => {
   const secret = new Uint8Array(32).fill(7)
 
-  it('are Kubernetes bootstrap tokens that differ by role, datastore instance and secret', () => {
+  it('are Kubernetes bootstrap tokens that change with the node role, the cluster secret, and each re-creation of the datastore', () => {
     const all = [
       bootstrapToken('server', secret, 1),
       bootstrapToken('agent', secret, 1),
@@ -243,7 +246,7 @@ describe('parsing k0s output', () => {
     ['k3s version v1.33.10+k3s1 (0123)', null],
     ['v1.33.10+k3s1', null],
     ['', null],
-  ])('reads %j as version %s', (output, version) => {
+  ])('reads %j as the k0s version %s (null means not a k0s version)', (output, version) => {
     expect(versionIn(K0S, output)).toBe(version)
   })
 
@@ -292,7 +295,7 @@ describe('parsing k0s output', () => {
       'other',
     ],
     ['time="x" level=error msg="Rejected: cgroup v1 is not supported"', 'no-cgroups'],
-  ])('classifies "%s" as the exit reason %s', (output, cause) => {
+  ])('finds why k0s exited: the log "%s" gets the reason code "%s"', (output, cause) => {
     expect(K0S.exitReason(output).cause).toBe(cause)
   })
 })

@@ -131,7 +131,7 @@ describe('the k0s cluster CA', () => {
   })
 })
 
-describe('the k0s port check', () => {
+describe('the check that the ports of k0s are free', () => {
   it('is skipped while child processes of a killed k0s still hold the ports', async () => {
     const run = join(root, 'run-k0s')
     const order = orderOf({ self: member('ada', '203.0.113.9') })
@@ -143,7 +143,7 @@ describe('the k0s port check', () => {
   })
 })
 
-describe('writing the k0s files', () => {
+describe('preparing the configuration files before k0s starts', () => {
   const runOptions = { machine: MACHINE, target: '10.86.0.2', version: null }
   const kubeletConfig = (server: string, ca: string): string =>
     JSON.stringify({
@@ -177,20 +177,41 @@ describe('writing the k0s files', () => {
   })
 
   it.each([
-    ['from another CA', 'agent', 'https://10.86.0.2:6443', 'another', true],
-    ['of a server that was demoted to an agent', 'agent', 'https://localhost:6443', CA, true],
-    ['of this cluster', 'agent', 'https://10.86.0.2:6443', CA, false],
-    ['of this server', 'server', 'https://localhost:6443', CA, false],
-  ] as const)(
-    'moves aside only stale credentials, for a kubelet %s',
-    async (_what, role, server, ca, isGone) => {
-      put(paths.kubeletConfig, kubeletConfig(server, ca))
-      const distro = k0sDistro({ ...options, content: null })
-      const servers = [member('bob', '10.86.0.2')]
-      await distro.writeFiles(orderOf({ role, clusterId: CA_SUM, servers }), runOptions)
-      expect(existsSync(paths.kubeletConfig)).toBe(!isGone)
-    },
-  )
+    [
+      'moves aside a kubelet kubeconfig that names another cluster’s CA',
+      'agent',
+      'https://10.86.0.2:6443',
+      'another',
+      true,
+    ],
+    [
+      'moves aside the kubelet kubeconfig of a server that was demoted to an agent',
+      'agent',
+      'https://localhost:6443',
+      CA,
+      true,
+    ],
+    [
+      'keeps an agent’s kubelet kubeconfig that names this cluster’s CA',
+      'agent',
+      'https://10.86.0.2:6443',
+      CA,
+      false,
+    ],
+    [
+      'keeps a server’s kubelet kubeconfig that points to its local API server',
+      'server',
+      'https://localhost:6443',
+      CA,
+      false,
+    ],
+  ] as const)('%s', async (_what, role, server, ca, isGone) => {
+    put(paths.kubeletConfig, kubeletConfig(server, ca))
+    const distro = k0sDistro({ ...options, content: null })
+    const servers = [member('bob', '10.86.0.2')]
+    await distro.writeFiles(orderOf({ role, clusterId: CA_SUM, servers }), runOptions)
+    expect(existsSync(paths.kubeletConfig)).toBe(!isGone)
+  })
 
   it('moves an expired kubelet certificate aside, so that the kubelet rejoins', async () => {
     const { crt, key } = await sign(await createAuthority('ca'), { commonName: 'ada', uses: ['client'] })

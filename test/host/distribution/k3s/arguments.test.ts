@@ -104,7 +104,7 @@ describe('the k3s config.yaml', () => {
     ])
   })
 
-  it('lets user arguments override defaults, but not the keys that form the cluster', () => {
+  it('lets user arguments override muster’s defaults, but not the settings that determine cluster membership', () => {
     const args = { args: ['--flannel-backend=host-gw'], env: {}, replaceArgs: false, replaceEnv: false }
     const beside = configFor({ settings: { ...plainKubernetes(), server: args } })
     expect(beside['flannel-backend']).toBeUndefined()
@@ -142,7 +142,7 @@ describe('k3s', () => {
     )
   }
 
-  it('is not restarted when the join target or the LAN address changes', () => {
+  it('is not restarted when its LAN address or the server through which it joins changes', () => {
     const machine = { ...runOptions.machine, lanAddress: '192.168.1.99' }
     expect(text({ servers: [node(1)], members: [] }, { target: '10.86.0.3', machine })).toBe(text())
     expect(text({ servers: [node(1)], members: [] }, { target: null })).toBe(text())
@@ -163,7 +163,7 @@ describe('k3s', () => {
 })
 
 describe('k3s tokens', () => {
-  it('differ by datastore instance and role, and include the CA hash', () => {
+  it('differ between servers and agents, change when the datastore is re-created, and include the CA hash', () => {
     const secret = new Uint8Array(32).fill(1)
     const made = [serverPassword(secret, 1), serverPassword(secret, 2), agentPassword(secret, 1)]
     expect(new Set(made).size).toBe(3)
@@ -204,7 +204,7 @@ describe('network detection for k3s', () => {
     ['10.9.0.15', ['10.9.0.16', '192.168.56.12'], '10.9.0.15'],
     ['203.0.113.5', ['192.168.56.12'], '203.0.113.5'],
   ])(
-    'with the default route at %s and members at %j, the LAN address is %s',
+    'picks the LAN address of a machine with two interfaces (address on the default route: %s, members’ addresses: %j, expected: %s)',
     (address, members, expected) => {
       const all = {
         eth0: [info(address, `${address}/24`)],

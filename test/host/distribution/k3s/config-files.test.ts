@@ -31,14 +31,17 @@ beforeEach(() => {
 const bob = member('bob', '10.86.0.2')
 
 describe('the configuration of k3s', () => {
-  it.each(['initialise', 'join', 'run'] as const)('never contains cluster-init when told to %s', (action) => {
-    const target = action === 'initialise' ? null : bob.address
-    const order = k3sOrder({ action, members: action === 'initialise' ? [] : [bob] })
-    const configuration = k3sConfig(order, { ...around, target })
-    expect(Object.keys(configuration)).not.toContain('cluster-init')
-    expect(k3sArguments(order, paths, [])).toEqual(['server', '--config', paths.config])
-    expect(configuration.server).toBe(target === null ? undefined : 'https://10.86.0.2:6443')
-  })
+  it.each(['initialise', 'join', 'run'] as const)(
+    'never contains cluster-init if the server is to %s the cluster',
+    (action) => {
+      const target = action === 'initialise' ? null : bob.address
+      const order = k3sOrder({ action, members: action === 'initialise' ? [] : [bob] })
+      const configuration = k3sConfig(order, { ...around, target })
+      expect(Object.keys(configuration)).not.toContain('cluster-init')
+      expect(k3sArguments(order, paths, [])).toEqual(['server', '--config', paths.config])
+      expect(configuration.server).toBe(target === null ? undefined : 'https://10.86.0.2:6443')
+    },
+  )
 
   it('gives a server its node name, addresses, SANs and paths', () => {
     const order = k3sOrder({ members: [bob], servers: [k3sOrder().self, bob] })
@@ -57,7 +60,7 @@ describe('the configuration of k3s', () => {
     })
   })
 
-  it('contains no server keys on an agent', () => {
+  it('contains no server-only options on an agent', () => {
     const order = k3sOrder({ role: 'agent', secret: null, members: [bob] })
     const configuration = k3sConfig(order, { ...around, target: bob.address })
     expect(Object.keys(configuration).sort()).toEqual([
@@ -109,7 +112,7 @@ describe('the configuration of k3s', () => {
     expect(configuration).not.toHaveProperty('flannel-iface')
   })
 
-  it('yields to user arguments, and drops its defaults if they are set to replace them', () => {
+  it('lets user arguments take precedence, and omits muster’s defaults if the user asks to replace them', () => {
     const plain = plainKubernetes()
     const args = ['--flannel-backend=host-gw', '--disable=traefik']
     const beside = { ...plain, server: { ...plain.server, args, env: { A: 'b' } } }
@@ -228,8 +231,11 @@ describe('inspecting the k3s data directory', () => {
     ['tls/server-ca.key', { isPresent: true, hasLog: false }],
     ['manifests/own.yaml', { isPresent: false, hasLog: false }],
     ['db/etcd/tombstone', { isPresent: false, isTombstone: true }],
-  ])('with only the file %s returns %j', (file, state) => {
-    putFile(join(paths.server, file), 'x')
-    expect(readData(paths)).toMatchObject({ marker: null, ...state })
-  })
+  ])(
+    'tells whether it holds cluster data, an etcd log or a removal tombstone (only file: %s, expected: %j)',
+    (file, state) => {
+      putFile(join(paths.server, file), 'x')
+      expect(readData(paths)).toMatchObject({ marker: null, ...state })
+    },
+  )
 })

@@ -36,12 +36,12 @@ describe('parsing user arguments for k3s', () => {
       ],
     ],
     [['--kubelet-arg=a=b=c'], [{ name: 'kubelet-arg', value: 'a=b=c' }]],
-  ])('reads %j like k3s does', (args, flags) => {
+  ])('splits %j into the same flag names and values as k3s does', (args, flags) => {
     expect(parseFlags(args)).toEqual(flags)
   })
 
   it.each([...['--cluster-init', '-cluster-init', '--server=https://x', '-s', '--token', '--node-name=x']])(
-    'treats %s as reserved for muster',
+    'treats %s as a flag that only muster may set',
     (word) => {
       expect(reservedFlag('k3s', ['--disable=traefik', word])).not.toBeNull()
     },
@@ -93,7 +93,7 @@ describe('the output of `k3s --version`', () => {
     ['kubectl version v1.33.4', null],
     ['k3s version 1.33', null],
     ['', null],
-  ])('%j is parsed as %s', (output, version) => {
+  ])('%j is parsed as the version %s (null means not a k3s version)', (output, version) => {
     expect(versionIn(K3S, output)).toBe(version)
   })
 })
@@ -162,7 +162,7 @@ describe('executable format detection', () => {
   })
 })
 
-describe('the diagnosis of a k3s exit', () => {
+describe('the search of the k3s log for the reason why k3s exited', () => {
   const fatal = (message: string): string =>
     `time="2026-01-02T03:04:05Z" level=info msg="Starting k3s v1.33.10+k3s1"\ntime="2026-01-02T03:04:05Z" level=fatal msg=${JSON.stringify(message)}\n`
   const refusal = (port: number, when: string): string =>
@@ -207,7 +207,7 @@ describe('the diagnosis of a k3s exit', () => {
     ],
     ['failed to create temporary datastore client: failed to read consistent index', 'never-began'],
     ['something that nobody foresaw', 'other'],
-  ])('classifies the log line "%s" as "%s"', (message, cause) => {
+  ])('maps the line "%s" to the reason code "%s"', (message, cause) => {
     expect(k3sExitReason(fatal(message))).toEqual({ cause, text: message })
   })
 
@@ -241,7 +241,7 @@ describe('the diagnosis of a k3s exit', () => {
     expect(k3sExitReason(`${JSON.stringify(zap)}\n`).cause).toBe('removed')
   })
 
-  it('lists the files that are newer than the datastore in its hint', () => {
+  it('gives a hint that lists the files which k3s rejected as newer than the datastore', () => {
     const text =
       '/data/server/tls/client-ca.crt, /data/server/cred/encryption-config.json newer than datastore and could cause a cluster outage.'
     const problem = kubernetesExitProblem({ cause: 'newer-files', text }, 'exit 1', 1, null, pathsIn('/'))
@@ -249,7 +249,7 @@ describe('the diagnosis of a k3s exit', () => {
   })
 
   it.each([1, 3, 5])(
-    'fits the hint for %i newer files, including its warning, into 400 characters',
+    'fits the hint for %i files that k3s rejected as newer than the datastore, including its warning, into 400 characters',
     (count) => {
       const files = Array(count).fill('/var/lib/rancher/k3s/server/cred/encryption-config.json').join(', ')
       for (const name of ['a', 'a'.repeat(63)]) {
@@ -260,7 +260,7 @@ describe('the diagnosis of a k3s exit', () => {
     },
   )
 
-  it('advises keeping files with encryption keys', () => {
+  it('advises keeping files with encryption keys, even if k3s asks for their removal', () => {
     const hintOf = (file: string) =>
       kubernetesExitProblem(
         { cause: 'newer-files', text: `/data/server/cred/${file} newer than datastore` },
@@ -315,7 +315,7 @@ describe('the diagnosis of a k3s exit', () => {
     expect(k3sExitReason(`${note}\n${fatal('no space left on device')}`).cause).toBe('no-space')
   })
 
-  it('has at most 300 characters for any output', () => {
+  it('returns a message of at most 300 characters for any log', () => {
     fc.assert(
       fc.property(
         fc.string({ unit: 'binary', maxLength: 2_000 }),
@@ -377,7 +377,7 @@ describe('the journal of a k3s that systemd restarted', () => {
     ['Main process exited, code=killed, status=9/KILL', 'signal SIGKILL'],
     ["Failed with result 'protocol'.", 'code 0'],
     ['Deactivated successfully.', 'code 0'],
-  ])('yields the exit status and reason of the previous run: %s', (end, how) => {
+  ])('yields the exit status and reason of the previous run if systemd logged "%s"', (end, how) => {
     const earlier = run(
       'panic: of old',
       'k3s.service: Main process exited, code=exited, status=2/INVALIDARGUMENT',

@@ -4,7 +4,7 @@ import { expect, it } from 'vitest'
 import { PodNetwork, readFlannelBackend } from '../../../../src/host/distribution/k3s/pod-network.ts'
 import { testDirectory } from '../../../directories.ts'
 
-it('the pod network counts as lost after its interface has been missing for a while, until k3s restarts', () => {
+it('flannel’s pod network is reported as broken once its interface has been missing for a while, until k3s restarts', () => {
   const network = new PodNetwork()
   const isLostAt = (seconds: number, isThere: boolean, through: string | null = 'muster0'): boolean => {
     network.check('vxlan', through, seconds * 1_000, '7', isThere)
@@ -23,7 +23,7 @@ it('the pod network counts as lost after its interface has been missing for a wh
   expect(isLostAt(751, false)).toBe(false)
 })
 
-it('the pod network does not count as lost when k3s is slow to report its flannel backend', () => {
+it('flannel’s pod network is not reported as broken just because k3s is slow to report its flannel backend', () => {
   const network = new PodNetwork()
   network.forget()
   network.check(null, 'muster0', 0, '7', true)
@@ -32,7 +32,7 @@ it('the pod network does not count as lost when k3s is slow to report its flanne
   expect(network.isLost).toBe(false)
 })
 
-it('after adopting a running k3s, the daemon waits longer for vxlan and ignores host-gw routes that it never saw', () => {
+it('a daemon that finds k3s already running waits longer before reporting a missing vxlan interface, and does not report host-gw routes that it never saw as lost', () => {
   const lostAfter = (backend: string, seconds: number): boolean => {
     const network = new PodNetwork()
     network.check(backend, 'muster0', 0, '7', false)

@@ -71,7 +71,7 @@ describe('when k3s credentials are repaired after a power cut,', () => {
     ['server/cred/ipsec.psk', ''],
     ['server/cred/passwd', ''],
     ['server/db/etcd/name', ''],
-  ])('a truncated %s is moved aside once', async (path, text) => {
+  ])('a truncated %s is moved aside, and a second repair changes nothing', async (path, text) => {
     put({ [path]: text })
     expect([await takenAway(), await takenAway()]).toEqual([[path], []])
   })
@@ -79,7 +79,7 @@ describe('when k3s credentials are repaired after a power cut,', () => {
   it.each([
     ['its kubeconfig is empty', { [KUBECONFIG]: '' }],
     ['its kubeconfig is missing', { [KUBECONFIG]: null }],
-    ['its key is a newer one', { [`${ADMIN}.key`]: other.key }],
+    ['its key was regenerated and no longer matches', { [`${ADMIN}.key`]: other.key }],
   ])('a certificate is moved aside if %s', async (_, files) => {
     put(files)
     expect(await takenAway()).toContain(`${ADMIN}.crt`)
@@ -103,7 +103,7 @@ it('a machine gets a node password before k3s starts, and a new one only if the 
   expect(await password()).toHaveLength(33)
 })
 
-describe('an unpacked k3s', () => {
+describe('the directory into which k3s extracts its bundled programs', () => {
   const VERSION = `data/${'ab'.repeat(32)}`
   const BIN = `${VERSION}/bin`
   const sumOf = (name: string): string => `${createHash('sha256').update(name).digest('hex')}  ${name}\n`
@@ -149,9 +149,9 @@ describe('an unpacked k3s', () => {
   it.each([
     ['a program is cut short', { [`${BIN}/k3s`]: 'k' }],
     ['a program is missing', { [`${BIN}/k3s`]: null }],
-    ['its checksums are empty', { [`${BIN}/.sha256sums`]: '' }],
+    ['its checksum list is empty', { [`${BIN}/.sha256sums`]: '' }],
     [
-      'its checksums end before an empty program',
+      'its checksum list is truncated and an unlisted program is empty',
       { [`${BIN}/.sha256sums`]: sumOf('cni'), [`${BIN}/k3s`]: '' },
     ],
     ['a link is missing', { [`${BIN}/bridge`]: null }],

@@ -48,12 +48,15 @@ describe('the embedded k3s registry', () => {
     ['\ufeffmirrors:\r\n  docker.io:\r\n', []],
     ['{"mirrors": {"docker.io": {}}}', []],
     ['mirrors: {"*": {}}\n', []],
-  ])('keeps the user’s registries.yaml %j and reports the warnings %j', async (text, codes) => {
-    putFile(paths.registries, text)
-    await write(SHARING)
-    expect(readFileSync(paths.registries, 'utf8')).toBe(text)
-    expect((await k3sWarnings(SHARING, paths, NEW)).map(({ code }) => code)).toEqual(codes)
-  })
+  ])(
+    'leaves the user’s registries.yaml unchanged, and warns only if it lists no mirrors (file: %j, expected warnings: %j)',
+    async (text, codes) => {
+      putFile(paths.registries, text)
+      await write(SHARING)
+      expect(readFileSync(paths.registries, 'utf8')).toBe(text)
+      expect((await k3sWarnings(SHARING, paths, NEW)).map(({ code }) => code)).toEqual(codes)
+    },
+  )
 
   it('checks the registries file that the user passes to k3s', async () => {
     const named = putFile(join(root, 'mine.yaml'), 'configs: {}\n')
@@ -75,7 +78,7 @@ describe('the embedded k3s registry', () => {
   })
 })
 
-it('servers with an old k3s note that it does not support `muster token rotate`', async () => {
+it('a server whose k3s is too old for `muster token rotate` reports this limitation', async () => {
   expect(await k3sWarnings(k3sOrder(), paths, OLD)).toMatchObject([
     { severity: 'info', message: expect.stringContaining('muster token rotate') },
   ])

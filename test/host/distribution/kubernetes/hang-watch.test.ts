@@ -19,7 +19,7 @@ it('a previously ready Kubernetes counts as hung after minutes without any respo
   expect(verdicts(READY, NOTHING_OBSERVED, READY, NOTHING_OBSERVED)).not.toContain(true)
 })
 
-it('Kubernetes does not count as hung while its etcd member votes or while it is starting', () => {
+it('an unresponsive Kubernetes server is not considered hung while it is starting or its etcd member still takes part in the quorum', () => {
   const voting = { ...NOTHING_OBSERVED, memberState: 'voter' } as const
   expect(verdicts(READY, voting, voting)).not.toContain(true)
   expect(verdicts(READY, 'ends', NOTHING_OBSERVED, NOTHING_OBSERVED)).not.toContain(true)

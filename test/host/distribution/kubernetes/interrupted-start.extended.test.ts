@@ -198,7 +198,7 @@ it('unpinning the k3s version does not downgrade to an older preinstalled minor 
   await distribution.stop()
 })
 
-it('a fallback OS with an older k3s minor version waits for the k3s version that ran before', async () => {
+it('after a fallback to an OS image with an older k3s minor version, k3s is not started until the version that ran before is available', async () => {
   const state = join(root, 'stand-in/state')
   const last = { role: 'server', name: 'ada', revision: 1, digest: 'd'.repeat(64), target: null } as const
   mkdirSync(join(state, 'bin'), { recursive: true })

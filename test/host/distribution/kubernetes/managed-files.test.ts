@@ -4,7 +4,7 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { readIfExists } from '../../../../src/host/distribution/kubernetes/managed-files.ts'
 import { testDirectory } from '../../../directories.ts'
 
-it('the kept text of a file is dropped when the file is rewritten with the same size, or deleted', async () => {
+it('a cached read of a Kubernetes configuration file notices that the file was deleted or rewritten with the same size', async () => {
   const path = join(testDirectory(), 'token')
   writeFileSync(path, 'one')
   const { ctimeMs } = statSync(path)

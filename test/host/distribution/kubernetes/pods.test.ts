@@ -32,7 +32,7 @@ it('listing pods treats HTTP 404 as an empty list, unless the list is required',
 })
 
 it.each(['<html>', 'null', '{}', '[]', '{"items":[{}]}'])(
-  'the response %s is not mistaken for an empty pod list',
+  'the malformed Kubernetes API response %s is not mistaken for an empty pod list',
   async (body) => {
     await expect(listPods(responding(body), {})).rejects.toMatchObject({
       code: 'MUSTER_E_KUBERNETES_MALFORMED',
@@ -51,11 +51,14 @@ it.each([
   [404, null],
   [409, null],
   [429, 'refused'],
-])('a pod eviction that gets HTTP %i reports the error: %s', async (status, reason) => {
-  expect(await evictPod(responding(status), POD)).toBe(reason)
-})
+])(
+  'a pod eviction counts as done if the pod is gone or replaced, and fails if it is refused (HTTP status: %i, expected error: %s)',
+  async (status, reason) => {
+    expect(await evictPod(responding(status), POD)).toBe(reason)
+  },
+)
 
-it('an eviction falls back to policy/v1beta1', async () => {
+it('a pod eviction falls back to policy/v1beta1 if the API server does not accept policy/v1', async () => {
   const api = responding(400)
   expect(await evictPod(api, POD)).toBeNull()
   expect(api.request.mock.lastCall).toMatchObject([

@@ -21,8 +21,8 @@ const VOTES: ClusterObservation = {
 }
 const SERVES: ClusterObservation = { ...VOTES, apiReady: true, nodes: [NODE], self: NODE }
 
-describe('the Kubernetes health of an agent', () => {
-  it('is only a warning if it reaches no server, so that no rollout halts', () => {
+describe('the Kubernetes health check of an agent', () => {
+  it('reports only a warning if the agent can reach no server, so that the outage does not halt a rollout', () => {
     const servers = [member('bob', '10.86.0.2'), member('cy', '10.86.0.3')]
     const order = k3sOrder({ role: 'agent', clusterId: CA_HASH, members: servers, servers })
     const problemsWith = (unreachable: readonly string[]) =>
@@ -77,7 +77,7 @@ describe('in the Kubernetes health check, a server', () => {
     expect(isReady(order, { ...SERVES, self: null }, false)).toBe(true)
   })
 
-  it('has a Node unless the user disables its kubelet', () => {
+  it('is expected to have a Node unless the user disables its kubelet', () => {
     const { hasNode } = k3sDistro({
       directory: '/var/lib/muster/k3s',
       runDirectory: '/run/muster.run',

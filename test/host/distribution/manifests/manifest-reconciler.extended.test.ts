@@ -128,7 +128,7 @@ describe('the manifest reconciler', () => {
     ])
   })
 
-  test('removes nothing based on a superseded desired state', async () => {
+  test('does not remove a manifest because of an old manifest list if a newer list includes it', async () => {
     const { order, seen, downloads } = started()
     order([])
     // The first pass begins here, and reads the directory.
@@ -145,7 +145,7 @@ describe('the manifest reconciler', () => {
     await expect.poll(downloads).toHaveLength(2)
   })
 
-  test('lets the watchdog process withdraw outdated manifests while a pass hangs', async () => {
+  test('stops Kubernetes from applying outdated manifests through a watchdog process, even while a reconciliation hangs', async () => {
     const { content, order, seen } = started()
     const stalled = Promise.withResolvers<null>()
     onTestFinished(() => stalled.resolve(null))
@@ -161,7 +161,7 @@ describe('the manifest reconciler', () => {
 })
 
 describe.each(['k3s', 'k0s'] as const)('the manifest reconciler for %s', (kind) => {
-  test('writes and updates the planned manifests, and keeps files that are not muster’s', async () => {
+  test('writes and updates the files of the manifests in the plan, and keeps files that muster did not write', async () => {
     const { directory, order, seen } = await server(kind)
     await order({ shop: ONE, bar: ONE })
     await expect.poll(() => [seen('shop'), seen('bar')]).toEqual([ONE, ONE])
@@ -172,7 +172,7 @@ describe.each(['k3s', 'k0s'] as const)('the manifest reconciler for %s', (kind) 
     await expect.poll(() => readdirSync(directory.path)).toEqual(['traefik.yaml'])
   })
 
-  test('withdraws an old version immediately, even if the new one is not yet due or available', async () => {
+  test('immediately stops applying the old version of a changed manifest, even if the new version cannot be applied yet', async () => {
     const { order, seen } = await server(kind)
     for (const more of [{ due: [] }, { planned: [{ name: 'shop', url: null, sha256: 'a'.repeat(64) }] }]) {
       await order({ shop: ONE })
@@ -190,7 +190,7 @@ describe.each(['k3s', 'k0s'] as const)('the manifest reconciler for %s', (kind) 
     await expect.poll(() => seen('shop')).toBe('left alone')
   })
 
-  test('withdraws manifests that an earlier daemon left, and its own when it stops', async () => {
+  test('deactivates the manifest files that an earlier daemon left, and its own files when it stops', async () => {
     const { reconciler, order, seen } = await server(kind, ({ write }) => write('shop', ONE))
     await expect.poll(() => seen('shop')).toBe('left alone')
     await order({ shop: TWO })
@@ -199,14 +199,14 @@ describe.each(['k3s', 'k0s'] as const)('the manifest reconciler for %s', (kind) 
     expect(seen('shop')).toBe('left alone')
   })
 
-  test('withdraws all manifests when the daemon’s pipe to the watchdog process closes', async () => {
+  test('has its watchdog process deactivate all manifest files when the pipe from the daemon closes', async () => {
     const { directory, write, seen } = disk(kind)
     for (const name of ['shop', 'bar']) write(name, ONE)
     startManifestGuard(directory).release()
     await expect.poll(() => [seen('shop'), seen('bar')]).toEqual(['left alone', 'left alone'])
   })
 
-  test('can clear the manifest directory before a start', async () => {
+  test('can clear the auto-deploy manifest directory before Kubernetes starts', async () => {
     const { directory, write } = disk(kind)
     write('shop', ONE)
     await clearManifests(directory)
@@ -214,7 +214,7 @@ describe.each(['k3s', 'k0s'] as const)('the manifest reconciler for %s', (kind) 
   })
 })
 
-test('a watchdog process hides the manifests from k3s if the daemon does not renew its lease', async () => {
+test('a watchdog process hides muster’s manifest files from k3s if the daemon stops confirming that they are current', async () => {
   const { directory, write, seen } = disk('k3s')
   write('shop', ONE)
   const guard = startManifestGuard(directory)
@@ -222,7 +222,7 @@ test('a watchdog process hides the manifests from k3s if the daemon does not ren
   expect(seen('shop')).toBe('left alone')
 })
 
-test('a manifest that cannot be fetched is a problem on a server, and an agent fetches none', async () => {
+test('a server reports a problem if it cannot download a manifest, while an agent does not download manifests at all', async () => {
   const { root, reconciler, content, order, directory } = await server('k3s')
   const planned = [
     { name: 'shop', url: `file://${root.replaceAll(' ', '%20')}/gone`, sha256: 'a'.repeat(64) },
@@ -234,7 +234,7 @@ test('a manifest that cannot be fetched is a problem on a server, and an agent f
   expect(existsSync(directory.path)).toBe(false)
 })
 
-test('a manifest file is written only once, however often the permission to apply it is renewed', async () => {
+test('an unchanged manifest file is not rewritten when the daemon periodically confirms that it is current', async () => {
   const { order, seen, logged } = await server('k3s')
   await order({ shop: ONE, bar: TWO })
   await expect.poll(() => [seen('shop'), seen('bar')]).toEqual([ONE, TWO])
@@ -245,7 +245,7 @@ test('a manifest file is written only once, however often the permission to appl
   await expect.poll(() => [seen('till'), logged.length]).toEqual([ONE, 3])
 })
 
-test('the manifest reconciler writes no file for an expired or superseded desired state', async () => {
+test('no manifest file is written for a list of manifests that has expired or been replaced by a newer list', async () => {
   const { reconciler, content, order, seen, logged } = await server('k3s')
   const [one, two, bar] = [
     await content.adoptText('shop', ONE),
@@ -270,7 +270,7 @@ test('the manifest reconciler writes no file for an expired or superseded desire
   expect(logged).toHaveLength(1)
 })
 
-test('a desired state that arrives during daemon shutdown writes no manifest', async () => {
+test('no manifest file is written for a manifest change that arrives while the daemon is shutting down', async () => {
   const { reconciler, content, logged } = await server('k3s')
   const planned = [await content.adoptText('shop', ONE)]
   const stopped = reconciler.stop()

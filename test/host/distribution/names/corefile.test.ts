@@ -14,7 +14,7 @@ const BLOCK = corefileBlock(RACKS, 'rack-1')
 const update = (api: KubernetesApi, names = RACKS) => updateCoreDns(api, names, 'rack-1')
 
 describe('a Corefile', () => {
-  it('gets the machine names idempotently, and is restored exactly when they are removed', () => {
+  it('gets DNS entries for the cluster’s machines idempotently, and is restored exactly when they are removed', () => {
     const text = withBlock(K0S, BLOCK)
     expect(text).toContain('        10.86.0.2 rack-2.shop-12.muster\n')
     expect(withBlock(text, BLOCK)).toBe(text)
@@ -42,8 +42,8 @@ function apiWith(maps: Record<string, Data>): KubernetesApi {
   return { request } as KubernetesApi
 }
 
-describe('CoreDNS', () => {
-  it('in k3s gets the machine names in a separate coredns-custom key, next to the user’s keys', async () => {
+describe('the CoreDNS configuration', () => {
+  it('in k3s gets DNS entries for the machines in a separate coredns-custom key, next to the user’s keys', async () => {
     const maps: Record<string, Data> = { coredns: { Corefile: K3S } }
     expect(await update(apiWith(maps))).toBeNull()
     expect(maps).toEqual({
@@ -55,7 +55,7 @@ describe('CoreDNS', () => {
     expect(maps['coredns-custom']).toEqual({ 'own.server': 'example.org {}' })
   })
 
-  it('in k0s gets the machine names appended to its Corefile', async () => {
+  it('in k0s gets DNS entries for the machines appended to its Corefile', async () => {
     const maps: Record<string, Data> = { coredns: { Corefile: K0S } }
     await update(apiWith(maps))
     expect(maps).toEqual({ coredns: { Corefile: K0S + BLOCK } })
@@ -63,7 +63,7 @@ describe('CoreDNS', () => {
     expect(maps).toEqual({ coredns: { Corefile: K0S } })
   })
 
-  it('is left unchanged, with a warning, if the user has configured the same domain', async () => {
+  it('is left unchanged, with a warning, if the user has already configured the domain that muster uses for machine names', async () => {
     const maps = { coredns: { Corefile: K3S }, 'coredns-custom': { 'own.server': 'Shop-12.muster {}' } }
     const before = structuredClone(maps)
     expect(await update(apiWith(maps))).toContain('does not add the machine names')
@@ -71,7 +71,7 @@ describe('CoreDNS', () => {
   })
 
   it.each(['web-shop-12.muster:53 {}', 'rewrite name till.example rack-2.shop-12.muster'])(
-    'gets the machine names despite this unrelated user setting: %s',
+    'gets DNS entries for the cluster’s machines despite this unrelated user setting: %s',
     async (own) => {
       const maps: Record<string, Data> = {
         coredns: { Corefile: K3S },
@@ -83,7 +83,7 @@ describe('CoreDNS', () => {
   )
 
   it.each([K0S, K3S])(
-    'has the machine names cleared only if the expected machine wrote them',
+    'loses muster’s DNS entries in a clean-up for the machine that wrote them, but not in a clean-up for another machine',
     async (corefile) => {
       const maps: Record<string, Data> = { coredns: { Corefile: corefile } }
       await update(apiWith(maps))
@@ -96,7 +96,7 @@ describe('CoreDNS', () => {
     },
   )
 
-  it('gets no ConfigMap if it is not installed', async () => {
+  it('is not created if CoreDNS is not installed', async () => {
     const maps = {}
     expect(await update(apiWith(maps))).toBeNull()
     expect(maps).toEqual({})

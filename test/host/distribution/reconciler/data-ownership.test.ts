@@ -56,9 +56,9 @@ async function meets(
   }
 }
 
-describe('datastore data from another cluster or a later initialisation', () => {
+describe('local etcd data that belongs to another cluster or to a newer instance of the datastore', () => {
   it.each(['initialise', 'join', 'run'] as const)(
-    'is reported and left untouched when told to %s',
+    'is reported and left untouched when the server is about to %s the datastore',
     async (action) => {
       for (const found of [{ genesis: OTHERS }, { epoch: 3 }])
         expect(await meets(action, found)).toEqual(['end', 'datastore.foreign-data'])
@@ -78,7 +78,7 @@ describe('datastore data from another cluster or a later initialisation', () => 
   })
 })
 
-it('datastore data from an earlier initialisation is moved aside to initialise or join, but never for an existing member', async () => {
+it('local data from a replaced datastore is moved aside before a server creates or joins the new datastore, but never if the server is already an etcd member', async () => {
   expect(await meets('initialise', { epoch: 1 })).toEqual(['aside', 'epoch 2'])
   expect(await meets('join', { epoch: 1 })).toEqual(['aside', 'epoch 2'])
   expect(await meets('run', { epoch: 1 })).toEqual(['end', 'datastore.foreign-data'])
@@ -89,13 +89,13 @@ it('the datastore data of a broken bootstrap is moved aside before initialising 
   expect(await meets('initialise', {}, { isBootstrapBroken: true })).toEqual(['aside', 'epoch 2'])
 })
 
-it('an empty datastore directory is accepted for initialising or joining, but is reported as a problem on an existing member', async () => {
+it('an empty data directory is accepted on a server that creates or joins the datastore, but is reported as a problem on an existing etcd member', async () => {
   expect(await meets('initialise', null)).toEqual(['epoch 2'])
   expect(await meets('join', { epoch: 1, isPresent: false })).toEqual(['epoch 2'])
   expect(await meets('run', null)).toEqual(['datastore.no-data'])
 })
 
-it('a removed etcd member moves its data aside only when told to rejoin', async () => {
+it('a server that was removed from etcd keeps its data in place, and moves it aside only when it is about to rejoin', async () => {
   expect(await meets('run', {}, { wasRemoved: true })).toEqual(['end', 'datastore.member-removed'])
   expect(await meets('join', {}, { wasRemoved: true })).toEqual(['aside', 'epoch 2'])
 })

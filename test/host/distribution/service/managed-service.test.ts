@@ -85,7 +85,7 @@ beforeEach(() => {
 const unitPath = (role: NodeRole): string => join(root, `${role}.service`)
 
 describe('the k3s system service', () => {
-  it('runs only with muster’s permit file, and gets --cluster-init for one start only', async () => {
+  it('runs only while a file from muster allows it to start, and gets --cluster-init for one start only', async () => {
     await service.start(LAUNCH)
     expect(service.isRunning).toBe(true)
     expect(existsSync(permitPath(run))).toBe(true)
@@ -102,7 +102,7 @@ describe('the k3s system service', () => {
     expect([unitPath('server'), `${unitPath('server')}.env`].filter(existsSync)).toEqual([])
   })
 
-  it('can be adopted, and a role change stops and disables the old role’s unit', async () => {
+  it('is taken over by a new daemon while it runs, and a switch between server and agent stops and disables the old role’s unit', async () => {
     await service.start({ ...LAUNCH, role: 'agent', args: ['agent'] })
     expect(await service.adopt()).toBe(true)
     await service.start(LAUNCH)
@@ -121,7 +121,7 @@ describe('the k3s system service', () => {
     expect(asked).toEqual(['reload', 'enable server'])
   })
 
-  it('does not count as running while it waits for the permit file after a boot', async () => {
+  it('does not count as running after a boot while it still waits for muster to allow its start', async () => {
     await service.start(LAUNCH)
     rmSync(permitPath(run))
     seen.set('server', { ...RUNS, pid: null })
@@ -138,7 +138,7 @@ describe('the k3s system service', () => {
     expect(asked).toContain('rotate')
   })
 
-  it('is neither adopted nor stopped if muster did not install it', async () => {
+  it('is neither taken over nor stopped if muster did not install it', async () => {
     writeFileSync(unitPath('server'), '[Unit]\nDescription=Lightweight Kubernetes\n')
     seen.set('server', RUNS)
     seen.set('agent', RUNS)
@@ -175,7 +175,7 @@ describe('the k3s service definition', () => {
     log: '/var/log/k3s',
   }
 
-  it('for systemd quotes its arguments and waits for muster’s permit file', () => {
+  it('for systemd quotes its arguments, and delays k3s until muster creates the file that allows the start', () => {
     const text = systemdUnit(place)
     expect(text).toContain(
       'ExecStart="/opt/my k3s" server "--kubelet-arg=a=%%n$$HOME" "it\'s" $MUSTER_K3S_START',
@@ -190,7 +190,7 @@ describe('the k3s service definition', () => {
     expect(systemdSlice(place, 2 ** 30)).toContain('MemoryMin=682M')
   })
 
-  it('for OpenRC waits for muster’s permit file', () => {
+  it('for OpenRC delays k3s until muster creates the file that allows the start', () => {
     const text = openrcScript(place)
     expect(text.startsWith('#!/sbin/openrc-run\n')).toBe(true)
     // OpenRC's helpers need their own PATH, which k3s' environment must not replace.

@@ -103,7 +103,7 @@ describe('the OpenRC script of k3s', () => {
     return run('/bin/sh', ['-e', '-c', `need() { :; }; use() { :; }; want() { :; }; . ${script}; ${then}`])
   }
 
-  it('passes all arguments verbatim, plus the one-time flags', async () => {
+  it('passes all arguments verbatim, plus the flags that apply to a single start only', async () => {
     writeFileSync(startPath(place.run), 'MUSTER_K3S_START="--cluster-init"\n')
     writeFileSync(permitPath(place.run), '')
     await asOpenrc('depend; start_pre; eval "$command $command_args"')

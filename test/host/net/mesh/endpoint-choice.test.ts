@@ -48,7 +48,7 @@ function watch(repeats = false) {
   }
 }
 
-describe('a WireGuard path without a handshake', () => {
+describe('a WireGuard connection to a peer that has not completed a handshake yet', () => {
   it('tries the first endpoint at once, then the others, quickly in the first round and slowly later', () => {
     const poll = watch()
     const tries: [number, string][] = []
@@ -94,27 +94,27 @@ describe('a WireGuard path without a handshake', () => {
     for (let now = late + 250; now < 60_000; now += 250) expect(one(now, [A], received).isAnew).toBe(false)
   })
 
-  it('soon tries an endpoint that is announced later', () => {
+  it('soon tries an endpoint that the peer announces after the attempts have begun', () => {
     const poll = watch()
     poll(0, [A], null)
     expect(poll(3 * CANDIDATE_UNHEARD_MS, [A], seen(A)).endpoint).toBeNull()
     expect(poll(3 * CANDIDATE_UNHEARD_MS + 250, [A, B], seen(A)).endpoint).toBe(B)
   })
 
-  it('does not reset its only endpoint', () => {
+  it('does not configure the endpoint again if the peer has only one', () => {
     const poll = watch()
     expect(poll(0, [A], null).endpoint).toBe(A)
     for (let now = 250; now < 60_000; now += 250) expect(poll(now, [A], seen(A)).endpoint).toBeNull()
   })
 
-  it('starts connecting once an endpoint is announced', () => {
+  it('starts connecting as soon as the peer announces its first endpoint', () => {
     const poll = watch()
     expect(poll(0, [], null).endpoint).toBeNull()
     expect(poll(250, [], seen(null)).endpoint).toBeNull()
     expect(poll(500, [A], seen(null)).endpoint).toBe(A)
   })
 
-  it('goes to the new endpoints at once when the one it tries is withdrawn', () => {
+  it('switches to the peer’s new endpoints at once if the peer stops announcing the one being tried', () => {
     const poll = watch()
     poll(0, [A], null)
     expect(poll(250, [B, C], seen(A)).endpoint).toBe(B)
@@ -127,7 +127,7 @@ describe('a WireGuard path without a handshake', () => {
   })
 })
 
-it('after its TCP tunnel breaks, a path counts as direct only once a packet arrives directly', () => {
+it('after the fallback TCP tunnel to a mesh peer breaks, the connection is reported as direct only once a packet arrives directly', () => {
   const link = '127.0.0.1:40000'
   let state: EndpointSearch | null = null
   const poll = (
@@ -155,7 +155,7 @@ it('after its TCP tunnel breaks, a path counts as direct only once a packet arri
   expect(poll(4_000, null, A, 232).path).toBe('direct')
 })
 
-describe('a direct WireGuard path', () => {
+describe('a direct WireGuard connection to a peer', () => {
   it('keeps the endpoint to which WireGuard roamed', () => {
     const poll = watch()
     poll(0, [A], null)
@@ -163,7 +163,7 @@ describe('a direct WireGuard path', () => {
     expect(poll(30_000, [B], seen(C, WALL_S))).toMatchObject({ path: 'direct', endpoint: null })
   })
 
-  it('follows a peer that withdraws the endpoint in use', () => {
+  it('switches to another endpoint if the peer stops announcing the one in use', () => {
     const poll = watch()
     poll(0, [A], null)
     poll(250, [A], seen(A, WALL_S))
@@ -171,7 +171,7 @@ describe('a direct WireGuard path', () => {
     expect(poll(1_250, [B], seen(B, WALL_S))).toMatchObject({ path: 'direct', endpoint: null })
   })
 
-  it('keeps a withdrawn endpoint while packets still arrive from it', () => {
+  it('keeps an endpoint that the peer no longer announces, as long as packets still arrive from it', () => {
     const poll = watch()
     poll(0, [A, B], null)
     poll(250, [A, B], seen(B, WALL_S))
@@ -181,7 +181,7 @@ describe('a direct WireGuard path', () => {
     expect(poll(100_000, [A, C], received)).toMatchObject({ path: 'direct', endpoint: null })
   })
 
-  it('switches to a newly announced endpoint if the one in use is withdrawn and idle', () => {
+  it('switches to a newly announced endpoint if the one in use is idle and no longer announced', () => {
     const poll = watch()
     poll(0, [A, B], null)
     poll(250, [A, B], seen(B, WALL_S))
@@ -221,7 +221,7 @@ describe('a direct WireGuard path', () => {
     )
   })
 
-  it('adopted from a previous daemon is judged by its last handshake time', () => {
+  it('that exists when the daemon starts counts as working only if its last handshake is recent', () => {
     expect(watch()(0, [A], seen(A, WALL_S - 100)).path).toBe('direct')
     expect(watch()(0, [A], seen(A, WALL_S - 300)).path).toBe('none')
   })

@@ -11,7 +11,7 @@ const event = (...addresses: string[]) => {
   return made
 }
 
-describe('the announced addresses of a machine', () => {
+describe('the IP addresses that a machine announces to its peers', () => {
   it('yield one WireGuard endpoint per IP address, with IPv6 in brackets', () => {
     const { endpoints } = event(
       '/ip4/192.0.2.1/tcp/7946',

@@ -20,6 +20,6 @@ it.for<[string, number, number]>([
     POLL_BUSY_MS / 1_000,
   ],
   ['only after sending, never because of received packets', secondsUntilDue(0, 5), Number.POSITIVE_INFINITY],
-])('WireGuard peers are polled %s', ([, seconds, expected]) => {
+])('the daemon reads WireGuard’s peer statistics %s', ([, seconds, expected]) => {
   expect(seconds).toBe(expected)
 })

@@ -142,7 +142,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
     })
   })
 
-  describe('an interface', () => {
+  describe('the network interface', () => {
     it('is recreated if its wireguard-go dies', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       endUserspace(a, 'SIGKILL')
@@ -208,7 +208,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
     })
   })
 
-  describe('the network tools', () => {
+  describe('the programs wg and ip', () => {
     it('are run once for ten peers, not once for each', async ({ lab, toolsOf }) => {
       const a = lab.host(1)
       const tools = toolsOf(['ip', 'wg', 'wireguard-go'])

@@ -29,7 +29,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
       expect(await a.exec('ip route')).toContain(`10.86.0.0/16 dev ${a.interfaceName} `)
     })
 
-    it('lose connectivity when they are removed', async ({ lab }) => {
+    it('lose connectivity when they are removed from the peer list', async ({ lab }) => {
       const [a, b, c] = await meshOf(lab, 3)
       a.apply([b.peer()])
       await vi.waitFor(() => expect(a.facts().peers.map(({ id }) => id)).toEqual(['node-2']), WAIT)
@@ -73,7 +73,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
   })
 
   describe('a daemon that is killed', () => {
-    it('leaves the mesh working, and adopts it on restart', async ({ lab }) => {
+    it('leaves the interface working, and reuses it after a restart', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       const process = a.userspace()
       await a.kill()
@@ -86,7 +86,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
     })
   })
 
-  describe('an interface', () => {
+  describe('the network interface', () => {
     it('is recreated if another program deletes it', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       await a.exec(`ip link delete ${a.interfaceName}`)
@@ -103,7 +103,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
       expect(b.userspace()).toBeNull()
     })
 
-    it('is not created in mode none, where all peers count as reachable', async ({ lab }) => {
+    it('is not created if vpn.mode is none, and all peers then count as reachable', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       a.apply([b.peer()], { mode: 'none', address: a.lan })
       await vi.waitFor(
@@ -137,7 +137,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
     })
   })
 
-  describe('the network tools', () => {
+  describe('the programs wg and ip', () => {
     it('make no changes if the desired state is unchanged', async ({ lab, toolsOf }) => {
       const [a, b] = [lab.host(1), lab.host(2)]
       const tools = toolsOf(['ip', 'wg', 'wireguard-go'])

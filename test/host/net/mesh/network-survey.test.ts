@@ -78,7 +78,7 @@ describe('an existing cluster member', () => {
     routes: [route('10.0.0.0/8')],
   })
 
-  it('rejoins the mesh even if its new LAN is wider than the mesh CIDR', () => {
+  it('rejoins the mesh even if its new LAN subnet contains the whole mesh CIDR', () => {
     expect(conflictingRoute(CIDR, lan('10.3.4.5'), 'muster0')).toBeNull()
   })
 
@@ -138,7 +138,7 @@ describe('the mesh interface', () => {
     expect(linkChange('muster0', right, '10.86.0.1', CIDR, 1_420)).toEqual([])
   })
 
-  it('has all other addresses removed', () => {
+  it('loses every IP address other than the machine’s mesh address', () => {
     const wrong = link('muster0', 1_420, ['10.86.0.1', 32], ['10.86.0.9', 16])
     expect(linkChange('muster0', wrong, '10.86.0.1', CIDR, 1_420)).toEqual([
       'address delete 10.86.0.1/32 dev muster0',

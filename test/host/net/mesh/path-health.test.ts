@@ -32,15 +32,15 @@ function watch(path: PathKind) {
   }
 }
 
-describe('a direct mesh path', () => {
-  it('counts as unresponsive after two polls with data sent and none received', () => {
+describe('a direct WireGuard connection to a mesh peer', () => {
+  it('counts as unresponsive after two readings of its traffic counters show data sent and none received', () => {
     const peer = watch('direct')
     peer.look(1_000, 1_000)
     expect(isUnresponsive(peer.look(1_000, 0))).toBe(false)
     expect(isUnresponsive(peer.look(1_000, 0))).toBe(true)
   })
 
-  it('does not count as unresponsive if the polls are within one round trip', () => {
+  it('does not count as unresponsive if its traffic counters were read less than one round trip apart', () => {
     const peer = watch('direct')
     peer.look(1_000, 1_000)
     expect(isUnresponsive(peer.look(1_000, 0, false, 30_000))).toBe(false)
@@ -53,7 +53,7 @@ describe('a direct mesh path', () => {
     for (let i = 0; i < 50; i++) expect(isUnresponsive(peer.look(1_000, i % 2 === 0 ? 0 : 32))).toBe(false)
   })
 
-  it('soon stops triggering hole punching if the peer only receives and sends keepalives', () => {
+  it('soon stops triggering hole punching if traffic is one-way and the peer answers only with keepalives', () => {
     const peer = watch('direct')
     let searches = 0
     for (let i = 1; i <= 500; i++) {
@@ -66,8 +66,8 @@ describe('a direct mesh path', () => {
   })
 })
 
-describe('a relayed mesh path', () => {
-  it('asks for a check of its relay connection once per period without responses', () => {
+describe('a relayed WireGuard connection to a mesh peer', () => {
+  it('triggers one liveness check of the relay each time the peer stops responding', () => {
     const peer = watch('relayed')
     const doubted = [1, 0, 0, 0, 0, 1, 1, 0, 0, 0].map((received, i, all) => {
       const before = i === 0 ? null : peer.last()

@@ -52,7 +52,7 @@ function poll(path: PeerPath, now: number, seen: Partial<WireguardPeer> | null, 
   return step.endpoint
 }
 
-it('a mesh peer’s path tracker selects the WireGuard endpoint, and records the reason for each change', () => {
+it('the connection state of a mesh peer holds the selected WireGuard endpoint, and the reason for each change', () => {
   const path = make()
   expect(path.facts).toMatchObject({ path: 'none' })
   expect(poll(path, 0, null)).toBe(A)
@@ -70,11 +70,11 @@ it('a mesh peer’s path tracker selects the WireGuard endpoint, and records the
   ])
 })
 
-it('a mesh peer’s path tracker skips an endpoint that belongs to the local machine', () => {
+it('WireGuard endpoint selection for a peer skips an endpoint whose address belongs to the local machine', () => {
   expect(poll(make(), 0, null, [A])).toBe(B)
 })
 
-it('a mesh peer’s path tracker starts over after the interface is lost', () => {
+it('WireGuard endpoint selection for a peer starts over after the mesh interface disappears', () => {
   const path = make()
   poll(path, 0, { endpoint: A, handshakeS: WALL_S })
   expect(path.kind).toBe('direct')
@@ -83,7 +83,7 @@ it('a mesh peer’s path tracker starts over after the interface is lost', () =>
   expect(poll(path, 1_000, null)).toBe(A)
 })
 
-it('a mesh peer’s path tracker records each route change only once', () => {
+it('the connection history of a mesh peer records each change of route only once', () => {
   const path = make()
   for (const route of [DIRECT, DIRECT, RELAYED, { ...RELAYED, obstacle: 'symmetric-nat' } as const])
     path.recordRoute(route)
@@ -94,7 +94,7 @@ it('a mesh peer’s path tracker records each route change only once', () => {
   ])
 })
 
-it('a mesh peer’s path tracker bounds the history of a flapping path, and does not grow it for an offline peer', () => {
+it('the connection history of a mesh peer has a size limit if the connection flaps, and does not grow while the peer is offline', () => {
   const path = make()
   path.recordRoute(DIRECT)
   for (let i = 0; i < 500; i++)

@@ -13,14 +13,14 @@ const behind = (table: string) => Object.fromEntries(podRoutesIn(table, 'muster0
 const route = (destination: string, gateway: string, mask: string): string =>
   `muster0\t${destination}\t${gateway}\t0003\t0\t0\t0\t${mask}\t0\t0\t0\n`
 
-it('routed pod CIDRs and networks are assigned to the peer that is their gateway', () => {
+it('pod CIDRs and other routed networks become allowed IPs of the WireGuard peer that is their gateway', () => {
   expect(behind(TABLE)).toEqual({
     '10.86.0.2': ['10.42.1.0/24', '192.168.7.0/24'],
     '10.86.0.3': ['10.42.3.0/24'],
   })
 })
 
-it('a CIDR with several routes is assigned to the first gateway', () => {
+it('a CIDR with several routes becomes an allowed IP range only of the WireGuard peer that is the first route’s gateway', () => {
   const ways = ['0300560A', '0200560A'].map((gateway) => route('00012A0A', gateway, '00FFFFFF'))
   expect(behind(ways.join(''))).toEqual({ '10.86.0.3': ['10.42.1.0/24'] })
 })

@@ -113,7 +113,7 @@ describe('the generated `wg set` command', () => {
     )
   })
 
-  it('keeps an active port discovery peer, and removes one that an earlier daemon left', () => {
+  it('keeps the temporary peer that is being used to discover the public UDP port, and removes one that an earlier daemon left', () => {
     const beacon = { ...UNKNOWN, endpoint: '192.0.2.7:4001', keepaliveS: KEEPALIVE_S }
     const peers = new Map([
       ['B', beacon],

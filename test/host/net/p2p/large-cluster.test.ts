@@ -5,7 +5,7 @@ import { nextPauseMs, shouldAnswer } from '../../../../src/host/net/p2p/discover
 import { pauseMs } from '../../../../src/host/net/p2p/relay/relay-dialling.ts'
 
 describe('in a large cluster', () => {
-  it('a relayed peer is dialled directly even if there are enough connections, but after disconnected peers', () => {
+  it('a machine tries a direct connection to a relayed peer even if it has enough connections, but first dials disconnected peers that it needs', () => {
     const absent = Array.from({ length: 5 }, (_, id) => ({
       id,
       written: null,
@@ -35,7 +35,7 @@ describe('in a large cluster', () => {
     expect(chosen.map(({ id }) => id)).toEqual([2, 0, 1])
   })
 
-  it('about six nodes answer an mDNS query, and a node with sixteen peers queries rarely', () => {
+  it('only about six machines answer each mDNS query, and a machine that already has sixteen peers rarely sends queries', () => {
     const seed = Array.from({ length: 1_000 }, (_, i) => i / 1_000)
     const answering = (on: number, members = on): number => {
       const peers = Math.min(on, CONNECTIONS_KEPT)

@@ -16,7 +16,7 @@ const problemsOf = (
     NOW,
   )
 
-it('an unreachable peer address causes a warning after 30 s while machines are missing', () => {
+it('an unreachable configured peer address causes a warning after 30 s if some expected machines are not connected', () => {
   expect(problemsOf({}, { forMs: 29_000 })).toEqual([])
   expect(problemsOf()).toMatchObject([{ code: 'network.peer-unreachable', severity: 'warning' }])
 })
@@ -31,12 +31,12 @@ it('the site’s own public address is not reported as unreachable, because many
   expect(problemsOf({ isOutside: (ip) => ip === '192.0.2.1' })).toEqual([])
 })
 
-it('the address of an unreachable member is not reported as a separate problem', () => {
+it('a member that is already reported as unreachable causes no second problem report about its configured address', () => {
   expect(problemsOf({ isMember: (peer) => peer === 'b' }, { peer: 'b' })).toEqual([])
   expect(problemsOf({}, { peer: 'b' })).toHaveLength(1)
 })
 
-it('a token mismatch is reported only after it has lasted longer than a restart', () => {
+it('a peer with a different network token is reported only after the mismatch has lasted longer than a daemon restart takes', () => {
   const failure = { kind: 'refused', text: 'it does not know this network’s token' } as const
   expect(problemsOf({}, { failure, forMs: 9_000 })).toEqual([])
   expect(problemsOf({ isWhole: () => true }, { failure })).toMatchObject([

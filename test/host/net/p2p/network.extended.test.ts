@@ -90,7 +90,7 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
     expect(a.network.problems().filter(({ message }) => message.includes(`:${port}`))).toEqual([])
   })
 
-  it('a node dialled by host name is known by its IP', async () => {
+  it('a peer that was dialled by host name is recorded with its resolved IP address', async () => {
     const b = await peers.start()
     const a = await peers.start({ peers: [b.address.replace('127.0.0.1', 'localhost')] })
     await vi.waitFor(() => expect(connectedTo(a)).toEqual(ids(b)), SOON)
@@ -197,7 +197,7 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
     await expect(peers.start({ peers: ['10.0.0'] })).rejects.toMatchObject({ code: 'MUSTER_E_ADDRESS' })
   })
 
-  it('only peers that were reached are remembered', async () => {
+  it('only peers that were successfully connected are saved for the next start', async () => {
     const b = await peers.start()
     const a = await peers.start({ peers: [b.address] })
     await vi.waitFor(() => expect(connectedTo(a)).toEqual(ids(b)), SOON)

@@ -50,7 +50,7 @@ describe('after a token rotation, the network', () => {
     await vi.waitFor(() => expect(a.received).toHaveLength(1), SOON)
   })
 
-  it('admits only members on a machine that lacks the new token', async () => {
+  it('accepts only existing members on a machine that has not received the new token yet', async () => {
     const known = new Set<string>()
     const a = await peers.start({ token: OLD, isOutdated: true, isMember: (peer) => known.has(peer) })
     const stranger = await peers.stranger({ token: OLD })

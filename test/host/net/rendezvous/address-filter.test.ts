@@ -50,7 +50,7 @@ describe('a machine behind a router', () => {
   })
 })
 
-it('a published address is dialled only if it is an IP with a TCP port, outside the cluster', () => {
+it('an address from a DHT record is dialled only if it is an IP with a TCP port, and is not in a cluster-internal range', () => {
   const isInside = (ip: string): boolean => ip === '10.86.0.9'
   const written = [
     '/ip4/10.86.0.9/tcp/7946',
@@ -65,7 +65,7 @@ it('a published address is dialled only if it is an IP with a TCP port, outside 
   expect(usefulAddresses(many, '10.0.0.1', isInside)).toHaveLength(8)
 })
 
-it('no LAN address is published to a DHT that reports no observed address', () => {
+it('a machine publishes no LAN address to a DHT whose nodes have not told it from which address they see it', () => {
   expect(advertised(null)).toEqual([])
   expect(useful(null)).toEqual([])
 })

@@ -66,7 +66,7 @@ it('a machine relayed by a rendezvous learns its public UDP port, and removes th
   expect(own.heard).toEqual([])
 })
 
-it('a machine asks for its public port only while a rendezvous relays for it, and immediately after reconnecting', async () => {
+it('a machine asks a rendezvous for its public UDP port only while that rendezvous relays its traffic, and immediately after reconnecting', async () => {
   const [other, ending] = [nodeId('other'), new AbortController()]
   const now = { path: 'direct' as PathKind, connections: ['first'], looks: 0 }
   const ports = vi.fn(async () => new Map([['a rendezvous', `${HOME}:40001`]]))
@@ -108,7 +108,7 @@ async function ask(observer: PortObserver, key: Uint8Array, source = HOME) {
   return { near: near as Stream, frames, served, word: await frames.receive(textSchema, signal) }
 }
 
-it('the rendezvous’ UDP port discovery matches a real WireGuard initiation only to the request with the same key', async () => {
+it('a rendezvous reports the source port of a real WireGuard handshake only to the client that asked with the same key', async () => {
   const observer = new PortObserver()
   const [one, other] = [await ask(observer, RECEIVER), await ask(observer, randomBytes(32))]
   expect([one.word, other.word]).toEqual(['yes', 'yes'])
@@ -120,14 +120,14 @@ it('the rendezvous’ UDP port discovery matches a real WireGuard initiation onl
   await other.served
 })
 
-it('the rendezvous’ UDP port discovery accepts UDP from a different address than the TCP connection', async () => {
+it('a rendezvous reports a client’s public UDP port even if the UDP packet comes from another IP than the client’s TCP connection', async () => {
   const observer = new PortObserver()
   const { frames } = await ask(observer, RECEIVER)
   observer.saw(INITIATION, { address: '198.51.100.9', port: 40_001 }, performance.now())
   expect(await frames.receive(textSchema, signal)).toBe('198.51.100.9:40001')
 })
 
-it('the rendezvous’ UDP port discovery rejects invalid requests, and limits each client address separately', async () => {
+it('a rendezvous rejects invalid requests for a client’s public UDP port, and limits such requests for each client address', async () => {
   const observer = new PortObserver()
   expect((await ask(observer, randomBytes(31))).word).toBe('no')
   const words: string[] = []

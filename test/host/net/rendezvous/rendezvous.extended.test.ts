@@ -77,7 +77,7 @@ it('the rendezvous check of `muster doctor` detects a server with a different DH
   expect(door?.failure).toBe('it does not serve the DHT /other/kad/1.0.0')
 })
 
-it('a machine publishes its addresses only in its DHT record, because servers soon forget client addresses', async () => {
+it('a machine publishes its addresses only in its DHT record, because DHT servers soon forget client addresses', async () => {
   const server = await startPublicNode({
     privateKey: await generateKeyPair('Ed25519'),
     addresses: { listen: ['/ip4/127.0.0.1/tcp/0'] },

@@ -25,7 +25,7 @@ it('the rendezvous client stops without waiting for a pending response', async (
   expect(asked).toBe(1)
 })
 
-it('a machine keeps its session with a rendezvous that does not report ports', async () => {
+it('a machine stays connected to a rendezvous that does not support reporting public UDP ports', async () => {
   const unresponsive = await rendezvousWith(async (stream) => {
     const frames = new TypedStream(stream, RELAY_CODEC)
     const signal = AbortSignal.timeout(300_000)

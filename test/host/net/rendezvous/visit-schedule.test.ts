@@ -9,7 +9,7 @@ import {
   VisitSchedule,
 } from '../../../../src/host/net/rendezvous/visit-schedule.ts'
 
-describe('the interval between rendezvous lookups', () => {
+describe('the interval at which a machine looks up its cluster’s peers at a rendezvous', () => {
   it('backs off after each failure, and is one hour once the cluster is found', () => {
     const schedule = new VisitSchedule()
     const pauses = Array.from({ length: 12 }, () => {
@@ -28,7 +28,7 @@ describe('the interval between rendezvous lookups', () => {
     expect(schedule.pauseMs(0)).toBe(UNREACHED_MAX_MS)
   })
 
-  it('drops to the minimum when the cluster is lost, but not during a brief election', () => {
+  it('drops to the minimum when the machine loses contact with the cluster, but not during a brief leader election', () => {
     const schedule = new VisitSchedule()
     schedule.sees(true, 0)
     schedule.visited(true, true, 0)

@@ -94,7 +94,7 @@ async function pair(hasProtocols = true) {
   return { server, agent, signal: ending.signal }
 }
 
-it('shutdown and reset RPCs succeed while log followers use all streams of the shared protocol', async () => {
+it('shutdown and reset RPCs succeed even while clients that follow logs occupy all general-purpose RPC streams', async () => {
   const { server, agent, signal } = await pair()
   const follow = () => server.ask(agent.id, LOGS, {}, signal)
   for (let i = 0; i < PEER_CALLS.streamsMax; i++) await follow()
@@ -104,7 +104,7 @@ it('shutdown and reset RPCs succeed while log followers use all streams of the s
   expect(await server.prepareReset(agent, MARK, signal)).toEqual({ ok: true, way: 'muster' })
 })
 
-it('shutdown and reset RPCs from a non-member get no answer, and the hint names an alternative', async () => {
+it('shutdown and reset RPCs from a non-member get no answer, and the caller’s error hint suggests another way', async () => {
   const { server, agent, signal } = await pair()
   members.shift()
   expect(await server.shutdown(agent.id, ORDER, signal)).toBeNull()
@@ -149,7 +149,7 @@ describe.each([
   })
 })
 
-it('a long-running RPC sends keepalives, is limited to servers, and can be cancelled', async () => {
+it('a long-running RPC between machines sends keepalives, may be called only by servers, and can be cancelled', async () => {
   const { server, agent, signal } = await pair()
   const result = Promise.withResolvers<string>()
   work = () => result.promise

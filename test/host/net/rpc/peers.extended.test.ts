@@ -104,7 +104,7 @@ describe('a peer RPC', () => {
     })
   })
 
-  it('that is limited to servers is denied to an agent, except locally', async () => {
+  it('that only servers may call is denied to an agent, unless the agent calls itself', async () => {
     const [server, agent] = [await machine(words()), await machine(words())]
     const secret = call('secret')
     expect(await answered(server, 'rack-2', secret)).toEqual(['key'])
@@ -190,7 +190,7 @@ describe('a peer RPC', () => {
     expect(logged).toEqual(['inquiry.answered support', 'inquiry.failed the disk is gone'])
   })
 
-  it('has a time limit, unless it follows a log', async () => {
+  it('times out, unless it streams a log continuously', async () => {
     const one = await machine(words())
     const [following, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
     await machine(async function* () {

@@ -6,9 +6,15 @@ test.each([
   ['at the beginning of a small network', '192.0.2.65', ['192.0.2.70/26'], '192.0.2.66', '192.0.2.67'],
   ['at the end of a small network', '192.0.2.126', ['192.0.2.70/26'], '192.0.2.125', '192.0.2.124'],
   ['across an octet boundary in a large network', '10.1.1.0', ['10.1.7.7/16'], '10.1.0.255', '10.1.1.1'],
-  ['next to the shared address itself', '10.1.1.0', ['10.1.1.0/32', '10.1.7.7/16'], '10.1.0.255', '10.1.1.1'],
+  [
+    'already assigned to the interface as a /32',
+    '10.1.1.0',
+    ['10.1.1.0/32', '10.1.7.7/16'],
+    '10.1.0.255',
+    '10.1.1.1',
+  ],
 ])(
-  'ARP announcements of the shared address target nearby hosts %s',
+  'the ARP requests that announce the shared address ask for the numerically closest IPs in the subnet, if the address is %s',
   (_where, address, own, first, second) => {
     expect(neighboursOf(address, own).slice(0, 2)).toEqual([first, second])
   },

@@ -46,7 +46,7 @@ const SHOP = {
   ingressclasses: [classOf('traefik', 'traefik.io/ingress-controller')],
 }
 
-describe('the health of an app', () => {
+describe('the reported health of an app', () => {
   it('counts ready pods directly instead of trusting the controller’s status', async () => {
     const apps = await appsOf({
       deployments: [workload('till', 2), workload('off', 0), workload('till-db')],
@@ -69,7 +69,7 @@ describe('the health of an app', () => {
     ])
   })
 
-  it('names a terminating pod, and counts the app as starting only for ten minutes', async () => {
+  it('names a pod that is still terminating, and shows the app as starting only for ten minutes', async () => {
     for (const seconds of [5, 700]) {
       const pods = [pod('till', 'rack-1', { metadata: { deletionTimestamp: ago(seconds) } })]
       const why = expect.stringContaining('on rack-1 is terminating')
@@ -120,7 +120,7 @@ describe('a pod on an unreachable machine', () => {
     expect(await till({ pods, leases: lease(8) }, 'rack-1')).toMatchObject({ ready: 1, why: null })
   })
 
-  it('gets a rescheduling estimate only if the taint and its toleration imply one', async () => {
+  it('is shown with an estimated time until rescheduling only if its Node’s taint and its toleration determine that time', async () => {
     const why = async (options = {}) =>
       (await till({ nodes: tainted, pods: [pod('till', 'rack-1', options)] }, 'rack-1'))?.why
     expect(await why()).toBe('on rack-1, which is unreachable; Kubernetes starts it elsewhere in 4 min')
@@ -150,7 +150,7 @@ describe('the health of an app with a local volume', () => {
   const spec = claiming('data')
   const unplaced = { conditions: [{ type: 'PodScheduled', status: 'False', message: '0/3 nodes' }] }
 
-  it('names the volume’s machine before and after eviction, and after that machine is removed', async () => {
+  it('names the machine that holds the volume, before and after the pod is evicted, and after that machine is removed', async () => {
     const why = async (own: object, home: string) =>
       (await till({ pods: [own], persistentvolumes: [localVolume('data', home)] }, 'rack-2'))?.why
     const evicted = pod('till', null, { spec, status: unplaced })
@@ -215,15 +215,15 @@ describe('an app behind an Ingress', () => {
     })
   })
 
-  it('is up while the controller has another pod, or if another controller serves it', async () => {
+  it('counts as up while its Ingress controller has another ready pod, or if another Ingress controller serves it', async () => {
     expect(await down({ ...SHOP, pods: [...SHOP.pods, pod('traefik', 'rack-3', SYSTEM)] })).toEqual([])
     const other = { ingresses: [ingress('till', 'own')], ingressclasses: [classOf('own', 'example.org/own')] }
     expect(await down({ ...SHOP, ...other })).toEqual(['traefik'])
   })
 })
 
-describe('single points of failure', () => {
-  it('are listed by machine, with the Ingress first and without apps that have replicas elsewhere', async () => {
+describe('apps that would go down with a single machine', () => {
+  it('are listed by machine, with the Ingress controller first, and apps that have replicas elsewhere are omitted', async () => {
     const index = await indexOf({
       ...SHOP,
       deployments: [
@@ -344,7 +344,7 @@ describe('the app health check', () => {
     expect(risksOf(index)).toHaveLength(4)
   })
 
-  it('lists no pods in a quick poll unless an app has no ready replica', async () => {
+  it('does not request the pod list in its frequent, lightweight run unless an app has no ready replica', async () => {
     const healthy = apiOf(SHOP)
     await readWorkloads(healthy, true)
     expect(healthy.asked).not.toContain('pods')
@@ -355,11 +355,11 @@ describe('the app health check', () => {
 })
 
 it.each([
-  ['is crashing 10 s after its restart', 10, 'Error', false],
-  ['is up once it has run for twice as long', 60, 'Error', true],
-  ['is up if a reboot ended that run', 10, 'Unknown', true],
+  ['is still reported as crashing 10 s after the restart', 10, 'Error', false],
+  ['is reported as up 60 s after the restart', 60, 'Error', true],
+  ['is reported as up if a reboot caused the exit', 10, 'Unknown', true],
 ])(
-  'a ready app whose previous run lasted 25 s %s, even on a machine with a slow clock',
+  'an app whose container exited after 25 s and is ready again %s, even if its machine’s clock is behind',
   async (_, age, reason, expected) => {
     const at = (seconds: number) => ago(7_200 + seconds)
     const terminated = { reason, exitCode: 3, startedAt: at(age + 35), finishedAt: at(age + 10) }
@@ -380,7 +380,7 @@ it.each([
   },
 )
 
-it('status names disk pressure, when it ends, the evicted pod and the app that waits for the machine', async () => {
+it('the status reports a machine’s disk pressure, when the pressure ends, the evicted pod, and the app that waits for that machine', async () => {
   const full = kubernetesNode('rack-1')
   full.status.conditions.push({ type: 'DiskPressure', status: 'True' })
   const lists = {
@@ -397,7 +397,7 @@ it('status names disk pressure, when it ends, the evicted pod and the app that w
   expect((await till(lists))?.why).toContain('rack-1, which is under disk pressure')
 })
 
-it('status names an evicted pod that was deleted, but no pod that the kubelet only refused', async () => {
+it('the status reports an evicted pod even after its deletion, but not a pod that the kubelet merely refused to admit', async () => {
   const full = kubernetesNode('rack-1')
   full.status.conditions.push({ type: 'MemoryPressure', status: 'True' })
   const events = [
@@ -412,7 +412,7 @@ it('status names an evicted pod that was deleted, but no pod that the kubelet on
   expect(pressuresOf(await indexOf({ nodes: [full], events }))[0]).toMatch(/Evicted: shop\/leak$/)
 })
 
-it('status names a pod for ten minutes after its first OOM kill, by its machine’s clock', async () => {
+it('the status reports an OOM-killed pod for ten minutes after its first kill, measured by the clock of the pod’s machine', async () => {
   const terminated = { reason: 'OOMKilled', finishedAt: '2020-01-01T00:00:00Z' }
   const pods = [on1({ containerStatuses: [{ lastState: { terminated } }] })]
   const linesAt = async (renewTime: string) =>
@@ -421,7 +421,7 @@ it('status names a pod for ten minutes after its first OOM kill, by its machine�
   expect(await linesAt('2020-01-01T00:11:00Z')).toEqual([])
 })
 
-it('status names the failing Traefik job of k3s instead of a missing Ingress controller', async () => {
+it('if the k3s Job that installs Traefik fails, the status reports that Job instead of a missing Ingress controller', async () => {
   const job = pod('helm-install-traefik', 'rack-2', {
     ...SYSTEM,
     kind: 'Job',

@@ -26,7 +26,7 @@ function cluster(answers: Readonly<Record<string, Partial<Record<PeerRequest['ab
   return { asked, health, status }
 }
 
-it('the health poller queries machines only on demand, and caches the results', async () => {
+it('health reports are fetched from other machines only on demand, and are cached', async () => {
   const { asked, health } = cluster({})
   expect(asked).toEqual([])
   await health.poll()

@@ -28,7 +28,7 @@ it.each([
   ['v1', `memory/${V1}`, (bytes: number) => `rss 0\nshmem 0\ntotal_rss ${bytes}\ntotal_shmem 1\n`],
   ['v2', V2, (bytes: number) => `anon ${bytes}\nfile ${totalmem()}\nshmem 1\n`],
 ])(
-  'with cgroup %s, a pod is named for its memory only if it is large and memory is short',
+  'with cgroup %s, a pod is reported as a heavy memory user only if it uses a lot and the machine is short of memory',
   async (_, group, stat) => {
     const short = { ...IDLE, memory: 0.95 }
     write(`sys/fs/cgroup/${group}/memory.stat`, stat(4_096))
@@ -42,8 +42,8 @@ it.each([
 )
 
 it.each([
-  ['is named if it causes the load', 3, 'shop/till-0'],
-  ['is not named if other processes cause the load', 16, undefined],
+  ['is reported as a heavy CPU user if it causes the machine’s high load', 3, 'shop/till-0'],
+  ['is not reported as a heavy CPU user if other processes cause the machine’s high load', 16, undefined],
 ])('a pod that uses two cores %s', async (_, machineCores, expected) => {
   const count = (): void => {
     const microseconds = Math.round(1_000 * performance.now())
@@ -57,9 +57,9 @@ it.each([
 })
 
 it.each([
-  ['is named if it took 5 s', 5, 5, 'shop/till-0'],
-  ['is not named if it took an hour', 3_600, 3_600, undefined],
-  ['is not named a minute later', 5, 65, undefined],
+  ['within 5 s is reported for excessive logging', 5, 5, 'shop/till-0'],
+  ['over an hour is not reported for excessive logging', 3_600, 3_600, undefined],
+  ['in a burst is no longer reported for excessive logging a minute later', 5, 65, undefined],
 ])('a pod that has logged 50 MiB %s', async (_, writtenAfterS, askedAfterS, expected) => {
   truncateSync(log, 50 * 2 ** 20)
   utimesSync(log, 0, Date.now() / 1_000 + writtenAfterS)

@@ -52,7 +52,7 @@ it('secrets are redacted from health check output and rollback reasons', () => {
   })
 })
 
-it('a truncated secret is also redacted', () => {
+it('a secret in a problem report is redacted even if only a truncated part of it appears', () => {
   const cut = (message: string): string | undefined =>
     redactor.problems([{ code: 'k3s.hook-failed', severity: 'error', message, hint: '' }])[0]?.message
   expect(cut('failed: curl -u admin:correct-hor')).toMatch(/^failed: curl -u admin:\[secret\]/)
@@ -66,9 +66,12 @@ it.each([
   '`muster token pin` prints the current token: write it into the configuration',
   'once all servers have the new token: see `muster rollout status`',
   'make a new token: `muster token new`',
-])('secret redaction keeps ordinary words after "token:" in a hint, but not in a message: %s', (text) => {
-  expect(shown(text)).toMatchObject({ hint: text, message: expect.stringContaining('token: [secret] ') })
-})
+])(
+  'secret redaction keeps ordinary words after "token:" in a problem’s suggested fix, but redacts them in its error message (text: %s)',
+  (text) => {
+    expect(shown(text)).toMatchObject({ hint: text, message: expect.stringContaining('token: [secret] ') })
+  },
+)
 
 it.each([
   [`use the token: ${SECRET} here`, 'use the token: [secret] here'],
@@ -77,6 +80,9 @@ it.each([
   ['use the token: hunter', 'use the token: [secret]'],
   ['run it with --password=hunter again', 'run it with --password=[secret] again'],
   ['check https://me:hunter@example.org/k3s', 'check https://me:[secret]@example.org/k3s'],
-])('secrets and secret-like values are redacted from a hint: %s', (text, hint) => {
-  expect(shown(text)?.hint).toBe(hint)
-})
+])(
+  'secrets and secret-like values are redacted from the suggested fix of a problem report (text: %s)',
+  (text, hint) => {
+    expect(shown(text)?.hint).toBe(hint)
+  },
+)

@@ -61,7 +61,7 @@ describe('the log reader', () => {
     expect([kept.length, kept[0], kept.at(-1)]).toEqual([1_000, 'event.1501', 'event.2500'])
   })
 
-  it('adds lines from earlier daemons if more lines are requested than are buffered', async () => {
+  it('adds lines from before the daemon’s last restart if more lines are requested than it has in memory', async () => {
     const ring = startLogRingBuffer(log, 3)
     for (let n = 1; n <= 9; n++) log.write('info', `event.${n}`)
     const at = '2020-01-01T00:00:00.000Z'

@@ -19,7 +19,7 @@ const KEY = [
   '-----END EC PRIVATE KEY-----',
 ]
 
-describe('pattern-based redaction', () => {
+describe('the redaction of secret-looking text in logs', () => {
   it.for([
     ['a network token', 'joining with muster1EbQp7QFLnTdx3nKb3RtXq8Uz', 'EbQp7'],
     ['a k3s token', `level=info msg="token K10${CA}::server:0123456789abcdef"`, '0123456789abcdef'],
@@ -76,7 +76,7 @@ describe('redaction of known secrets', () => {
   })
 })
 
-describe('secrets extracted for redaction', () => {
+describe('the values that are collected from configuration files to be redacted from logs', () => {
   it('include S3 keys that look like words, but not the other settings in the file', () => {
     const directory = mkdtempSync(join(tmpdir(), 'muster-keys-'))
     const file = join(directory, 'credentials')

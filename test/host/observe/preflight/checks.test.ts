@@ -91,7 +91,7 @@ describe('the preflight checks report', () => {
 })
 
 describe('the firewall probe', () => {
-  it('detects that UDP arrives from the refusal of a closed port', async () => {
+  it('concludes that UDP is not blocked if a closed port on the peer refuses the packet', async () => {
     const port = await takenUdpPort()
     expect(await isUdpRefused('127.0.0.1', port)).toBe(false)
     for (const close of closing.splice(0)) close()

@@ -19,7 +19,7 @@ const codes = async (now = TODAY, peers: readonly string[] = []): Promise<string
     problems.map(({ code }) => code),
   )
 
-it('the environment check reports missing controllers for both cgroup v1 and v2', async () => {
+it('the preflight check reports missing cgroup controllers for both cgroup v1 and v2', async () => {
   expect(await codes()).toEqual([])
   write(
     'proc/cgroups',

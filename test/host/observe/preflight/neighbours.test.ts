@@ -10,7 +10,7 @@ const withReport = (word: Partial<NeighbourReport>, wallMs = 1_000_000): Neighbo
 }
 const problemsOf = (neighbours: Neighbours, now = 0) => neighbours.problems(now, 51_871, 'muster0')
 
-describe('the peer preflight checks', () => {
+describe('the firewall and clock checks between machines', () => {
   it('report nothing if all probes arrive and the clocks agree', () => {
     expect(problemsOf(withReport({}))).toEqual([])
   })
@@ -34,7 +34,7 @@ describe('the peer preflight checks', () => {
     expect(problemsOf(sender, 30_000)).toEqual([])
   })
 
-  it('discard lost probes from before an address change or reconnection', () => {
+  it('ignore probe packets that were lost before the peer changed its address or reconnected', () => {
     const neighbours = withReport({ lost: ['udp'] })
     for (const now of [0, 10_000, 20_000]) neighbours.tried('peer', 'mesh', false, now)
     neighbours.changed('peer')
@@ -43,7 +43,7 @@ describe('the peer preflight checks', () => {
     expect(neighbours.isDoubted('peer')).toBe(true)
   })
 
-  it('discard stale probe results', () => {
+  it('do not count a probe packet that was lost long ago as evidence of a firewall', () => {
     const neighbours = withReport({})
     neighbours.tried('peer', 'mesh', false, 0)
     neighbours.tried('peer', 'mesh', false, FORGET_MS + 1)

@@ -23,7 +23,7 @@ const noted = (env: Record<string, string>) => ({
   [`${STATE}/boot_assessment`]: formatEnvBlock(new Map(Object.entries(env))),
 })
 
-it('a passive boot is reported as a fallback only if neither the user nor a trial boot caused it', () => {
+it('a boot from the passive slot is reported as an unexpected fallback only if neither the user nor a failed trial boot caused it', () => {
   expect([standIn('active'), standIn('passive'), standIn('passive', 'upgrade_failure')]).toEqual([
     null,
     null,
@@ -35,7 +35,7 @@ it('a passive boot is reported as a fallback only if neither the user nor a tria
   expect(standIn('passive', '', noted({ muster_why: 'unreadable' }))?.message).toContain('cannot be loaded')
 })
 
-it('a fallback boot quotes the initrd’s error without control characters', () => {
+it('the problem report after a fallback to the previous OS image quotes the initrd’s error without control characters', () => {
   const fault = { [`${STATE}/muster/boot-fault`]: `cannot mount\u001b\n/dev/sda6${'\0'.repeat(4_000)}` }
   expect(standIn('passive', 'muster.fell=boots', fault)?.message).toMatch(
     /in a row \(cannot mount \/dev\/sda6\)$/,
@@ -47,24 +47,27 @@ it.each([
   ['COS_PERSISTENT missing ', 'COS_PERSISTENT is missing', 'replace the disk'],
   ['COS_PERSISTENT shut /dev/sda6', 'COS_PERSISTENT is locked', '`muster disk open`'],
   ['COS_OEM repaired /dev/sda3', 'COS_OEM was repaired', '`muster boot restore`'],
-])('a recovery boot reports the partition state "%s" with a fix', (line, what, hint) => {
-  const found = standIn('recovery', 'muster.fell=boots', {
-    'run/slots/partitions': `COS_STATE sound /dev/sda5\n${line}\n`,
-  })
-  expect(found).toEqual({
-    code: 'boot.recovery',
-    message: `this machine is in recovery, because its system failed to boot three times in a row; ${what}`,
-    hint: expect.stringContaining(hint),
-  })
-})
+])(
+  'a machine that fell back to its recovery system explains the partition check result "%s" and suggests a fix',
+  (line, what, hint) => {
+    const found = standIn('recovery', 'muster.fell=boots', {
+      'run/slots/partitions': `COS_STATE sound /dev/sda5\n${line}\n`,
+    })
+    expect(found).toEqual({
+      code: 'boot.recovery',
+      message: `this machine is in recovery, because its system failed to boot three times in a row; ${what}`,
+      hint: expect.stringContaining(hint),
+    })
+  },
+)
 
-it('a boot of Kairos’ own recovery system is not reported', () => {
+it('a boot of Kairos’ own recovery system, as opposed to muster’s, is not reported as a problem', () => {
   expect(standIn('recovery')).toBeNull()
 })
 
 const SOUND = { 'run/slots/partitions': 'COS_STATE sound /dev/sda5\n' }
 
-it('a manually selected recovery boot suggests a reboot, and an active boot is never reported', () => {
+it('a machine that was manually booted into its recovery system suggests a reboot, and a normal boot reports no problem', () => {
   expect(standIn('recovery', '', SOUND)).toMatchObject({
     message: 'this machine is in recovery; its file systems are intact',
     hint: expect.stringMatching(/^`reboot` starts/),
@@ -75,11 +78,14 @@ it('a manually selected recovery boot suggests a reboot, and an active boot is n
 it.each([
   ['boots', 'in a row (no root);'],
   ['unreadable', 'from the disk;'],
-])('a recovery boot quotes the initrd’s error only if the initrd ran (trigger: %s)', (fell, output) => {
-  expect(
-    standIn('recovery', `muster.fell=${fell}`, { ...SOUND, 'run/slots/boot-fault': 'no root' }),
-  ).toMatchObject({
-    message: expect.stringContaining(output),
-    hint: expect.stringMatching(/^log in/),
-  })
-})
+])(
+  'a machine that fell back to its recovery system quotes the initrd’s error after failed boots, but not after an unreadable image (muster.fell=%s)',
+  (fell, output) => {
+    expect(
+      standIn('recovery', `muster.fell=${fell}`, { ...SOUND, 'run/slots/boot-fault': 'no root' }),
+    ).toMatchObject({
+      message: expect.stringContaining(output),
+      hint: expect.stringMatching(/^log in/),
+    })
+  },
+)

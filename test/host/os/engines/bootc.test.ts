@@ -14,38 +14,41 @@ it('bootc does not treat a downloaded-only image as the next boot', async () => 
   expect(await machine.boot()).toBe('v2')
 })
 
-describe.each(['ostree', 'composefs'] as const)('with %s and a manually queued rollback,', (by) => {
-  let machine: BootcFake
-  let engine: SlotEngine
+describe.each(['ostree', 'composefs'] as const)(
+  'on a bootc machine with %s storage where the user has queued an OS rollback by hand,',
+  (by) => {
+    let machine: BootcFake
+    let engine: SlotEngine
 
-  beforeEach(async () => {
-    machine = new BootcFake(by)
-    engine = await machine.engine()
-    await engine.stage(machine.target('v2'))
-    await engine.arm({ attempt: 1, digest: machine.target('v2').digest })
-    await machine.boot()
-    await engine.confirm(1)
-    await machine.shell.run('bootc', ['rollback'])
-  })
-  afterEach(() => machine.remove())
+    beforeEach(async () => {
+      machine = new BootcFake(by)
+      engine = await machine.engine()
+      await engine.stage(machine.target('v2'))
+      await engine.arm({ attempt: 1, digest: machine.target('v2').digest })
+      await machine.boot()
+      await engine.confirm(1)
+      await machine.shell.run('bootc', ['rollback'])
+    })
+    afterEach(() => machine.remove())
 
-  it('a new OS image still gets its trial boot', async () => {
-    const target = machine.target('v3')
-    await engine.stage(target)
-    await engine.arm({ attempt: 2, digest: target.digest })
-    expect(await machine.boot()).toBe('v3')
-    expect(await engine.status()).toMatchObject({ trial: { attempt: 2, isBooted: true }, fallback: null })
-  })
+    it('a new OS image still gets its trial boot', async () => {
+      const target = machine.target('v3')
+      await engine.stage(target)
+      await engine.arm({ attempt: 2, digest: target.digest })
+      expect(await machine.boot()).toBe('v3')
+      expect(await engine.status()).toMatchObject({ trial: { attempt: 2, isBooted: true }, fallback: null })
+    })
 
-  it('an aborted rollout step boots the running system again, and keeps the previous one', async () => {
-    await engine.unstage?.()
-    expect((await engine.status()).slots.map(({ slot }) => slot)).toEqual([named('v2'), named('v1')])
-    expect(await machine.boot()).toBe('v2')
-  })
+    it('an aborted rollout step boots the running system again, and keeps the previous one', async () => {
+      await engine.unstage?.()
+      expect((await engine.status()).slots.map(({ slot }) => slot)).toEqual([named('v2'), named('v1')])
+      expect(await machine.boot()).toBe('v2')
+    })
 
-  it('muster’s rollback discards an image that was staged in the meantime', async () => {
-    await machine.shell.run('bootc', ['switch', 'quay.io/os:v3'])
-    await engine.rollback(1, 'all machines went back')
-    expect(await machine.boot()).toBe('v1')
-  })
-})
+    it('muster’s rollback discards an image that was staged in the meantime', async () => {
+      await machine.shell.run('bootc', ['switch', 'quay.io/os:v3'])
+      await engine.rollback(1, 'all machines went back')
+      expect(await machine.boot()).toBe('v1')
+    })
+  },
+)

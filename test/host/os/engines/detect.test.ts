@@ -64,11 +64,11 @@ describe('detecting the OS update mechanism', () => {
       'kairos',
     ],
     ['RAUC', { '/etc/rauc/system.conf': '[system]' }, ['rauc'], 'rauc'],
-    ['a machine that merely builds bundles', {}, ['rauc'], 'none'],
+    ['a machine that has the rauc program but no RAUC system configuration', {}, ['rauc'], 'none'],
     ['rpm-ostree', ostree, ['rpm-ostree', 'ostree'], 'rpm-ostree'],
     ['Atomic Host', ostree, ['atomic', 'ostree'], 'atomic'],
     ['OSTree', ostree, ['ostree'], 'ostree'],
-    ['ostree that is merely installed', {}, ['ostree', 'rpm-ostree'], 'none'],
+    ['a machine that has ostree installed but did not boot from it', {}, ['ostree', 'rpm-ostree'], 'none'],
     ['Flatcar', {}, ['flatcar-update', 'cgpt'], 'flatcar'],
     ['MicroOS', {}, ['transactional-update', 'snapper'], 'transactional-update'],
     ['Ubuntu Core', { '/proc/cmdline': 'snapd_recovery_mode=run console=ttyS0' }, ['snap'], 'snap'],
@@ -76,7 +76,7 @@ describe('detecting the OS update mechanism', () => {
     ['k3OS', { '/etc/os-release': 'ID=k3os' }, ['k3os'], 'k3os'],
     ['RancherOS', {}, ['ros'], 'ros'],
     ['Debian', { '/proc/cmdline': 'root=UUID=1' }, ['apt-get'], 'none'],
-  ] as const)('selects the matching backend for %s', async (_, files, programs, kind) => {
+  ] as const)('selects the upgrade backend $3 for %s', async (_, files, programs, kind) => {
     expect(await detectSlots(machine(shellOf(files, programs)), AUTO)).toBe(kind)
   })
 
@@ -124,7 +124,7 @@ describe('detecting the OS update mechanism', () => {
     expect(await detectSlots(machine(shell), { ...AUTO, exec: '/opt/slots' })).toBe('exec')
   })
 
-  it('passes native references and files through to the tool, and requires a signature if keys are configured', async () => {
+  it('yields a backend that hands OS-specific version references and image files to the OS’s update tool, and requires a signature if keys are configured', async () => {
     const digest = 'a'.repeat(64)
     const target = (source: string | null) => ({
       version: 'v2',

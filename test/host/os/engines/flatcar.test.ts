@@ -14,7 +14,7 @@ const disks: readonly (readonly [string, () => Disk])[] = [
   ...(cgpt === null ? [] : [['the real cgpt', () => new RealDisk(cgpt)] as const]),
 ]
 
-if (cgpt === null) leaveOut('on the real cgpt', 'CGPT_BIN')
+if (cgpt === null) leaveOut('Flatcar OS upgrades work with the real cgpt partition tool', 'CGPT_BIN')
 
 describe.each(disks)('an OS upgrade of Flatcar on %s', (name, make) => {
   const made: FlatcarFake[] = []
@@ -38,7 +38,7 @@ describe.each(disks)('an OS upgrade of Flatcar on %s', (name, make) => {
     expect(next).toEqual({ slot: 'USR-A', once: false })
   })
 
-  it('replaces its own automatic update with the requested version', async () => {
+  it('installs the requested version even if Flatcar’s automatic updater has already staged another', async () => {
     const machine = start()
     machine.update('v3')
     const engine = await machine.engine()
@@ -60,14 +60,14 @@ describe.each(disks)('an OS upgrade of Flatcar on %s', (name, make) => {
     )
   })
 
-  it('serves the update on other ports if the default ports are in use', async () => {
+  it('serves the image to Flatcar’s update-engine on other local ports if the default ports are in use', async () => {
     const machine = start()
     machine.taken = [9_090, 9_092]
     await (await machine.engine()).stage(machine.target('v2'))
     expect(machine.called.join('\n')).toContain('--listen-port-1 9091 --listen-port-2 9093')
   })
 
-  it('points to the update-engine journal if the update is not written', async () => {
+  it('fails with a hint about the update-engine journal if the image was not written to the partition', async () => {
     const machine = start()
     machine.isDamaged = true
     const staging = (await machine.engine()).stage(machine.target('v2'))
@@ -78,14 +78,14 @@ describe.each(disks)('an OS upgrade of Flatcar on %s', (name, make) => {
     expect(await machine.boot()).toBe('v1')
   })
 
-  it('refuses to stage while its update operator is running', async () => {
+  it('refuses to stage an image while the Flatcar update operator is running', async () => {
     const machine = start()
     machine.hasOperator = true
     await expect((await machine.engine()).stage(machine.target('v2'))).rejects.toThrow(/update operator/)
     expect(await machine.boot()).toBe('v1')
   })
 
-  it('gets the cgpt output and behaviour that muster relies on', () => {
+  it('can rely on cgpt to print and change the partitions’ boot attributes as muster expects', () => {
     const disk = make()
     start(disk)
     const at = (number: number): string => partitionOn(disk, number)

@@ -56,7 +56,8 @@ const agents: readonly (readonly [string, () => Agent])[] = [
   ...(real === null ? [] : [['kairos-agent itself', () => realAgent(real)] as const]),
 ]
 
-if (real === null) leaveOut('kairos-agent itself', 'KAIROS_AGENT_BIN')
+if (real === null)
+  leaveOut('the real kairos-agent behaves like the fake that the tests use', 'KAIROS_AGENT_BIN')
 
 describe.each(agents)('%s', (_, make) => {
   it('prints its state and configuration without extra output, and accepts only existing GRUB entries', async () => {

@@ -20,7 +20,11 @@ async function fake(): Promise<Shell> {
   return machine.shell
 }
 
-snapFacts('the fake', fake)
+snapFacts('the fake snapd', fake)
 const unpacked = fileIn(process.env, 'SNAPD_ROOT', constants.R_OK)
 if (unpacked !== null) snapFacts('the snapd of SNAPD_ROOT', async () => realSnap(unpacked))
-else leaveOut('the real snapd', 'SNAPD_ROOT')
+else
+  leaveOut(
+    'the real snapd reports the running kernel, the next trial kernel, and the reason for the last rollback',
+    'SNAPD_ROOT',
+  )

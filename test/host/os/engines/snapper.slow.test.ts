@@ -27,7 +27,7 @@ describe.each(kinds)('with snapper-based OS upgrades on %s,', (name, make) => {
     machine: async () => new SnapperFake(make()),
   })
 
-  it('a fallback from an unbootable image names the snapshot numbers', async () => {
+  it('the report of a fallback from an unbootable image names the Btrfs snapshot numbers', async () => {
     const machine = new SnapperFake(make())
     onTestFinished(() => machine.remove())
     const target = machine.target('dies')
@@ -38,7 +38,7 @@ describe.each(kinds)('with snapper-based OS upgrades on %s,', (name, make) => {
     expect(fallback?.evidence).toMatch(/^health-checker went back from 2 to 1;/)
   })
 
-  it('health-checker never returns to a snapshot that muster has rolled back', async () => {
+  it('openSUSE’s health-checker never returns to a Btrfs snapshot that muster has rolled back', async () => {
     const machine = new SnapperFake(make())
     onTestFinished(() => machine.remove())
     const target = machine.target('v2')

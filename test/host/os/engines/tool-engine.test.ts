@@ -20,7 +20,7 @@ function cutBefore(word: string): void {
 }
 const { digest } = new RaucFake(false).target('v2')
 
-it('a power cut before the update tool sets the next boot starts no trial boot, and the step can be retried', async () => {
+it('after a power cut before the OS update tool has selected the new image for booting, no trial boot starts, and the upgrade can be retried', async () => {
   await (await machine.engine()).stage(machine.target('v2'))
   const { run } = machine.shell
   cutBefore('mark-active')
@@ -35,7 +35,7 @@ it('a power cut before the update tool sets the next boot starts no trial boot, 
   expect(await machine.boot()).toBe('v2')
 })
 
-it('a power cut while the update tool writes an image leaves nothing staged', async () => {
+it('after a power cut while the OS update tool writes an image, the partial image is not reported as ready to boot', async () => {
   cutBefore('install')
   await expect((await machine.engine()).stage(machine.target('v2'))).rejects.toThrow('cut')
   const status = await (await machine.engine()).status()

@@ -66,7 +66,7 @@ it('a drain is cancelled when the disruption lock is released', async () => {
   await expect.poll(() => node.isCordoned).toBe(false)
 })
 
-it('a drain is refused unless the machine holds the matching disruption lock', () => {
+it('a drain for a guarded command is refused unless the machine holds the disruption lock for that command', () => {
   const { node, start } = machine()
   expect(start().ask(8)).toMatchObject({ ok: false, later: false })
   expect(node.isCordoned).toBe(false)

@@ -60,7 +60,7 @@ function start(options: Partial<GuardedCommandRunnerOptions> = {}) {
   return { part, verdicts, asked }
 }
 
-it('a guarded command runs once after it is permitted, and its success is reported', async () => {
+it('a guarded command runs exactly once after the cluster allows it, and its success is reported', async () => {
   const { part, verdicts, asked } = start()
   part.apply(order(`echo "$DEBIAN_FRONTEND" >>${note()}`))
   // The plan changed for another reason, and names the process.
@@ -87,7 +87,7 @@ it.each([
   expect(verdicts[0]?.[1]).toMatch(/x E: disk full$/)
 })
 
-it('a guarded command starts neither without permission nor after its rollout step has ended', async () => {
+it('a guarded command does not start before the cluster allows it, or after the rollout has moved past this machine', async () => {
   const { part, verdicts, asked } = start({
     begin: async ({ process: name }) => {
       asked.push(name)
@@ -116,12 +116,12 @@ it('a guarded command survives a daemon update, and the new daemon reports its r
 })
 
 it.each([
-  ['finished before the reboot', '0', false, null],
-  ['was killed by the shutdown that it requested', '143', false, null],
-  ['failed before the boot', '100', true, 'the command exited with code 100'],
-  ['was declared to reboot, and did', null, true, null],
-  ['was interrupted by a power cut', null, false, 'the command did not finish'],
-])('after a reboot, a guarded command that %s reports the error: $3', async (_, code, reboots, fault) => {
+  ['had already exited with code 0 is reported as successful', '0', false, null],
+  ['was killed by the shutdown that it requested is reported as successful', '143', false, null],
+  ['had already failed is reported with its exit code', '100', true, 'the command exited with code 100'],
+  ['was expected to reboot the machine and left no exit code is reported as successful', null, true, null],
+  ['was interrupted by a power cut is reported as unfinished', null, false, 'the command did not finish'],
+])('after a reboot, a guarded command that %s', async (_, code, reboots, fault) => {
   const { part, verdicts } = start()
   part.apply(order('true'))
   await expect.poll(() => verdicts).toHaveLength(1)

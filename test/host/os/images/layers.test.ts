@@ -16,7 +16,7 @@ import { extractLayer } from '../../../../src/host/os/images/layers.ts'
 import { putFile, testDirectory } from '../../../directories.ts'
 import { digestOf } from './containers.ts'
 
-it('layer extraction follows a symlink from a lower layer, as `COPY --link` layers require', async () => {
+it('extracting a container image layer follows a symlink from a lower layer, as `COPY --link` layers require', async () => {
   const work = testDirectory()
   const tree = join(work, 'tree')
   putFile(join(tree, 'usr/lib+64/old'), 'old')
@@ -40,7 +40,7 @@ it('layer extraction follows a symlink from a lower layer, as `COPY --link` laye
   expect(readlinkSync(join(tree, 'points'))).toBe('lib.64/deep')
 })
 
-it('layer extraction accepts dates before 1970 and a missing end-of-archive marker', async () => {
+it('extracting a container image layer accepts dates before 1970 and a missing end-of-archive marker', async () => {
   const work = testDirectory()
   const [tree, upper] = [join(work, 'tree'), join(work, 'upper')]
   for (const each of [tree, upper]) mkdirSync(each)

@@ -80,7 +80,7 @@ describe('a minisign signature', () => {
     }
   })
 
-  it('with arbitrary content fails to parse only with a SlotError', () => {
+  it('with arbitrary content never makes the parser throw anything but muster’s own OS upgrade error', () => {
     fc.assert(
       fc.property(
         fc.oneof(

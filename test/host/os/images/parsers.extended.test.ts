@@ -30,7 +30,7 @@ function refusesOnlySo(parse: () => unknown): void {
   }
 }
 
-describe('the image reference', () => {
+describe('the container image reference', () => {
   it.each([
     ['ubuntu', 'registry-1.docker.io', 'library/ubuntu', 'latest'],
     ['kairos/ubuntu:24.04', 'registry-1.docker.io', 'kairos/ubuntu', '24.04'],
@@ -84,7 +84,7 @@ describe('the OS image source', () => {
     ['dir:/root', 'directory'],
     ['file:/a.img', 'file'],
     ['https://shop.test/a.img', 'address'],
-  ])('%s is classified as "%s"', (text, kind) => {
+  ])('%s is parsed as a source of the type "%s"', (text, kind) => {
     expect(parseSource(text).kind).toBe(kind)
   })
 
@@ -95,7 +95,7 @@ describe('the OS image source', () => {
     },
   )
 
-  it('parser throws only SlotError for arbitrary text', () => {
+  it('parser throws nothing but muster’s own OS upgrade error for arbitrary text', () => {
     fc.assert(fc.property(fc.string(), (text) => refusesOnlySo(() => parseSource(text))))
   })
 })
@@ -124,7 +124,7 @@ describe('parsing OCI documents', () => {
     expect(() => parseDocument(bytes(value), 'it')).toThrow(SlotError)
   })
 
-  it('throws only SlotError for arbitrary bytes or JSON', () => {
+  it('throws nothing but muster’s own OS upgrade error for arbitrary bytes or JSON', () => {
     const any = fc.oneof(
       fc.uint8Array({ maxLength: 200 }),
       fc.jsonValue().map(bytes),
@@ -152,7 +152,7 @@ describe('parsing OCI documents', () => {
   })
 })
 
-describe('planning a layer extraction', () => {
+describe('extracting a container image layer over its lower layers', () => {
   const file = (path: string): LayerEntry => ({ path, kind: 'other' })
   const link = (path: string): LayerEntry => ({ path, kind: 'symlink' })
   const directory = (path: string): LayerEntry => ({ path, kind: 'directory' })
@@ -178,7 +178,7 @@ describe('planning a layer extraction', () => {
     })
   })
 
-  it('removes nothing when a file replaces a file', async () => {
+  it('needs no prior deletion when a file replaces a file', async () => {
     expect(await planLayer([file('a')], below({ a: 'other' }))).toEqual({ remove: [], empty: [], through })
   })
 
@@ -270,9 +270,12 @@ describe('kernel architecture detection', () => {
     ],
     [null, gzipSync(head(() => undefined))],
     [null, head(() => undefined)],
-  ])('returns %s for the header of a kernel file (case %$)', (architecture, bytes) => {
-    expect(kernelArchitecture(bytes)).toBe(architecture)
-  })
+  ])(
+    'reads the CPU architecture from a kernel file’s header, or null if it is unrecognised (expected: %s, sample header %$)',
+    (architecture, bytes) => {
+      expect(kernelArchitecture(bytes)).toBe(architecture)
+    },
+  )
 
   it('never throws on arbitrary bytes', () => {
     fc.assert(

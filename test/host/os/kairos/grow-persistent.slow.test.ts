@@ -70,7 +70,7 @@ it.each([512, 4_096])(
   },
 )
 
-it('the kernel and the file system are updated if Kairos has grown only the partition table entry', async () => {
+it('the kernel’s size of the persistent partition and its file system are both grown if Kairos has grown only the partition table entry', async () => {
   const { grow, sizes, sfdisk } = machine({ table: ',2G' })
   sfdisk(', +', '-N', '2')
   expect(sizes()).toEqual({ table: ALL_MIB, kernel: 2_048, isResized: false })
@@ -78,7 +78,7 @@ it('the kernel and the file system are updated if Kairos has grown only the part
   expect(sizes()).toEqual(GROWN)
 })
 
-it('the file system is grown if the persistent partition is already larger', async () => {
+it('the file system on the persistent partition is grown if it is smaller than the partition', async () => {
   const { grow, sizes, sfdisk, disk } = machine()
   sfdisk(', +', '-N', '2')
   run('partx', ['--update', disk])

@@ -29,7 +29,7 @@ async function foundIn(groups: readonly string[], ...daemonSets: object[]): Prom
   return found.map(({ unit }) => unit)
 }
 
-it('operators that reboot nodes are detected by their API groups', async () => {
+it('Kubernetes operators that reboot nodes are detected by their API groups', async () => {
   expect(await foundIn(['apps', 'operator.kairos.io', 'upgrade.cattle.io'])).toEqual([
     'the Kairos operator',
     'system-upgrade-controller',
@@ -51,10 +51,13 @@ it('kured and the Flatcar update operator are detected by image, regardless of n
   expect(found).toEqual(['kube-system/reboots', 'kube-system/updates'])
 })
 
-it.each(['muster run', 'muster act run'])('kured is not reported if it reboots through %s', async (run) => {
-  const command = ['/usr/bin/kured', `--reboot-command=${run} -- systemctl reboot`]
-  expect(await foundIn([], daemonSet('kured', { image: 'kured', command }))).toEqual([])
-})
+it.each(['muster run', 'muster act run'])(
+  'kured is not reported as a source of uncoordinated reboots if it reboots through %s',
+  async (run) => {
+    const command = ['/usr/bin/kured', `--reboot-command=${run} -- systemctl reboot`]
+    expect(await foundIn([], daemonSet('kured', { image: 'kured', command }))).toEqual([])
+  },
+)
 
 it('the leader reports reboot operators together with local auto-reboot services, with a removal command for each', async () => {
   await using api = await ApiServerFake.start()

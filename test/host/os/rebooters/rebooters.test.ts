@@ -46,7 +46,7 @@ const ALLOWED = 'kairos-agent config get phonehome.allowed_commands'
 const unitsOf = async (made: Made): Promise<string[]> =>
   (await findRebooters(machineWith(made).shell)).map(({ unit }) => unit)
 
-describe('auto-reboot detection', () => {
+describe('the search for services that reboot the machine on their own', () => {
   it.each([
     ['Flatcar', 'locksmithd.service'],
     ['Flatcar that updates itself', 'update-engine.service'],
@@ -134,7 +134,7 @@ it.each([
   ],
   ['update-engine.service', '/etc/flatcar/update.conf', 'SERVER=https://updates.example\n', 'GROUP=beta'],
 ])(
-  'the suggested command for %s disables its reboots and keeps its other settings',
+  'the fix that muster suggests for %s disables that unit’s automatic reboots and keeps its other settings',
   async (unit, path, text, kept) => {
     const directory = testDirectory()
     const copy = putFile(join(directory, 'file'), `${text}${kept}\n`)
@@ -147,7 +147,7 @@ it.each([
   },
 )
 
-describe('an auto-reboot service', () => {
+describe('a service that reboots the machine on its own', () => {
   const watch = async (made: Made, isAllowed: boolean) => {
     const { shell, ran } = machineWith(made)
     const log = vi.fn()

@@ -12,7 +12,7 @@ const startWithoutNode = (): void => {
 }
 beforeEach(startWithoutNode)
 
-test('an OS image that booted without muster’s order is rejected without another reboot', async () => {
+test('a new OS image that booted before the rollout asked for a reboot is rejected without another reboot', async () => {
   machine.armed = { attempt: 7, digest: NEW }
   await expectFacts({ armed: 7, trial: null })
   machine.boot()
@@ -24,7 +24,7 @@ test('an OS image that booted without muster’s order is rejected without anoth
   expect(machine.calls).toEqual(['rollback 7'])
 })
 
-test('an OS image that differs from the first machine’s is no longer set to boot next, and the rollout step fails with the reason', async () => {
+test('if a machine staged a different OS image than the rollout’s first machine, the image’s boot is cancelled and the upgrade fails with that reason', async () => {
   slots.apply(order({ kind: 'stage' }))
   await expectFacts({ staged: 1 })
   slots.apply(order({ kind: 'drain', attempt: 7 }))
@@ -34,7 +34,7 @@ test('an OS image that differs from the first machine’s is no longer set to bo
   expect(machine.calls).toEqual(['stage b', 'arm 7', 'rollback 7'])
 })
 
-test('a cancelled OS upgrade resets the next boot if the update tool switched it before being killed', async () => {
+test('cancelling an OS upgrade makes the current image boot next again, even if the update tool was killed just after selecting the new image', async () => {
   machine.declares = { ...NO_TRAITS, stageArms: true }
   const { status } = machine
   let next = 'active'

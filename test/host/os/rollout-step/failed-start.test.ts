@@ -23,7 +23,7 @@ const judge = (upMs: number, engine = async (): Promise<TwoSlotMachine | null> =
     reboot: async () => void machine.calls.push('reboot'),
   })
 
-test('a daemon that rejects its configuration during a trial boot exits for a restart, and reports the time left', async () => {
+test('a daemon that rejects its configuration during a trial boot exits so that it is restarted, and reports the time left until the OS is rolled back', async () => {
   const judged = await judge(LATE_MS - 1)
   expect(machine.calls).toEqual([])
   const failure = failureOf(judged)
@@ -35,7 +35,7 @@ test('a daemon that rejects its configuration during a trial boot exits for a re
   ])
 })
 
-test('a daemon that still cannot start at the trial deadline rolls the image back and records the reason', async () => {
+test('a daemon that still cannot start when the trial boot’s time limit expires rolls the OS image back and records the reason', async () => {
   await judge(LATE_MS)
   expect(machine.calls).toEqual(['rollback 7', 'reboot'])
   expect(machine.fallback?.evidence).toMatch(/does not start: .*unknown key/s)
@@ -44,13 +44,13 @@ test('a daemon that still cannot start at the trial deadline rolls the image bac
   expect(machine.calls).toEqual(['rollback 7', 'reboot', 'reboot'])
 })
 
-test('a failed daemon start causes no rollback outside a trial boot or without slots', async () => {
+test('a daemon that fails to start does not roll back the OS outside a trial boot, or on a machine without OS slots', async () => {
   expect(await judge(LATE_MS, async () => null)).toBeNull()
   await machine.confirm(7)
   expect(await judge(LATE_MS)).toBeNull()
 })
 
-test('a failed daemon start exits for a restart if the slots cannot be read yet', async () => {
+test('a daemon that fails to start and cannot read the OS slots yet exits so that it is restarted', async () => {
   const judged = await judge(LATE_MS, () => Promise.reject(new Error('the service starts')))
   expect(failureOf(judged)?.exitCode).toBe(1)
   expect(machine.calls).toEqual([])

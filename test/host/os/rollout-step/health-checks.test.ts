@@ -30,7 +30,7 @@ async function runs(word: string): Promise<boolean> {
 }
 
 describe('user-defined health checks', () => {
-  test('pass if none are configured, and otherwise only after they have run', async () => {
+  test('count as passed if none are configured, and otherwise not before they have run', async () => {
     expect(start([]).failure()).toBeNull()
     expect(start(['true', 'true']).failure()).toBe('its checks have not run yet')
     await expectFailure(null)

@@ -13,9 +13,12 @@ test.for([
   ['22:30-05:00', 12, 0, false],
   ['24:00-05:00', 3, 0, false],
   ['nights', 3, 0, false],
-] as const)('the maintenance window %s at %i:%i is open: %s', ([window, hour, minute, open]) => {
-  expect(isWindowOpen(window, at(hour, minute))).toBe(open)
-})
+] as const)(
+  'a maintenance window is open from its start until just before its end, and never if it is invalid (window: %s, hour: %i, minute: %i, open: %s)',
+  ([window, hour, minute, open]) => {
+    expect(isWindowOpen(window, at(hour, minute))).toBe(open)
+  },
+)
 
 test('maintenance is always allowed if no window is configured', () => {
   expect(isWindowOpen(null, at(12, 0))).toBe(true)

@@ -12,20 +12,23 @@ it.each([
   ['systemd', 'run/systemd/system', 'systemctl reboot'],
   ['OpenRC', 'run/openrc', 'reboot'],
   ['neither systemd nor OpenRC, as on RancherOS', 'run', 'reboot'],
-])('rebootMachine runs the right command and reports its failure with %s', async (_, sign, command) => {
-  mkdirSync(join(root, sign), { recursive: true })
-  const machine = new RaucFake(false)
-  Object.assign(machine.programs, { systemctl: () => '', reboot: () => '' })
-  await rebootMachine(await machine.engine(), machine.shell, root)
-  expect(machine.called).toEqual([command])
-  Object.assign(machine.programs, {
-    systemctl: () => failedWith('denied'),
-    reboot: () => failedWith('denied'),
-  })
-  const refused = rebootMachine(await machine.engine(), machine.shell, root)
-  await expect(refused).rejects.toThrow(`${command} exited with code 1: denied`)
-  await machine.remove()
-})
+])(
+  'rebooting uses the init system’s own command, and reports if that fails, on a machine with %s',
+  async (_, sign, command) => {
+    mkdirSync(join(root, sign), { recursive: true })
+    const machine = new RaucFake(false)
+    Object.assign(machine.programs, { systemctl: () => '', reboot: () => '' })
+    await rebootMachine(await machine.engine(), machine.shell, root)
+    expect(machine.called).toEqual([command])
+    Object.assign(machine.programs, {
+      systemctl: () => failedWith('denied'),
+      reboot: () => failedWith('denied'),
+    })
+    const refused = rebootMachine(await machine.engine(), machine.shell, root)
+    await expect(refused).rejects.toThrow(`${command} exited with code 1: denied`)
+    await machine.remove()
+  },
+)
 
 it('rebootMachine reboots Talos through talosctl', async () => {
   const machine = new TalosFake()

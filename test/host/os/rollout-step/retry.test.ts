@@ -109,7 +109,7 @@ it('a trial boot that a power cut interrupts is retried exactly once', async () 
   await order({ kind: 'wait' }, { fallback: expect.objectContaining({ attempt: 2 }) })
 })
 
-it('after a power cut at any step, an image is reported as staged only if it can be set to boot next', async () => {
+it('after a power cut at any step of an OS upgrade, the new image is reported as ready only if it can really be selected for the next boot', async () => {
   await slots.stop()
   await machine.engine().stage(v2)
   for (let step = 0; machine.running.version === 'v1'; step++) {
@@ -119,7 +119,7 @@ it('after a power cut at any step, an image is reported as staged only if it can
   }
 })
 
-it('an OS image is set to boot again in the next attempt if the maintenance window closed before the reboot', async () => {
+it('if the maintenance window closes before an OS upgrade’s reboot, the next attempt selects the new image for booting again', async () => {
   await order({ kind: 'stage' }, { staged: 1 })
   await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
   await order({ kind: 'stage' }, { staged: 1, drained: null })
@@ -128,7 +128,7 @@ it('an OS image is set to boot again in the next attempt if the maintenance wind
 })
 
 it.each(['rest', 'stage'] as const)(
-  'a machine keeps its OS image if its rollout step is set back to "%s" before the reboot',
+  'a drained machine still boots its old OS image if the rollout postpones its upgrade, and can upgrade later (rollout phase after postponing: "%s")',
   async (kind) => {
     await order({ kind: 'stage' }, { staged: 1 })
     await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
@@ -148,7 +148,7 @@ it('a machine keeps its current image if the rollout is cancelled before the reb
   expect(await reboot()).toBe('v1')
 })
 
-it('a cancelled OS image no longer boots next, even if no API server is available for uncordoning', async () => {
+it('the image of a cancelled OS upgrade no longer boots next, even if no API server is available to uncordon the Node', async () => {
   await order({ kind: 'stage' }, { staged: 1 })
   await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
   restore = () => Promise.reject(new Error('the API server is away'))
@@ -157,7 +157,7 @@ it('a cancelled OS image no longer boots next, even if no API server is availabl
   expect(await reboot()).toBe('v1')
 })
 
-it('a machine is uncordoned even if the boot of its cancelled OS image cannot be undone', async () => {
+it('after a cancelled OS upgrade, the Node is uncordoned even if the new image cannot be deselected for the next boot', async () => {
   await order({ kind: 'stage' }, { staged: 1 })
   await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
   writeFileSync(machine.layout.passive, 'broken')

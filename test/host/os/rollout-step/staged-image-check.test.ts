@@ -16,7 +16,7 @@ import { NEW } from '../two-slots.ts'
 
 useSlotMachine()
 
-describe('an OS image without muster', () => {
+describe('a new OS image that does not contain muster', () => {
   let why: string | null
   const stagedImageError = async () => (why === null ? null : new SlotError('MUSTER_E_SLOT_IMAGE', why, 'x'))
   beforeEach(() => {
@@ -31,7 +31,7 @@ describe('an OS image without muster', () => {
     await expectFacts({ staged: 1, problem: null })
   })
 
-  test('is unstaged without a reboot if staging also sets it to boot next', async () => {
+  test('is discarded without a reboot if the update tool has already selected it for the next boot', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true }
     machine.unstage = async () => void machine.calls.push('unstage')
     await restart({ stagedImageError })
@@ -60,7 +60,7 @@ describe('an OS image that fills the disk', () => {
     rmdirSync(full)
   })
 
-  test('leaves the reserved space to the system that boots after the rollback', async () => {
+  test('does not get muster’s reserved disk space, which is freed only once the previous image has booted again', async () => {
     const bytes = 3 * 1024 * 1024
     await restart({ reserveBytes: bytes })
     machine.armed = { attempt: 7, digest: NEW }

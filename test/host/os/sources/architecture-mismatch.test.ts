@@ -33,7 +33,7 @@ it('an upgrade with images only for other architectures is refused', () => {
   })
 })
 
-it('an upgrade is accepted if it has a matching or architecture-independent image, or the machine needs none', () => {
+it('an OS upgrade passes the CPU architecture check if it has a matching or architecture-independent image, or the machine needs no image', () => {
   expect(architectureMismatch(upgrade('arm64', 'amd64'), self('a'), 'amd64')).toBeNull()
   expect(architectureMismatch(upgrade(null), self('a'), 'amd64')).toBeNull()
   expect(architectureMismatch(upgrade('arm64'), self(null), 'amd64')).toBeNull()

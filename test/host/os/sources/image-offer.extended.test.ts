@@ -138,7 +138,7 @@ describe('an OS container image in a registry', () => {
     expect(tags).toHaveLength(1)
   })
 
-  it('leaves no image file outside the content store', async () => {
+  it('leaves no file outside muster’s download cache after it is converted to a disk image', async () => {
     await offerImage(wanted(`docker://${registry.host}/os/test:v1`), options())
     const left = await readdir(join(work, 'offered'))
     expect(left.filter((name) => name.endsWith('.img'))).toEqual([])
@@ -163,7 +163,7 @@ describe('an OS container image in a registry', () => {
     )
   })
 
-  it('gets its architecture from its configuration if it has no index', async () => {
+  it('has its CPU architecture read from the OCI image configuration if it has no multi-platform index', async () => {
     const offer = await offerImage(
       wanted(`docker://${registry.host}/os/test:arm`),
       options({ kind: 'bootc' }),
@@ -216,7 +216,7 @@ describe('an OS container image in a registry', () => {
     expect(files.size).toBe(0)
   })
 
-  it('for an update tool needs a signature over its digest, which every machine verifies', async () => {
+  it('that the OS’s own update tool pulls needs a signature over its digest, which every machine verifies', async () => {
     const source = `docker://${registry.host}/os/test:v1`
     const keys = [SIGNER.key]
     const asking = offerImage(wanted(source, { architectures: ['amd64'] }), options({ kind: 'bootc', keys }))
@@ -243,7 +243,7 @@ describe('an OS container image in a registry', () => {
     await expect(there(elsewhere)).rejects.toMatchObject(refusal)
   })
 
-  it('is kept for signing after conversion, and accepted with a signature over the converted file', async () => {
+  it('is kept after conversion to a disk image so that the user can sign that file, and is then accepted with the signature', async () => {
     const keys = [SIGNER.key]
     const asking = offerImage(wanted(`docker://${registry.host}/os/test:v1`), options({ keys }))
     const refusal: unknown = await asking.catch((error: unknown) => error)
@@ -302,7 +302,7 @@ it('an image reference for an update tool is always valid and pinned to a digest
   )
 })
 
-describe('a container image from a bundle', () => {
+describe('an OS container image from an offline bundle', () => {
   const file = {
     path: 'os/os-v2.tar',
     what: 'container',
@@ -327,8 +327,8 @@ describe('a container image from a bundle', () => {
   })
 })
 
-describe('the OS images kept for peers', () => {
-  it('are the locally offered images and those of the latest rollout, even after a restart', async () => {
+describe('the OS images that a machine keeps for its peers to download', () => {
+  it('are those that were submitted on this machine and those of the latest rollout, even after a restart', async () => {
     const reported: string[][] = []
     const start = (): KeptImages =>
       new KeptImages(join(work, 'kept.json'), (sums) => void reported.push([...sums]))

@@ -18,7 +18,7 @@ afterEach(() => {
   vi.useRealTimers()
 })
 
-test('an image that no peer has is reported after a delay, and other download problems immediately', () => {
+test('an OS image download that no peer can serve is reported as a problem only after a delay, while other download problems are reported immediately', () => {
   const reported: (string | null)[] = []
   using delayed = delayMissingImage(({ problem }) => void reported.push(problem))
   delayed.onProgress(progress(scarce))
@@ -31,7 +31,7 @@ test('an image that no peer has is reported after a delay, and other download pr
   expect(reported.at(-1)).toBe(wrong.message)
 })
 
-test('the missing-image delay restarts when a peer has the image, and is cancelled when the download ends', () => {
+test('the delay before reporting that no peer has an OS image restarts when a peer has it, and is cancelled when the download ends', () => {
   const reported: (string | null)[] = []
   const delayed = delayMissingImage(({ problem }) => void reported.push(problem))
   delayed.onProgress(progress(scarce))

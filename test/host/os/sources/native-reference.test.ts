@@ -57,18 +57,21 @@ describe('the OS upgrade backend', () => {
       () => new K3osFake(),
       'k3s ctr images pull docker.io/rancher/k3os:v0.21.5-k3s2r1',
     ],
-  ])('%s runs the right command for the source %s', async (kind, source, make, command) => {
-    const machine = make()
-    const target = osReleaseSchema.parse(await offer(source, kind))
-    const engine = await machine.engine()
-    await engine.stage(await fetchForSystem(target, kind, fetching))
-    await engine.arm({ attempt: 1, digest: target.images[0]?.digest ?? '' })
-    expect(machine.called).toContain(command)
-    await machine.boot()
-    const { booted } = await (await machine.engine()).status()
-    expect(booted.digest).toBe(target.images[0]?.digest)
-    await machine.remove()
-  })
+  ])(
+    '"%s" installs the version %s with the OS’s own update command, and the machine then boots it',
+    async (kind, source, make, command) => {
+      const machine = make()
+      const target = osReleaseSchema.parse(await offer(source, kind))
+      const engine = await machine.engine()
+      await engine.stage(await fetchForSystem(target, kind, fetching))
+      await engine.arm({ attempt: 1, digest: target.images[0]?.digest ?? '' })
+      expect(machine.called).toContain(command)
+      await machine.boot()
+      const { booted } = await (await machine.engine()).status()
+      expect(booted.digest).toBe(target.images[0]?.digest)
+      await machine.remove()
+    },
+  )
 
   const pinned = `r.test/os@sha256:${SUM}`
   it.each<[SlotKind, () => FakeOs, string]>([
@@ -86,7 +89,7 @@ describe('the OS upgrade backend', () => {
     ['kairos-agent', () => new KairosAgentFake(), `kairos-agent upgrade --source oci:${pinned}`],
     ['talos', () => new TalosFake(), `r.test/os:v2@sha256:${SUM} --no-reboot`],
     ['ros', () => new RosFake(), `ros os upgrade --image r.test/os:v2@sha256:${SUM}`],
-  ])('%s passes a container image to its tool by digest', async (kind, make, command) => {
+  ])('"%s" passes a container image to the OS’s update tool by digest', async (kind, make, command) => {
     const machine = make()
     const image = { digest: SUM, arch: 'amd64', size: null, signature: null }
     // The digest of docker://r.test/os:v2, as in image-offer.extended.test.ts.
@@ -125,7 +128,7 @@ it('an rpm-ostree branch is deployed at its pinned commit', async () => {
   await machine.remove()
 })
 
-it('`ref:dup` upgrades report a repository fingerprint, so that machines can be compared', async () => {
+it('a MicroOS distribution upgrade (`ref:dup`) reports a fingerprint of the package repositories, so that differences between machines can be detected', async () => {
   const target = osReleaseSchema.parse(await offer('ref:dup', 'transactional-update'))
   const originOn = async (index: string, changes: Partial<SnapperFake> = {}): Promise<ImageOrigin | null> => {
     const machine = Object.assign(new SnapperFake(), changes)
@@ -161,7 +164,7 @@ it('an up-to-date MicroOS finishes its upgrade without a reboot', async () => {
 })
 
 describe('an OS-specific upgrade source (`ref:`)', () => {
-  it('identifies the image if it is immutable, and otherwise gets a timestamp', async () => {
+  it('serves as the image’s ID if it names a fixed version, and gets a timestamp added if its target can change', async () => {
     const named = async (source: string, kind: SlotKind) => (await offer(source, kind)).images[0]?.digest
     expect(await named('ref:pc-kernel=2', 'snap')).toBe('pc-kernel=2')
     expect(await named(`ref:debian:stable@${COMMIT}`, 'ostree')).toBe(COMMIT)
@@ -175,7 +178,7 @@ describe('an OS-specific upgrade source (`ref:`)', () => {
     ['snap', 'ref:dup', 'MUSTER_E_SLOT_SOURCE', /snap does not support ref:dup/],
     ['ostree', `ref:a:${'b'.repeat(200)}`, 'MUSTER_E_SLOT_SOURCE', /ostree does not support ref:/],
   ])(
-    'that is invalid for %s (%s) is rejected before the rollout starts',
+    'that is invalid for the upgrade backend "%s" (%s) is rejected before the rollout starts',
     async (kind, source, code, message) => {
       await expect(offer(source, kind)).rejects.toMatchObject({
         code,
@@ -189,7 +192,7 @@ describe('an OS-specific upgrade source (`ref:`)', () => {
     await expect(asking).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_SIGNATURE' })
   })
 
-  it('can never inject an option or a second argument', () => {
+  it('can never inject an option or a second argument into the update tool’s command line', () => {
     const kinds: SlotKind[] = [
       'ostree',
       'rpm-ostree',

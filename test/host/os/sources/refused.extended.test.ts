@@ -126,7 +126,7 @@ describe('an OS image', () => {
     expect(machine.steps).toEqual([])
   })
 
-  it('over the size limit for sharing is rejected with the reason', async () => {
+  it('over the size limit for transfers between machines is rejected with the reason', async () => {
     const size = 17 * 1024 ** 3
     const problem = expect.stringMatching(/v2.* has 17\.0 GiB, but machines share only files of up to 16 GiB/)
     await stage({ size })

@@ -62,8 +62,8 @@ function newFile() {
 }
 const parts = async () => (await readdir(join(directory, 'uploads'))).filter((name) => name.endsWith('.part'))
 
-describe('an uploaded file', () => {
-  it('is shared only when complete, despite duplicate or out-of-order chunks', async () => {
+describe('a file that a user uploads to a machine in chunks', () => {
+  it('is offered to other machines only when complete, despite duplicate or out-of-order chunks', async () => {
     const file = newFile()
     expect([await file.begin(), await file.add(50), await file.add(0), await file.add(0)]).toEqual([
       0, 0, 50, 50,
@@ -85,7 +85,7 @@ describe('an uploaded file', () => {
     expect(await content.find(file.sha256)).toBeNull()
   })
 
-  it('must be announced first, and must respect its declared size and the chunk limit', async () => {
+  it('is rejected unless its size was declared first, and if it exceeds that size or the maximum chunk size', async () => {
     const file = newFile()
     await expect(file.add(0)).rejects.toMatchObject({
       code: 'MUSTER_E_CONTENT_FILE',
@@ -102,7 +102,7 @@ describe('an uploaded file', () => {
     })
   })
 
-  it('is rejected if it would use the reserved disk space, even after older uploads are evicted', async () => {
+  it('is rejected if it would leave too little free disk space, even after older uploads are evicted', async () => {
     await newFile().begin()
     free = 200 * MIB
     const file = newFile()

@@ -48,7 +48,7 @@ describe('a node’s Ed25519 signatures', () => {
     )
   })
 
-  it('never verify against the encoded form of a reader key in the settings', () => {
+  it('do not verify against a read-only key in the form in which the settings store it, so that such a key cannot sign commands', () => {
     const signed = utf8ToBytes('a command')
     const [word = alice.id] = writtenKeys({ operators: [], readers: [alice.id] })
     expect(asBob.verify(alice.id, signed, asAlice.sign(signed))).toBe(true)
@@ -90,7 +90,7 @@ describe('a node’s Ed25519 signatures', () => {
   })
 })
 
-describe('the protocol’s hashes', () => {
+describe('the hashes in muster’s cluster protocol', () => {
   it('are SHA-256 in hexadecimal', () => {
     expect(asAlice.hash(new TextEncoder().encode('abc'))).toBe(
       'ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad',
@@ -98,8 +98,8 @@ describe('the protocol’s hashes', () => {
   })
 })
 
-describe('a sealed secret', () => {
-  it('can be decrypted by its recipient with the same context', () => {
+describe('a secret that is encrypted to a machine’s public key', () => {
+  it('can be decrypted by that machine if it supplies the same context label as the sender', () => {
     fc.assert(
       fc.property(bytes(), fc.string(), entropy(), (plaintext, context, random) => {
         const sealed = asAlice.seal(bob.sealKey.publicKey, context, plaintext, random)
@@ -110,7 +110,7 @@ describe('a sealed secret', () => {
     )
   })
 
-  it('cannot be decrypted with another key or context, or after corruption', () => {
+  it('cannot be decrypted with another key or context label, or after corruption', () => {
     fc.assert(
       fc.property(
         bytes(),
@@ -133,7 +133,7 @@ describe('a sealed secret', () => {
     )
   })
 
-  it('decrypts to null if it is random bytes', () => {
+  it('fails to decrypt, with the result null, if the ciphertext is random bytes', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 120 }), (junk) => {
         expect(asBob.open('context', junk)).toBeNull()
@@ -141,7 +141,7 @@ describe('a sealed secret', () => {
     )
   })
 
-  it('is empty for a low-order public key, because anyone could decrypt it', () => {
+  it('yields no ciphertext if the public key is a low-order point, because anyone could decrypt it', () => {
     const order8 = Buffer.from('e0eb7a7c3b41b8ae1656e3faf19fc46ada098deb9c32b1fd866205165f49b800', 'hex')
     for (const key of [
       new Uint8Array(32),

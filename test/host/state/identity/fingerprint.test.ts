@@ -8,7 +8,7 @@ import { putFile, useEmptyDirectory } from '../../../directories.ts'
 const UUID = '4c4c4544-0042-3510-8052-b4c04f4b4d32'
 const MACHINE_ID = '8d2c1f0e9b7a46d5a3c2e1f009876543'
 
-describe('the fingerprint of a machine', () => {
+describe('the hardware fingerprint that detects a disk cloned to another machine', () => {
   const root = useEmptyDirectory()
 
   const put = (path: string, text: string): string => putFile(join(root, path), text)
@@ -97,7 +97,7 @@ describe('the hardware IDs of a machine without DMI', () => {
     ['a replaced disk', { mac: A, card: COPY }],
     ['no network interface yet', { card: COPY }],
     ['no readable hardware IDs', {}],
-  ])('still match a machine with %s', (_what, parts) => {
+  ])('do not indicate a cloned disk on the same machine with %s', (_what, parts) => {
     const known = board({ mac: A, card: NIC })
     const found = board(parts)
     expect(isOtherMachine(known, found)).toBe(false)

@@ -32,7 +32,7 @@ const secretsOf = (identity: Identity): Uint8Array[] => [
   identity.wireguard.privateKey.reveal(),
 ]
 
-describe('a machine identity', () => {
+describe('a machine’s identity key', () => {
   it('is generated once, and is the same at every start', async () => {
     const first = await loadOrCreateIdentity(store)
     await store.save({ some: 'state' })
@@ -44,7 +44,7 @@ describe('a machine identity', () => {
     expect(second.wireguard.publicKey).toEqual(first.wireguard.publicKey)
   })
 
-  it('survives a crash between its generation and the first save', async () => {
+  it('survives a crash between its generation and the first save of the cluster state', async () => {
     const first = await loadOrCreateIdentity(store)
     await restart()
     expect(store.load().kind).toBe('fresh')
@@ -88,7 +88,7 @@ describe('a machine identity', () => {
   })
 })
 
-describe('a lost or damaged identity', () => {
+describe('a machine’s lost or damaged identity key file', () => {
   it('is not regenerated if a state file exists', async () => {
     await loadOrCreateIdentity(store)
     await store.save({ some: 'state' })

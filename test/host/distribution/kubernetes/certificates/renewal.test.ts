@@ -96,14 +96,14 @@ describe('certificates invalidated by a clock change', () => {
     expect(await watch.mustRestart(k0s, inDays(days))).toBe(true)
   })
 
-  it('do not interrupt the start that is about to renew them', async () => {
+  it('cause no restart while Kubernetes is already starting, because that start renews them', async () => {
     await start()
     const watch = new InvalidCertificateWatch(data)
     await watch.noteStart(SERVER, inDays(400))
     expect(await watch.mustRestart(SERVER, inDays(400))).toBe(false)
   })
 
-  it('still cause a restart on expiry if they were not yet valid at start-up', async () => {
+  it('still cause a Kubernetes restart when they expire, even if they were not yet valid when Kubernetes started', async () => {
     await start()
     const watch = new InvalidCertificateWatch(data)
     await watch.noteStart(SERVER, inDays(-400))
@@ -111,7 +111,7 @@ describe('certificates invalidated by a clock change', () => {
     expect(await watch.mustRestart(SERVER, inDays(400))).toBe(true)
   })
 
-  it('restart an agent at most every ten minutes', async () => {
+  it('restart Kubernetes on an agent at most every ten minutes', async () => {
     const agent = { kind: 'k3s', role: 'agent' } as const
     const watch = new InvalidCertificateWatch(data)
     const restarts: boolean[] = []

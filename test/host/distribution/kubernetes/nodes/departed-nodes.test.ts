@@ -13,7 +13,7 @@ const NODE: KubernetesNode = {
   finalizers: ['wrangler.cattle.io/node', 'example.org/own'],
 }
 
-describe('the Node of a departed machine', () => {
+describe('the Kubernetes Node of a machine that left the cluster', () => {
   it('is deleted, patched if it lingers, and finally stripped of the k3s finalizers', async () => {
     const asked: string[] = []
     const api = {
@@ -74,7 +74,7 @@ describe('an etcd learner', () => {
     return null
   }
 
-  it('is removed if it stays unreachable, and sooner if its join was abandoned', async () => {
+  it('is removed from etcd if it stays unreachable, and sooner if its machine’s attempt to join was abandoned', async () => {
     expect(await lasts({}, ['bob'], null)).toBe(10_000)
     expect(await lasts({ name: '' }, [], 90_000)).toBe(90_000)
     // Its snapshot may take minutes over a slow link. It may also have lost its data, which blocks its next join.

@@ -187,7 +187,7 @@ describe('draining a Node', () => {
     await drainer().uncordon()
   })
 
-  test('fails to uncordon while the local Node is unknown', async () => {
+  test('cannot be undone, and uncordoning throws, while the machine’s own Node is not yet known', async () => {
     const unknown = drainer({
       name: () => {
         throw silence()

@@ -12,7 +12,7 @@ import {
 } from '../../../../../src/host/distribution/kubernetes/nodes/sync-labels.ts'
 import { k3sOrder, plainNode } from '../../k3s/fixtures.ts'
 
-describe('Node label and taint sync', () => {
+describe('applying the configured labels and taints to a Node', () => {
   const rules = [
     { match: { names: null, role: null }, labels: { 'example.org/a': '1' }, taints: [] },
     {
@@ -54,16 +54,19 @@ describe('Node label and taint sync', () => {
     ['topology.kubernetes.io/zone', true],
     ['node-role.kubernetes.io/worker', false],
     ['kubernetes.io/anything', false],
-  ])('passes the label %s as a kubelet flag only if a kubelet may set it (%s)', (label, may) => {
-    expect(isForKubelet(label)).toBe(may)
-  })
+  ])(
+    'passes the label %s as a kubelet flag only if a kubelet may set that label (allowed: %s)',
+    (label, may) => {
+      expect(isForKubelet(label)).toBe(may)
+    },
+  )
 
   it.each([
     ['a=b:NoSchedule', { key: 'a', value: 'b', effect: 'NoSchedule' }],
     ['a:NoExecute', { key: 'a', effect: 'NoExecute' }],
     ['a=b', null],
     ['a:Sometimes', null],
-  ])('parses the taint "%s" as %j', (text, taint) => {
+  ])('parses the taint "%s" as %j (null means invalid)', (text, taint) => {
     expect(parseTaint(text)).toEqual(taint)
   })
 
@@ -123,7 +126,7 @@ describe('Node label and taint sync', () => {
     ['["agent","--node-external-ip","192.168.7.4"]', null],
     [undefined, null],
   ])(
-    'removes a stale external-ip annotation only if k3s no longer has the flag (arguments: %s)',
+    'removes the external-ip annotation only if k3s is known to run without --node-external-ip (k3s arguments: %s)',
     (nodeArgs, gone) => {
       const annotations = {
         'k3s.io/external-ip': '192.168.7.4',

@@ -34,19 +34,19 @@ const started = (digit: string, before: LastStart | null): LastStart => ({
 })
 
 describe('garbage collection of downloads keeps', () => {
-  it('the planned, running and previous k3s binaries', () => {
+  it('the k3s binaries of the configured, the running and the previous version', () => {
     const runs = started('c', started('b', started('a', null)))
     expect(keptArtefacts([naming('c'), naming('d')], runs)).toEqual([sum('b'), sum('c'), sum('d')])
   })
 
-  it('the previous binary even after repeated restarts of the current one', () => {
+  it('the previous version’s k3s binary, even after the current version has restarted several times', () => {
     const twice = started('b', started('b', started('a', null)))
     expect(keptArtefacts([naming('b')], twice)).toEqual([sum('a'), sum('b')])
   })
 })
 
 describe('a preinstalled k3s binary', () => {
-  it('is offered to peers once it is known to match the settings', async () => {
+  it('is offered to other machines for download once it is known to be the binary that the cluster settings require', async () => {
     const root = testDirectory()
     const text = "#!/bin/sh\necho 'k3s version v1.33.10+k3s1 (0123)'\n"
     const local = putFile(join(root, 'named'), text, 0o755)

@@ -212,7 +212,7 @@ describe('a new cluster', () => {
     expect(served).toEqual([`${LATER}/sha256sum-${ARCH}.txt`, `${LATER}/${K3S_FILES[ARCH]}`])
   })
 
-  it('downloads nothing if a server has k3s, even before that server has looked for it', async () => {
+  it('does not download k3s from the internet if a server has it preinstalled, even if that server has not found its binary yet', async () => {
     const [a, b] = [await machine('a'), await machine('b', { own: OLDER })]
     expect(await attempt(a)).toMatchObject({ code: 'k3s.on-its-way', severity: 'info' })
     await gets(b, OLDER)
@@ -248,7 +248,7 @@ describe('a new cluster', () => {
 })
 
 describe('a running cluster', () => {
-  it('gives its k3s version to a machine with a newer muster, which waits while no server responds', async () => {
+  it('makes a joining machine with a newer muster use the cluster’s k3s version, and that machine waits while no server responds', async () => {
     const [a, b] = [await machine('a', { own: OLDER }), await machine('b', { role: 'agent', tested: LATER })]
     await gets(a, OLDER)
     await found(a)
@@ -274,7 +274,7 @@ describe('a running cluster', () => {
     expect(await attempt(again)).toBe(TESTED)
   })
 
-  it('keeps the k3s that the previous muster got from a server, while all others are off', async () => {
+  it('lets a machine keep using the k3s binary that it got from a server before a muster update, even while all other machines are off', async () => {
     const a = await machine('a', { role: 'agent' })
     await gets(a, OLDER, OLDER)
     await found(a)
@@ -299,10 +299,10 @@ describe('a running cluster', () => {
   })
 })
 
-describe('without internet access, a missing k3s', () => {
+describe('without internet access, a missing k3s binary', () => {
   const HINTS = /access to the internet .* on one \w+ server as \/usr\/local\/bin\/k3s, or load a bundle/
 
-  it('is reported with a hint, and resolved by a binary on one server', async () => {
+  it('is reported with a hint, and the problem clears once the binary is installed on one server', async () => {
     const [a, b] = [await machine('a', { isOffline: true }), await machine('b', { isOffline: true })]
     await reports(a, /k3s is not installed .* cannot get k3s v1\.36\.3\+k3s1 from http/, HINTS)
     put(b, binary(OLDER))
@@ -310,7 +310,7 @@ describe('without internet access, a missing k3s', () => {
     await gets(a, OLDER)
   })
 
-  it('is resolved by a bundle of any release on one server', async () => {
+  it('is obtained from an offline bundle of any k3s release that is placed on one server', async () => {
     const [a, b] = [await machine('a', { isOffline: true }), await machine('b', { isOffline: true })]
     await reports(a, /cannot get k3s/, HINTS)
     await b.sources.store?.offer(sha256(binary(LATER)), await nodes.file(binary(LATER)))

@@ -223,7 +223,7 @@ describe('installing the k3s binary', () => {
   })
 })
 
-describe('image archives', () => {
+describe('container image archives for offline use', () => {
   const settings = {
     ...plainKubernetes(),
     images: [{ name: 'airgap.tar.zst', url: 'https://example.org/airgap', sha256: sha256('images') }],

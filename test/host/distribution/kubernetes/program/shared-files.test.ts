@@ -10,7 +10,7 @@ import { startContent } from '../../../../../src/host/downloads/content.ts'
 
 const AUTHORITY = { sha256: 'a'.repeat(64), path: '/var/lib/k0s/pki/ca.crt' }
 
-test('a shared file is offered to peers once, and again if it is needed after it was released', async () => {
+test('a file that Kubernetes needs is offered to peers for download only once, and again if it becomes needed after being unused', async () => {
   const offered: string[] = []
   const library: ArtefactStore = {
     ensure: async () => AUTHORITY.path,
@@ -29,7 +29,7 @@ test('a shared file is offered to peers once, and again if it is needed after it
   expect(offered).toHaveLength(2)
 })
 
-test('a file offered to peers survives other components’ garbage collection until the Kubernetes distribution releases it', async ({
+test('a Kubernetes file that peers can download is not garbage-collected until Kubernetes no longer needs it', async ({
   onTestFinished,
 }) => {
   const directory = await mkdtemp(join(tmpdir(), 'muster-shared-'))

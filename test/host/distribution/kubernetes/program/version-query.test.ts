@@ -40,7 +40,7 @@ async function ask(whom: 'servers' | 'members') {
   return { told: holders.map(({ name, versionReport }) => [name, versionReport]) }
 }
 
-it('the k3s version query asks the leader first, and ignores malformed answers', async () => {
+it('a machine that asks its peers for the cluster’s k3s version asks the leader first, and ignores malformed answers', async () => {
   expect(await ask('servers')).toEqual({
     told: [
       ['leader', HAS],
@@ -51,6 +51,6 @@ it('the k3s version query asks the leader first, and ignores malformed answers',
   })
 })
 
-it('the k3s version query skips unreachable agents', async () => {
+it('a machine that asks its peers for the cluster’s k3s version skips unreachable agents', async () => {
   expect((await ask('members')).told.slice(4)).toEqual([['agent', HAS]])
 })

@@ -28,7 +28,7 @@ function setUp(serversHaveNodes = true) {
   return { calls, api, nodes: new RestoredNodes(() => serversHaveNodes) }
 }
 
-it('after a restore, pods are deleted only from restored Nodes that match no machine', async () => {
+it('after a datastore restore, pods are deleted only from those Nodes in the backup that match no current machine', async () => {
   const { calls, api, nodes } = setUp()
   const all = [ADA, restored('bob'), OLD, plainNode('registered-later', false)]
   expect(await nodes.release(LEADER, all, api, 0)).toEqual(['old'])
@@ -57,7 +57,7 @@ it('rescheduling pods after a datastore restore does not wait for a server witho
   expect(await nodes.release(LEADER, [BOB, OLD], api, 0)).toEqual(['old'])
 })
 
-it('a restore finishes even if the API keeps rejecting the Node annotation', async () => {
+it('a datastore restore finishes even if Kubernetes keeps rejecting muster’s request to annotate a Node', async () => {
   const { api, nodes } = setUp()
   const error = new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', 'failed calling webhook', 500)
   const refusing = { ...api, nodes: async () => [ADA], request: () => Promise.reject(error) }

@@ -39,15 +39,15 @@ async function stops(...orders: KubernetesOrder[]): Promise<boolean[]> {
   return results
 }
 
-it('a restore stops an agent’s pods once, when the rebuilt datastore is available', async () => {
+it('after a datastore restore, an agent stops its old pods exactly once, as soon as the restored datastore is available', async () => {
   expect(await stops(agent(1), agent(2, []), agent(2), agent(2))).toEqual([false, false, true, false])
 })
 
-it('an agent that missed a whole restore still stops its stale pods', async () => {
+it('an agent that was offline during a whole datastore restore still stops the pods from before the restore', async () => {
   expect(await stops(agent(1), agent(3))).toEqual([false, true])
 })
 
-it('updating muster after a restore stops no pods', async () => {
+it('updating muster after a completed datastore restore does not stop any pods', async () => {
   expect(await stops(agent(2), k3sOrder({ epoch: 3 }))).toEqual([false, false])
 })
 
@@ -55,12 +55,15 @@ it('an agent whose muster is updated during a restore still stops its stale pods
   expect(await stops(agent(2, []), agent(2))).toEqual([false, true])
 })
 
-it.each(['reset', 'join'] as const)('a restore stops a server’s pods once before its %s', async (action) => {
-  const order = k3sOrder({ action, epoch: 2 })
-  expect(await stops(order, order)).toEqual([true, false])
-})
+it.each(['reset', 'join'] as const)(
+  'during a datastore restore, a server stops its old pods exactly once, before it starts to %s the datastore',
+  async (action) => {
+    const order = k3sOrder({ action, epoch: 2 })
+    expect(await stops(order, order)).toEqual([true, false])
+  },
+)
 
-it('promoting an agent stops no pods', async () => {
+it('promoting an agent to a server does not stop its running pods', async () => {
   expect(await stops(agent(2), k3sOrder({ action: 'join', epoch: 2 }))).toEqual([false, false])
 })
 

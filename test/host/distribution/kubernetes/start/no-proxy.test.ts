@@ -19,11 +19,14 @@ it.each([
     { https_proxy: 'x', no_proxy: 'a' },
     { https_proxy: 'x', no_proxy: 'a,10.86.0.0/16' },
   ],
-])('NO_PROXY keeps mesh traffic off any HTTP proxy: %s', (_, given, expected) => {
-  expect(withNoProxy(given, k3sOrder(), machine)).toEqual(expected)
-})
+])(
+  'Kubernetes is started with a NO_PROXY that keeps mesh traffic off HTTP proxies, in an environment %s',
+  (_, given, expected) => {
+    expect(withNoProxy(given, k3sOrder(), machine)).toEqual(expected)
+  },
+)
 
-it('NO_PROXY is not added if the user replaces the environment', () => {
+it('NO_PROXY is not added to the environment of Kubernetes if the user chooses to replace that whole environment', () => {
   const plain = plainKubernetes()
   const settings = { ...plain, server: { ...plain.server, replaceEnv: true } }
   expect(withNoProxy({ HTTPS_PROXY }, k3sOrder({ settings }), machine)).toEqual({ HTTPS_PROXY })

@@ -39,23 +39,24 @@ it('an agent restarts k3s after a restore changes the cluster CA', async () => {
 })
 
 it.each([
-  ['never joined', Number.POSITIVE_INFINITY, 'it connects through another server now'],
-  ['was ready until a server stalled 15 s ago', 15_000, null],
-  ['has found no server for a minute', 60_000, 'it connects through another server now'],
-])(
-  'an agent that lost its first server restarts k3s only if it is stuck: it %s',
-  (_what, sinceReadyMs, why) => {
-    const wanted = { machine: MACHINE, target: '10.86.0.3', version: null, started: STARTED, alike: [] }
-    const found = {
-      started: STARTED,
-      authority: null,
-      hasLog: false,
-      isCutOff: false,
-      hasStalePods: false,
-      answers: () => true,
-    }
-    const program = { path: '/usr/bin/k3s', version: STARTED.k3s, identity: '' }
-    const order = k3sOrder({ role: 'agent', revision: STARTED.revision })
-    expect(restartReason(order, wanted, program, { ...found, sinceReadyMs })).toBe(why)
-  },
-)
+  [
+    'is restarted if it has never joined the cluster',
+    Number.POSITIVE_INFINITY,
+    'it connects through another server now',
+  ],
+  ['is not restarted if it was still ready 15 s ago', 15_000, null],
+  ['is restarted if it has not been ready for a minute', 60_000, 'it connects through another server now'],
+])('when an agent is assigned another server to connect through, its k3s %s', (_what, sinceReadyMs, why) => {
+  const wanted = { machine: MACHINE, target: '10.86.0.3', version: null, started: STARTED, alike: [] }
+  const found = {
+    started: STARTED,
+    authority: null,
+    hasLog: false,
+    isCutOff: false,
+    hasStalePods: false,
+    answers: () => true,
+  }
+  const program = { path: '/usr/bin/k3s', version: STARTED.k3s, identity: '' }
+  const order = k3sOrder({ role: 'agent', revision: STARTED.revision })
+  expect(restartReason(order, wanted, program, { ...found, sinceReadyMs })).toBe(why)
+})

@@ -22,7 +22,7 @@ it('only containerd gets the machine’s proxy, and cluster traffic bypasses it'
 })
 
 it.each([{ env: { HTTPS_PROXY: 'other' } }, { env: { CONTAINERD_https_proxy: '' } }, { replaceEnv: true }])(
-  'the cluster setting %j overrides the machine’s proxy',
+  'the cluster setting %j stops muster from passing the machine’s HTTP proxy to containerd',
   (server) => {
     expect(runtimeVariables(PROXY, orderWith(server), machine)).toEqual({})
     expect(runtimeProxyDigest(PROXY, orderWith(server))).toBeUndefined()

@@ -33,7 +33,7 @@ async function watch(peer: TestPeer, sees: ReadonlyMap<NodeId, string>) {
   return { watched, endpoints }
 }
 
-it('a machine behind a router announces its public endpoint, and each learns the other’s type of NAT', async () => {
+it('a machine behind a NAT router announces its public endpoint, and it and its peer learn each other’s NAT type', async () => {
   const first = await peers.start()
   const second = await peers.start({ peers: [first.address] })
   const home = await peers.start({ listen: [], peers: [first.address, second.address] })
@@ -75,7 +75,7 @@ it('a machine does not announce a loopback WireGuard endpoint, even if a peer ob
   expect(atHome.endpoints()).toEqual(['192.168.1.10:51871', '203.0.113.7:51871'])
 })
 
-it('a machine announces the endpoint that a rendezvous observes if no member observes one', async () => {
+it('a machine announces the public IP and port that a rendezvous sees for it if no cluster member reports any', async () => {
   const home = await peers.start({ listen: [] })
   const { watched, endpoints } = await watch(home, new Map())
   watched.seenAt('203.0.113.7')

@@ -22,7 +22,7 @@ describe('in NAT traversal, a machine', () => {
     expect(outside(seenAt(...seen))).toEqual({ endpoints: ['203.0.113.7:51871'], nat: 'steady' })
   })
 
-  it('announces an endpoint that only one member observes, but no NAT type', () => {
+  it('whose public endpoint only one member has seen announces that endpoint, but leaves its NAT type unknown', () => {
     expect(outside(seenAt('203.0.113.7:40001', null))).toEqual({
       endpoints: ['203.0.113.7:40001'],
       nat: null,
@@ -41,7 +41,7 @@ describe('in NAT traversal, a machine', () => {
     expect(outside(seenAt(honest, lie, honest))).toEqual({ endpoints: [honest], nat: 'steady' })
   })
 
-  it('whose TCP port is forwarded assumes the same of the UDP port', () => {
+  it('whose TCP port is forwarded by its router assumes that its WireGuard UDP port is forwarded too', () => {
     const observations = [
       { endpoint: null, dialled: '203.0.113.7' },
       { endpoint: null, dialled: '192.168.1.10' },
@@ -56,7 +56,7 @@ it('a forwarded IPv6 endpoint uses brackets, and is not announced twice', () => 
   expect(publicEndpoints(seen, new Set([`[fd00::2]:${PORT}`]), PORT).endpoints).toEqual([])
 })
 
-describe('when peers are polled in rotation for a machine’s public endpoint,', () => {
+describe('when a machine asks its peers in turn which public IP and port they see for it,', () => {
   const peers = ['c1', 'a2', 'c2', 'a3', 'a4', 'a5'] as NodeId[]
   /** Polls four peers per round, and returns the result after each round. */
   const rounds = (observations: ObservedEndpoints, sees: (peer: NodeId) => string | null, from: number) =>
@@ -68,7 +68,7 @@ describe('when peers are polled in rotation for a machine’s public endpoint,',
       return outside(observations.all(from + round))
     })
 
-  it('a machine behind a symmetric NAT announces nothing, whoever is asked', () => {
+  it('it announces no public endpoint from behind a symmetric NAT, whichever peers it asks', () => {
     const ports = new Map<string, string>([
       ['c1', '203.0.113.7:40001'],
       ['c2', '203.0.113.7:40002'],
@@ -96,7 +96,7 @@ describe('when peers are polled in rotation for a machine’s public endpoint,',
     expect(outside(observations.all(60_000)).endpoints).toEqual(['203.0.113.7:40002'])
   })
 
-  it('a round without answers withdraws nothing, and a new port on the router replaces the former one at once', () => {
+  it('it keeps its announced endpoint if no peer answers, and replaces it at once if the router assigns a new port', () => {
     const observations = new ObservedEndpoints()
     const steady = (endpoint: string) => ({ endpoints: [endpoint], nat: 'steady' })
     expect(rounds(observations, () => '203.0.113.7:40001', 0).at(-1)).toEqual(steady('203.0.113.7:40001'))

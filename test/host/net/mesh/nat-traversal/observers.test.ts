@@ -23,19 +23,19 @@ function asked(
 }
 const sum = (counts: readonly number[]): number => counts.reduce((a, b) => a + b, 0)
 
-it('endpoint discovery on a LAN asks each peer once, then one peer every five minutes', () => {
+it('to learn its public IP and port, a machine on a LAN asks each peer once, then one peer every five minutes', () => {
   const counts = asked(new Observers(), false)
   expect(counts.slice(0, 4)).toEqual([4, 4, 1, 0])
   expect(sum(counts.slice(4))).toBe(4)
 })
 
-it('endpoint discovery behind a NAT keeps asking several peers', () => {
+it('to learn its public IP and port, a machine behind a NAT keeps asking several peers', () => {
   const counts = asked(new Observers(), true)
   expect(counts.slice(0, 20)).toEqual(Array(20).fill(4))
   expect(sum(counts.slice(20))).toBe(4 * 4)
 })
 
-it('endpoint discovery reaches every peer even while it retries those that observe nothing', () => {
+it('to learn its public IP and port, a machine eventually asks every peer, even while it retries peers that had no answer', () => {
   const observers = new Observers()
   const seen = new Set<string>()
   asked(observers, false, (peer) => {
@@ -45,7 +45,7 @@ it('endpoint discovery reaches every peer even while it retries those that obser
   expect(seen.size).toBe(PEERS.length)
 })
 
-it('endpoint discovery asks all peers again after the machine changes networks', () => {
+it('to learn its public IP and port, a machine asks all peers again after it moves to another network', () => {
   const observers = new Observers()
   const before = asked(observers, false)
   observers.restart()
@@ -53,11 +53,14 @@ it('endpoint discovery asks all peers again after the machine changes networks',
 })
 
 it.each([
-  ['once if it sees the machine', true, 1],
-  ['ten times if it does not', false, 10],
-])('endpoint discovery immediately asks a peer whose path becomes direct later: %s', (_, sees, times) => {
-  const observers = new Observers()
-  for (let round = 0; round < 30; round++) observers.next(PEERS, false, new Set())
-  const counts = asked(observers, false, () => sees, PEERS.slice(4, 5))
-  expect(counts.slice(0, times + 1)).toEqual([...Array(times).fill(1), 0])
-})
+  ['once if the peer knows the answer', true, 1],
+  ['ten times if the peer has no answer', false, 10],
+])(
+  'to learn its public IP and port, a machine asks a peer as soon as they are directly connected, and does so %s',
+  (_, sees, times) => {
+    const observers = new Observers()
+    for (let round = 0; round < 30; round++) observers.next(PEERS, false, new Set())
+    const counts = asked(observers, false, () => sees, PEERS.slice(4, 5))
+    expect(counts.slice(0, times + 1)).toEqual([...Array(times).fill(1), 0])
+  },
+)

@@ -36,7 +36,7 @@ function received(stream: Stream): number[][] {
   return frames
 }
 
-it('the TCP tunnel does not write to a closing stream, and continues on the next stream', async ({
+it('the WireGuard-over-TCP tunnel does not write to a stream that is closing, and continues on its replacement', async ({
   tunnel,
 }) => {
   const [first] = await streamPair()
@@ -54,7 +54,10 @@ it('the TCP tunnel does not write to a closing stream, and continues on the next
   await eventually(() => expect(frames).toContainEqual([0, 4, 7]))
 })
 
-it('the TCP tunnel closes when its underlying connection is dead', async ({ tunnel, lost }) => {
+it('the WireGuard-over-TCP tunnel closes when its underlying connection is dead', async ({
+  tunnel,
+  lost,
+}) => {
   const [stream] = await streamPair()
   tunnel.use(stream)
   vi.spyOn(stream, 'send').mockImplementation(() => {

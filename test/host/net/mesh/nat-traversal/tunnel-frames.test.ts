@@ -13,7 +13,7 @@ import {
 const byte = fc.integer({ min: 0, max: 255 })
 const frame = fc.uint8Array({ minLength: 1, maxLength: 300 })
 
-describe('the tunnel frame reader', () => {
+describe('the frame parser of the WireGuard-over-TCP tunnel', () => {
   it('returns the original frames regardless of chunk boundaries', () => {
     fc.assert(
       fc.property(
@@ -39,7 +39,7 @@ describe('the tunnel frame reader', () => {
   })
 })
 
-it('tunnel control messages round-trip, and are never mistaken for WireGuard datagrams', () => {
+it('control messages of the WireGuard-over-TCP tunnel survive encoding and decoding, and are never mistaken for WireGuard datagrams', () => {
   const words: fc.Arbitrary<TunnelMessage> = fc.oneof(
     fc.constantFrom({ kind: 'please' } as const, { kind: 'udp' } as const),
     fc.record({ kind: fc.constant('turn' as const), turn: byte, heard: fc.boolean() }),

@@ -55,7 +55,9 @@ it('UDP relay clients exchange datagrams in both directions while the relay is r
   await vi.waitFor(() => expect(atA.client.isOpen).toBe(false), SOON)
 })
 
-it('a UDP relay client opens only once the other side has a client too', { timeout: 300_000 }, async () => {
+it('a connection through the UDP relay becomes usable only once both peers have registered with the relay', {
+  timeout: 300_000,
+}, async () => {
   const [, a, b] = await relayed()
   const early = clientOf(a, b)
   await expect(vi.waitFor(() => expect(early.client.isOpen).toBe(true), { timeout: 1_500 })).rejects.toThrow()
@@ -66,7 +68,7 @@ it('a UDP relay client opens only once the other side has a client too', { timeo
   }, SOON)
 })
 
-it('a directly connected peer gets no ticket for the UDP relay', async () => {
+it('no UDP relay access ticket is obtained for a peer that is already connected directly', async () => {
   const relay = await peers.start()
   const a = await peers.start({ listen: [], peers: [relay.address] })
   await vi.waitFor(() => expect(a.network.connected()).toHaveLength(1), SOON)

@@ -35,7 +35,7 @@ it('the UDP relay forwards only between its two registered clients', () => {
   expect(relay.onward({ ...A, port: 40_003 }, BYTES, 0)).toBeNull()
 })
 
-it('the UDP relay forwards nothing until both clients have presented their tickets', () => {
+it('the UDP relay forwards nothing until both clients have presented the access tickets that it issued to them', () => {
   const relay = make()
   relay.locate(relay.issue('a', 'b', 0) ?? '', A, 0)
   expect(relay.onward(A, BYTES, 0)).toBeNull()
@@ -43,7 +43,7 @@ it('the UDP relay forwards nothing until both clients have presented their ticke
   expect(relay.onward(A, BYTES, 0)).toBeNull()
 })
 
-it('the UDP relay follows a client to a new address only if it presents its ticket', () => {
+it('the UDP relay forwards to a client’s new address only after the client sends its access ticket from there', () => {
   const relay = make()
   const ticket = join(relay)
   const moved = { ...A, address: '203.0.113.9' }
@@ -54,13 +54,13 @@ it('the UDP relay follows a client to a new address only if it presents its tick
   expect(relay.onward(A, BYTES, 1)).toBeNull()
 })
 
-it('the UDP relay forgets a client that has not presented its ticket for a minute', () => {
+it('the UDP relay forgets a client that has not sent its access ticket for a minute', () => {
   const relay = make()
   join(relay)
   expect(relay.onward(A, BYTES, 61_000)).toBeNull()
 })
 
-it('the UDP relay issues no tickets to blocked peers, and stops forwarding once a peer is blocked', () => {
+it('the UDP relay issues no access tickets to blocked peers, and stops forwarding once a peer is blocked', () => {
   const out = new Set(['c'])
   const relay = make((peer) => out.has(peer))
   expect([relay.issue('c', 'a', 0), relay.issue('a', 'c', 0)]).toEqual([null, null])
@@ -69,7 +69,7 @@ it('the UDP relay issues no tickets to blocked peers, and stops forwarding once 
   expect([relay.onward(A, BYTES, 0), relay.onward(B, BYTES, 0)]).toEqual([null, null])
 })
 
-it('the UDP relay limits the number of tickets per member and in total', () => {
+it('the UDP relay limits the number of access tickets that it issues per member and in total', () => {
   const relay = make(() => false, 2)
   const tickets = ['b', 'c', 'd'].map((other) => relay.issue('a', other, 0))
   expect(tickets.map((ticket) => ticket !== null)).toEqual([true, true, false])
@@ -79,7 +79,7 @@ it('the UDP relay limits the number of tickets per member and in total', () => {
   expect(relay.issue('b', 'a', 61_000)).not.toBeNull()
 })
 
-it('the UDP relay drops and counts datagrams over its budget, but still forwards light traffic', () => {
+it('the UDP relay drops and counts datagrams over its rate limit, but still forwards light traffic', () => {
   const allowance = new RelayBudget()
   const counted: string[] = []
   const count = (counter: string) => counted.push(counter)
@@ -123,7 +123,7 @@ describe('the estimated CPU cost of a relayed datagram', () => {
   })
 })
 
-it('a relay ping carries the ticket, and the pong has the same length as the ping', () => {
+it('a ping to the UDP relay carries the client’s access ticket, and the reply has the same length as the ping', () => {
   const ticket = new Uint8Array(16).fill(9)
   // Pad the ping to a full datagram, as the previous release does for its first pings.
   const ping = Buffer.concat([pingWith(ticket), Buffer.alloc(BYTES)])

@@ -25,7 +25,7 @@ const codeOf = (text: string): string => {
   }
 }
 
-describe('peer addresses:', () => {
+describe('when peer addresses are parsed and announced,', () => {
   it('IP addresses, host names and multiaddrs are all accepted', () => {
     expect(codeOf('10.0.0.9')).toBe('/ip4/10.0.0.9/tcp/7946')
     expect(codeOf('10.0.0.9:80')).toBe('/ip4/10.0.0.9/tcp/80')
@@ -38,7 +38,7 @@ describe('peer addresses:', () => {
   })
 
   it.each([
-    ['', 'nothing'],
+    ['', 'no characters'],
     ['10.0.0', 'an IP with a number missing'],
     ['10.0.0.256', 'an IP out of range'],
     ['10.0.0.9:70000', 'a port out of range'],
@@ -48,12 +48,12 @@ describe('peer addresses:', () => {
     ['[fd00::9', 'an open bracket'],
     ['two words', 'a space'],
     ['-box', 'a leading hyphen'],
-    ['http://box', 'a URL'],
+    ['http://box', 'a URL scheme'],
     ['/ip4/10.0.0.9', 'a multiaddr without a port'],
     ['/ip4/10.0.0.9/udp/80/quic-v1', 'an unsupported transport'],
     ['/ip4/10.0.0.9/tcp/80/p2p/nobody', 'an invalid peer ID'],
     ['x'.repeat(300), 'a name too long'],
-  ])('%j is rejected (%s)', (words) => {
+  ])('the address %j is rejected as invalid (it has %s)', (words) => {
     expect(codeOf(words)).toBe('MUSTER_E_ADDRESS')
   })
 

@@ -40,7 +40,7 @@ const LAN = { ...held('eth0', '192.168.1.5', 24), ...held('cni0', '10.42.1.1', 2
 const inside = (changes: Partial<ClusterSettings>, interfaces: Interfaces = LAN) =>
   clusterInternalBy({ ...SETTINGS, ...changes }, clusterCidrs, () => interfaces)
 
-describe('cluster-internal addresses', () => {
+describe('the cluster-internal IP ranges, which daemons must not use to reach each other,', () => {
   it('follow plan changes without a daemon restart', () => {
     const kubevip = {
       eip: '192.168.1.99',

@@ -37,18 +37,38 @@ function judged(...polls: readonly Ways[]): boolean {
 }
 
 it.each<[string, Ways, boolean]>([
-  ['at a public address, and behind a relay', [{ dialledAt: '198.51.100.7' }, { via: 'x' }], true],
-  ['in the same network', [{ dialledAt: '192.168.1.11' }], false],
-  ['in another routed network', [{ dialledAt: '10.2.0.1' }, { dialledAt: '198.51.100.7' }], false],
-  ['that can dial this machine', [{ dialledAt: null }], false],
-  ['at an unknown location', [null, null], false],
-  ['of which one is still off', [{ via: 'x' }, null], false],
-  ['when there are none besides this machine', [], false],
-])('a machine concludes that it is at another site than servers %s: $2', (_, ways, areElsewhere) => {
+  [
+    'considers itself at a remote site if it reaches all servers only at public addresses or through relays',
+    [{ dialledAt: '198.51.100.7' }, { via: 'x' }],
+    true,
+  ],
+  [
+    'does not consider itself at a remote site if a server is in its subnet',
+    [{ dialledAt: '192.168.1.11' }],
+    false,
+  ],
+  [
+    'does not consider itself at a remote site if it reaches a server in another private subnet',
+    [{ dialledAt: '10.2.0.1' }, { dialledAt: '198.51.100.7' }],
+    false,
+  ],
+  [
+    'does not consider itself at a remote site if a server has connected to it directly',
+    [{ dialledAt: null }],
+    false,
+  ],
+  ['does not consider itself at a remote site while it has no connection to any server', [null, null], false],
+  [
+    'does not consider itself at a remote site if one server is relayed and another has not been reached yet',
+    [{ via: 'x' }, null],
+    false,
+  ],
+  ['does not consider itself at a remote site if there are no other servers', [], false],
+])('a machine %s', (_, ways, areElsewhere) => {
   expect(judged(ways)).toBe(areElsewhere)
 })
 
-it('remote-site detection remembers the location of a rebooting server', () => {
+it('a machine’s judgement of whether the servers are at another site does not change while one of them reboots', () => {
   const far = { via: 'x' }
   expect(judged([far, far], [far, null])).toBe(true)
   expect(judged([far, { dialledAt: null }], [far, null])).toBe(false)

@@ -15,7 +15,7 @@ const key = (n: number): NetworkKey => ({
   mdnsTag: `_m${n.toString(16).padStart(12, '0')}._udp.local`,
 })
 
-it('the keys of the last eight former tokens are stored without duplicates, with mode 0600', async () => {
+it('the keys derived from the last eight replaced network tokens are stored without duplicates, with mode 0600', async () => {
   expect(readFormerKeys(directory)).toEqual([])
   await saveFormerKeys(directory, [key(1), key(2), key(1)])
   expect(readFormerKeys(directory)).toEqual([key(1), key(2)])
@@ -27,7 +27,7 @@ it('the keys of the last eight former tokens are stored without duplicates, with
   expect(readFormerKeys(directory)).toEqual(Array.from({ length: 8 }, (_, n) => key(n + 2)))
 })
 
-it('an invalid former-keys.json yields no keys', () => {
+it('an invalid former-keys.json, which holds the keys of replaced network tokens, is read as empty', () => {
   writeFileSync(join(directory, 'former-keys.json'), '[{"psk":"short","mdnsTag":"x"}]')
   expect(readFormerKeys(directory)).toEqual([])
 })

@@ -8,13 +8,16 @@ const [OLD, NEW] = [1, 2]
 const SOON = { timeout: 120_000, interval: 50 }
 
 describe('a machine that has only a former network token', () => {
-  it.each(['dials', 'is dialled'])('is reported on both sides when it %s', async (how) => {
-    const former = [{ psk: pskOf(OLD), mdnsTag: '_old._udp.local' }]
-    const member = await peers.start({ token: NEW, former, isMember: () => false })
-    const late = await peers.start({ token: OLD, peers: how === 'dials' ? [member.address] : [] })
-    if (how !== 'dials') member.network.dial(late.id, late.network.addresses().map(String))
-    const codes = (peer: typeof late): string[] => peer.network.problems().map(({ code }) => code)
-    await vi.waitFor(() => expect(codes(member)).toContain('token.former-there'), SOON)
-    await vi.waitFor(() => expect(codes(late)).toContain('token.refused'), SOON)
-  })
+  it.each(['dials', 'is dialled'])(
+    'causes a problem report on itself and on its peer when it %s',
+    async (how) => {
+      const former = [{ psk: pskOf(OLD), mdnsTag: '_old._udp.local' }]
+      const member = await peers.start({ token: NEW, former, isMember: () => false })
+      const late = await peers.start({ token: OLD, peers: how === 'dials' ? [member.address] : [] })
+      if (how !== 'dials') member.network.dial(late.id, late.network.addresses().map(String))
+      const codes = (peer: typeof late): string[] => peer.network.problems().map(({ code }) => code)
+      await vi.waitFor(() => expect(codes(member)).toContain('token.former-there'), SOON)
+      await vi.waitFor(() => expect(codes(late)).toContain('token.refused'), SOON)
+    },
+  )
 })

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { Keyring } from '../../../../../src/host/net/p2p/admission/keyring.ts'
 import { pskOf } from '../peers.ts'
 
-it('the keyring distinguishes connections that use a former token’s key from those that use the newest', () => {
+it('after a network token rotation, a machine can tell connections that use the old token from those that use the newest', () => {
   const [former, newest] = [{ timeline: {} }, { timeline: {} }]
   const keyring = new Keyring(pskOf(1))
   keyring.renew(pskOf(2))

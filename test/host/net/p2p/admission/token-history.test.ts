@@ -31,7 +31,7 @@ it('the network token is the configured one until it is rotated', async () => {
   expect(network.renew).not.toHaveBeenCalled()
 })
 
-it('after a token rotation, the former key is kept for members that missed the rotation', async () => {
+it('after a network token rotation, the old token’s key is kept so that members that missed the rotation can connect', async () => {
   const { token, network } = await joined()
   token.rotate({ generation: 1, genesis, secret: new Secret(secret) })
   expect(token.newest()).toEqual(second)

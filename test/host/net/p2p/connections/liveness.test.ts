@@ -11,7 +11,7 @@ import {
   stallGraceMs,
 } from '../../../../../src/host/net/p2p/connections/liveness.ts'
 
-describe('the connection liveness check', () => {
+describe('the check for dead peer connections', () => {
   it('never declares a live peer dead, for any traffic pattern', () => {
     const traffic = fc.array(fc.record({ by: fc.constantFrom('a', 'b'), after: fc.nat(40_000) }), {
       maxLength: 30,
@@ -82,13 +82,13 @@ describe('the connection liveness check', () => {
     return { agent, leader }
   }
 
-  it('allows a longer delay for acknowledging a reply', () => {
+  it('uses a longer timeout for the acknowledgement of a reply than for that of a request', () => {
     const { agent, leader } = afterHeartbeat()
     expect([agent.owed(LATER_ANSWER_MS - 1), leader.dead(LATER_DEAD_MS - 1)]).toEqual([[], []])
     expect([agent.owed(LATER_ANSWER_MS), leader.dead(LATER_DEAD_MS)]).toEqual([['leader'], ['agent']])
   })
 
-  it('requires a prompt acknowledgement of the next request', () => {
+  it('returns to its short timeout when a new request follows a completed request and reply', () => {
     const { agent, leader } = afterHeartbeat()
     agent.sent('leader', false, 4_000)
     leader.heard('agent', false, 4_000)

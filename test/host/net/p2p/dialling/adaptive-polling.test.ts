@@ -8,7 +8,7 @@ afterEach(() => {
   vi.useRealTimers()
 })
 
-it('the peer dialler’s polling is frequent while there is work, rare when idle, and resumes when woken', () => {
+it('the loop that connects to peers runs often while there are peers to dial, rarely when idle, and speeds up again on request', () => {
   let hasWork = true
   let count = 0
   const during = (ms: number): number => {

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { dialFailure } from '../../../../../src/host/net/p2p/dialling/dial-failure.ts'
 
-it('a failed dial reports the error of the address that got furthest in the connection set-up', () => {
+it('if connecting to a peer fails at all its addresses, the reported error is that of the attempt that got furthest', () => {
   const refused = Object.assign(new Error('connect ECONNREFUSED 10.0.0.9:7946'), { code: 'ECONNREFUSED' })
   const stranger = Object.assign(new Error('aborted'), { name: 'EncryptionFailedError' })
   expect(dialFailure(refused)).toEqual({ kind: 'unreachable', text: 'connection refused' })

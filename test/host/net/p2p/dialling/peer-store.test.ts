@@ -50,7 +50,7 @@ it('the peer store keeps the last working address, however many addresses the pe
   expect(target && dialOrder(target).map(String)[0]).toBe(router)
 })
 
-it('a configured host counts as connected if one of its ports answers, unless that port is the local machine', () => {
+it('a peer host that is configured with several ports counts as connected if one port answers, unless that port leads back to the local machine', () => {
   const targets = new PeerStore(
     'self',
     (peer) => peer === 'other',

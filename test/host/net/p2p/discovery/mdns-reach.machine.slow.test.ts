@@ -104,7 +104,7 @@ it.each([
   ['a link-local address', { eth0: [on('169.254.7.1'), on('fe80::1')] }, undefined],
   ['IPv6 alone', { eth0: [on('fd78::1'), on('fe80::1')] }, undefined],
 ])(
-  'the mDNS check reports a problem only if multicast is unusable (machine with %s, problem: $2)',
+  'the mDNS check reports a problem only if multicast is unusable (machine with %s, expected problem code: $2)',
   (_, interfaces, code) => {
     expect(multicastProblem(['192.168.78.1'], interfaces)?.code).toBe(code)
   },

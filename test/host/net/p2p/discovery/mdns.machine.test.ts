@@ -29,7 +29,7 @@ describe('with mDNS discovery,', () => {
     }
   })
 
-  it('each pair keeps one connection', async () => {
+  it('each pair of machines keeps exactly one connection', async () => {
     for (const host of ours) {
       const sockets = (): number =>
         host.exec(`ss -Htn state established '( sport = :7946 or dport = :7946 )'`).trim().split('\n').length
@@ -57,7 +57,7 @@ describe('with mDNS discovery,', () => {
     }
   })
 
-  it('a late host is found even after the others have slowed their queries', async () => {
+  it('a machine that starts late is found even after the others have slowed their queries', async () => {
     const late = await agents.host()
     await late.agent.start()
     const all = ours.map(({ agent }) => agent.id()).sort()

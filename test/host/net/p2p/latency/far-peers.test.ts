@@ -53,7 +53,7 @@ function measured(connection: Connection, pingMs: () => number, meshMs: number |
 const being = [{ id: 'peer', ms: null }]
 
 describe('in latency measurement, a peer', () => {
-  it('is reported as being measured at first, and no longer once its latency proves low', async () => {
+  it('is listed as "still being measured" until its round-trip time has proved to be low', async () => {
     const { told } = measured(await besides(), () => 3)
     expect(told).toEqual([being])
     await eventually(() => expect(told).toEqual([being, []]))

@@ -25,7 +25,7 @@ function relaysOver(
 const first = { relay: 'first', ms: 180 }
 const near = { relay: 'near', ms: 20 }
 
-it('a relay is replaced by the lowest-latency relay that has been stable for a while', () => {
+it('a relayed connection switches to the lowest-latency relay once that relay has been stable for a while', () => {
   const middle = { relay: 'middle', ms: 60 }
   expect(relaysOver(2, () => [first, near])).toEqual(['first'])
   expect(relaysOver(100, () => [first, middle, near])).toEqual(['first', 'near'])
@@ -48,7 +48,7 @@ it('relay selection does not flap when round-trip times jitter or differ only sl
   ).toEqual(['first'])
 })
 
-it('a relay without UDP is replaced, even by one with higher latency', () => {
+it('a relayed connection leaves a relay that cannot forward UDP, even for a relay with higher latency', () => {
   const far = { relay: 'far', ms: 300 }
   expect(
     relaysOver(
@@ -59,7 +59,7 @@ it('a relay without UDP is replaced, even by one with higher latency', () => {
   ).toEqual(['first', 'far'])
 })
 
-it('only three relays are tried per hour if none passes UDP', () => {
+it('a relayed connection tries only three other relays per hour if none of them can forward UDP', () => {
   const all = ['first', 'b', 'c', 'd', 'e'].map((relay) => ({ relay, ms: 50 }))
   const polls = HOUR_MS / POLL_MS
   expect(

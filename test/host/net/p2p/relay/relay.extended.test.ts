@@ -161,7 +161,7 @@ describe('a relay', () => {
     expect(sent).toBeLessThan(64)
   })
 
-  it('forwards a heartbeat immediately while a download exhausts its budget', () => {
+  it('forwards a heartbeat immediately even while a download uses up the relay’s bandwidth limit', () => {
     const allowance = new RelayBudget()
     const [download, beats] = [allowance.share('a,b'), allowance.share('a,c')]
     // Spend more of the budget than can refill during the test.
@@ -169,7 +169,7 @@ describe('a relay', () => {
     expect(beats.passed(400, 0.1)).toBe(true)
   })
 
-  it('schedules pairs of peers fairly, regardless of their number of connections', async () => {
+  it('shares its bandwidth equally among pairs of peers, regardless of how many connections each pair has', async () => {
     const allowance = new RelayBudget()
     const pairs = ['a,b', 'a,b', 'a,b', 'c,d']
     const shares = pairs.map((pair) => allowance.share(pair))

@@ -72,7 +72,7 @@ it('a slow frame reader applies backpressure and loses nothing', async () => {
   await all
 })
 
-it('rate limiting pauses a stream immediately and resumes it afterwards', async () => {
+it('a p2p stream that exceeds its rate limit is paused immediately, and resumed after the delay', async () => {
   const [one, other] = await streamPair()
   const frames = new Frames(other, LIMITS)
   const sleeping = frames.rest(1)
@@ -87,7 +87,7 @@ const DOUBLE: RequestType<number, number> = {
   ...{ streamsMax: 1, timeoutMs: MS },
 }
 
-it('a stream request returns the response, or fails if the response is missing or malformed', async () => {
+it('a request over a p2p stream returns the peer’s response, or fails if the response is missing or malformed', async () => {
   const asked = async (give: (question: number) => number): Promise<number> => {
     const [one, other] = await streamPair()
     void respond(other, DOUBLE, give)

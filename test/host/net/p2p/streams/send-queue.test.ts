@@ -8,7 +8,7 @@ import {
 } from '../../../../../src/host/net/p2p/streams/send-queue.ts'
 
 describe('the send queue of a peer', () => {
-  it('is bounded in number and bytes, and keeps the newest in order', () => {
+  it('is limited in message count and bytes, and keeps the newest messages in order when it overflows', () => {
     const sizes = fc.array(fc.integer({ min: 1, max: Math.floor(BYTES_MAX / 3) }), { maxLength: 400 })
     fc.assert(
       fc.property(sizes, (all) => {

@@ -25,7 +25,7 @@ async function upgrade(machine: GrubMachine, image: typeof v1, attempt: number):
 }
 
 describe('an active slot that fails to boot', () => {
-  it('falls back to passive after three boots, is retried once, and then once per power-on', async () => {
+  it('falls back to the passive slot after three failed boots, is retried once, and after that once per power-on', async () => {
     await using machine = await upgraded()
     machine.broken.add('active')
     expect(await machine.powerOn()).toBe('active active active passive active passive')
@@ -48,7 +48,7 @@ describe('an active slot that fails to boot', () => {
     expect((await machine.engine().status()).slots[0]?.state).toBe('good')
   })
 
-  it('falls back to recovery without a boot loop if passive fails too', async () => {
+  it('falls back to the recovery system without a boot loop if the passive slot fails too', async () => {
     await using machine = await upgraded()
     machine.broken.add('active').add('passive')
     expect(await machine.powerOn()).toBe(
@@ -57,7 +57,7 @@ describe('an active slot that fails to boot', () => {
     expect(await machine.powerOn()).toBe('active passive recovery')
   })
 
-  it('reaches recovery without the OEM partition', async () => {
+  it('still falls back to the recovery system if the Kairos OEM partition is missing', async () => {
     await using machine = await fresh()
     machine.hasOem = false
     machine.broken.add('active')
@@ -93,7 +93,7 @@ describe('a power cut at any write after a successful boot', () => {
     ['passive', upgraded, 3],
     ['recovery', fresh, 3],
   ] as const)(
-    'of %s leads to the active slot if it works, and otherwise to the fallback slot',
+    'of the %s image leaves a machine that next boots the active slot if that works, and otherwise a fallback image',
     async (slot, install, before) => {
       for (const isBroken of slot === 'active' ? [false] : [false, true]) {
         for (let step = 0, isCut = true; isCut; step++) {
@@ -125,7 +125,7 @@ describe('`muster boot restore`', () => {
     }
   })
 
-  it('is refused outside of recovery', async () => {
+  it('is refused unless the machine is running its recovery system', async () => {
     await using machine = await fresh()
     await machine.powerOn()
     await expect(machine.engine().restore()).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_UNSUPPORTED' })
@@ -159,29 +159,32 @@ describe('compatibility with release 0.1.0:', () => {
   it.each([
     ['old', RELEASED_GRUB],
     ['new', GRUB_CONFIG],
-  ])('the %s grub.cfg boots alternating old and new images', async (_, config) => {
-    await using machine = await GrubMachine.installed({ active: old, passive: null, recovery: old, config })
-    for (const [i, next] of [v1, old, null].entries()) {
-      for (let boot = 0; boot < 4; boot++) expect(await machine.powerOn()).toBe('active')
-      // An old image never clears the boot counter.
-      await cuts(machine, 2)
-      if (next !== null) expect(await upgrade(machine, next, i + 1)).toBe('active')
-    }
-  })
+  ])(
+    'the %s grub.cfg boots OS images that alternate between 0.1.0 and the current release',
+    async (_, config) => {
+      await using machine = await GrubMachine.installed({ active: old, passive: null, recovery: old, config })
+      for (const [i, next] of [v1, old, null].entries()) {
+        for (let boot = 0; boot < 4; boot++) expect(await machine.powerOn()).toBe('active')
+        // An old image never clears the boot counter.
+        await cuts(machine, 2)
+        if (next !== null) expect(await upgrade(machine, next, i + 1)).toBe('active')
+      }
+    },
+  )
 
-  it('the fallback skips an old passive image, which lacks the k3s version check, and boots recovery', async () => {
+  it('a failing machine boots its recovery system instead of a 0.1.0 image in the passive slot, because that image lacks the k3s version check', async () => {
     await using machine = await GrubMachine.installed({ active: v1, passive: old, recovery: v1 })
     machine.broken.add('active')
     expect(await machine.powerOn()).toBe('active active active recovery active recovery')
   })
 
-  it('the boot after an old recovery image returns to active', async () => {
+  it('after running a 0.1.0 recovery image, the machine next boots the active slot', async () => {
     await using machine = await GrubMachine.installed({ active: v1, passive: null, recovery: old })
     await cuts(machine, 3)
     expect([await machine.powerOn(), await machine.powerOn()]).toEqual(['recovery', 'active'])
   })
 
-  it('with the old grub.cfg, a new passive image reports an unloadable active slot as bad', async () => {
+  it('with the 0.1.0 grub.cfg, a current image that boots from the passive slot reports that the active slot could not be loaded', async () => {
     await using machine = await GrubMachine.installed({
       active: v2,
       passive: v1,

@@ -23,7 +23,7 @@ it.each([
   [{ slot: 'recovery' }, null, false, {}],
   [{ slot: null, fell: 'boots' }, null, false, {}],
 ] as const)(
-  'after a boot of %j with the previous fallback %s, muster updates GRUB’s counters and reboots again: %s',
+  'muster updates GRUB’s boot counters, and reboots to retry the active slot only when failed boots first cause a fallback to an image (this boot: %j, earlier fallback: %s, reboots: %s)',
   (booted, stoodIn, isAgain, changes) => {
     const env = new Map(stoodIn === null ? [] : [['muster_stood_in', stoodIn]])
     expect(afterBoot(booted, env)).toEqual({ changes, isAgain })
@@ -35,9 +35,12 @@ it.each([
   ['1', true, 1],
   ['2', true, null],
   ['x', false, null],
-])('GRUB’s muster_tries=%s (new image running: %s) means %s trial boots left', (count, isBooted, left) => {
-  expect(triesLeft(new Map([['muster_tries', count]]), isBooted)).toBe(left)
-})
+])(
+  'the number of remaining trial boots is read from GRUB’s counter, or is null if the counter is implausible (counter: %s, new image running: %s, expected: %s)',
+  (count, isBooted, left) => {
+    expect(triesLeft(new Map([['muster_tries', count]]), isBooted)).toBe(left)
+  },
+)
 
 it('an old GRUB’s "unreadable" flag is not reported as the reason for booting the recovery system', () => {
   expect(fallbackTriggerOf({ slot: 'recovery' }, new Map([['muster_why', 'unreadable']]))).toBeUndefined()

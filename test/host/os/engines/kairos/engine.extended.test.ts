@@ -56,7 +56,7 @@ describe.each<Grub>(['muster', 'kairos'])('a Kairos OS upgrade with the GRUB con
     for (let i = 0; i < 3; i++) expect((await machine.boot()).version).toBe('v1')
   })
 
-  it('falls back when an unconfirmed trial has used all its boots', async () => {
+  it('falls back to the previous image if the new image is not confirmed as healthy within the allowed number of boots', async () => {
     const machine = await machineOn(grub)
     await upgrade(machine, v2)
     let { version } = machine.running
@@ -72,7 +72,7 @@ describe.each<Grub>(['muster', 'kairos'])('a Kairos OS upgrade with the GRUB con
     expect(fallback?.reason).toBe(grub === 'muster' ? 'unreadable' : 'unknown')
   })
 
-  it('keeps a rollback across reboots, and allows another upgrade', async () => {
+  it('stays on the previous image across reboots after a rollback, and allows another upgrade', async () => {
     const machine = await machineOn(grub)
     await upgrade(machine, v2)
     await machine.engine().rollback(1, 'the shop’s own check failed')
@@ -120,7 +120,7 @@ it('a Kairos machine boots a working image after a power cut during any step of 
 describe('the recovery image', () => {
   const renewed = async (machine: KairosTestMachine): Promise<boolean> => machine.engine().renewRecovery()
 
-  it('is updated to the running image only after that image is confirmed', async () => {
+  it('is replaced by the running OS image only after that image has passed its trial boot', async () => {
     const machine = await machineOn('muster')
     expect(await renewed(machine)).toBe(false)
     await machine.engine().stage(v2)
@@ -188,7 +188,7 @@ describe('before it changes any slot, the Kairos upgrade backend rejects', () =>
     await expect(arm()).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_NOT_STAGED' })
   })
 
-  it('staging during a trial boot', async () => {
+  it('staging another image during a trial boot', async () => {
     const machine = await machineOn('muster')
     await upgrade(machine, v2)
     await expect(machine.engine().stage(v1)).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_TRIAL' })
@@ -229,7 +229,7 @@ it('every operation of the Kairos upgrade backend is idempotent', async () => {
   expect((await machine.boot()).version).toBe('v1')
 })
 
-it('Kairos upgrade stages run once before, inside and after an upgrade', async () => {
+it('the Kairos cloud-config hooks for before, during and after an OS upgrade each run once', async () => {
   const machine = await machineOn('kairos')
   const calls: string[] = []
   const stages = {
