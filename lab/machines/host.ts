@@ -81,7 +81,7 @@ const ENVIRONMENT: Readonly<Record<string, string>> = {
   HOME: '/root',
   // A host on loopback would power off this computer.
   MUSTER_POWEROFF: '/bin/false',
-  // The compile cache shortens each start by a quarter.
+  // Earlier releases and the sources have no packaged code cache.
   ...(process.env.NODE_COMPILE_CACHE === undefined
     ? {}
     : { NODE_COMPILE_CACHE: process.env.NODE_COMPILE_CACHE }),
