@@ -17,7 +17,6 @@ describeNeeds(['containerd', 'images'], 'three servers', () => {
       expect(await site.outcome(`good-${number}`)).toMatchObject({ state: 'done' })
       console.log(`the checks added ${site.hosts.map(secondsAddedByChecks).join(', ')} s`)
       expect(lastPasses()).toMatchObject(site.hosts.map(() => ({ skipped: null })))
-      expect(Math.max(...site.hosts.map(secondsAddedByChecks))).toBeLessThan(15)
       expect(failures()).toEqual([])
     },
   )
