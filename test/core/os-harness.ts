@@ -3,8 +3,7 @@
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { isRefusal } from '../../src/core/plan/changes/refusal.ts'
 import { type SteeringCommand, steer } from '../../src/core/plan/changes/steer.ts'
-import type { CommandAnswer } from '../../src/core/plan/commands.ts'
-import type { Command } from '../../src/core/plan/commands.ts'
+import type { Command, CommandAnswer } from '../../src/core/plan/commands.ts'
 import {
   DEFAULT_POLICY,
   type OsFacts,

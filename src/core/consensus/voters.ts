@@ -87,3 +87,12 @@ export function chainAfter(step: Step, certified: CertifiedPlan): CertifiedPlan[
     : [...chain, { term: inTerm, index, plan: planHashOf(crypto, plan), base, voters, signatures }]
   return withoutDetours(root, all)
 }
+
+/** Whether this server has learnt that a `muster recover` on other servers removed it from the cluster. */
+export const isDroppedByRecovery = ({ id, eras }: NodeState): boolean =>
+  [...eras.next.values()].some(
+    ({ proof, era: { start } }) =>
+      proof !== 'proposed' &&
+      memberOf(start.base.plan, id)?.role === 'server' &&
+      !start.survivors.includes(id),
+  )

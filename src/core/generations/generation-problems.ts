@@ -2,11 +2,16 @@
 import type { Millis, NodeId } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
 import { GENERATION_BEHIND_MS } from '../base/timing.ts'
-import { generationOf, isGenerationFull, isOwnOrEarlierGeneration, planOf } from '../consensus/voters.ts'
+import {
+  generationOf,
+  isDroppedByRecovery,
+  isGenerationFull,
+  isOwnOrEarlierGeneration,
+  planOf,
+} from '../consensus/voters.ts'
 import { recordOf } from '../gossip/gossip.ts'
 import { departedOf, memberOf, nameOf } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
-import { isDroppedByRecovery } from './generations.ts'
 
 export function generationProblems(state: NodeState, now: Millis): HostProblem[] {
   if (planOf(state) === null) return []

@@ -9,9 +9,9 @@ import { after, type Step, send } from '../base/step.ts'
 import { GENERATION_RETRY_MS } from '../base/timing.ts'
 import { generationOf, isOwnOrEarlierGeneration } from '../consensus/voters.ts'
 import { genesisIdOf } from '../plan/genesis.ts'
-import { type GenerationRoot, genesisRoot, memberOf } from '../plan/plan.ts'
+import { type GenerationRoot, genesisRoot } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
-import type { Durable, NodeState } from '../state.ts'
+import type { Durable } from '../state.ts'
 import { rootOf } from './generation.ts'
 import type { GenerationsState } from './state.ts'
 
@@ -28,15 +28,6 @@ export function rootOnDisk(crypto: Crypto, { genesis, eras }: Durable): Generati
   for (const { start } of eras) root = rootOf(crypto, start) ?? root
   return root
 }
-
-/** Whether this server has learnt that a `muster recover` on other servers removed it from the cluster. */
-export const isDroppedByRecovery = ({ id, eras }: NodeState): boolean =>
-  [...eras.next.values()].some(
-    ({ proof, era: { start } }) =>
-      proof !== 'proposed' &&
-      memberOf(start.base.plan, id)?.role === 'server' &&
-      !start.survivors.includes(id),
-  )
 
 /**
  * Handles a peer's cluster generation ID, which changes with each `muster recover`. Sends the newer generations if the

@@ -74,9 +74,7 @@ describe('the chaos test’s log checker', () => {
   ])('reports $1 as a safety violation', ([rule, , polls]) => {
     expect(broken([[started, startedToo], ...polls])).toEqual([rule])
   })
-})
 
-describe('the chaos test’s log checker', () => {
   it.for<[string, News[]]>([
     [
       'consecutive disruption locks',
