@@ -51,8 +51,6 @@ const unit: Project = {
   expect: { poll: { timeout: 120_000 } },
   // A fresh process for each file would spend half of its time on loading the same modules again.
   isolate: false,
-  // Node runs these modules faster than Vite's module runner does. A test that mocks one belongs in `machine`.
-  server: { deps: { external: [new RegExp(`^${RegExp.escape(import.meta.dirname)}/(src|sim)/`)] } },
 }
 
 const machine: Project = {
