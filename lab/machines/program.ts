@@ -13,7 +13,7 @@ export interface MusterProgram {
 }
 
 /**
- * The bundle starts three times faster and needs less memory (docs/performance.md). MUSTER_LAB_PROGRAM=source
+ * The bundle starts three times faster and needs less memory. MUSTER_LAB_PROGRAM=source
  * selects the sources, MUSTER_LAB_PROGRAM=FILE another bundle.
  */
 export async function findProgram(): Promise<MusterProgram> {
