@@ -296,7 +296,7 @@ describe('every problem code that `muster status` can report', () => {
   })
 
   it.each(Object.entries(TESTED_ELSEWHERE))(
-    'whose suggested fix is recorded as tested by %s is actually mentioned in that file',
+    'appears in the text of %s if the coverage list names that file as the test of its suggested fix',
     (file, rows) => {
       const text = readFileSync(join(ROOT, file), 'utf8')
       expect(rows.filter((row) => !text.includes(fixedPartOf(row)))).toEqual([])

@@ -89,33 +89,37 @@ const selecting = {
 }
 
 it.each<[string, Lists, string]>([
-  ['one replica', { deployments: [workload('shop')], pods: [replica('shop', 1)] }, 'a second one'],
-  ['a missing replica', { deployments: [workload('shop', 3)] }, 'not ready'],
+  ['has only one replica', { deployments: [workload('shop')], pods: [replica('shop', 1)] }, 'a second one'],
+  ['is missing a replica', { deployments: [workload('shop', 3)] }, 'not ready'],
   [
-    'a volume',
+    'has a local volume',
     { pods: pair('shop', { spec: claiming('data') }), persistentvolumes: [localVolume('data', 'rack-1')] },
     'its volume',
   ],
   [
-    'a host path',
+    'mounts a host path',
     { pods: pair('shop', { spec: { volumes: [{ name: 'v', hostPath: {} }] } }) },
     'does not move',
   ],
-  ['its own toleration', { pods: pair('shop', { spec: { tolerations: [UNREACHABLE] } }) }, 'does not move'],
   [
-    'a StatefulSet',
+    'tolerates unreachable Nodes',
+    { pods: pair('shop', { spec: { tolerations: [UNREACHABLE] } }) },
+    'does not move',
+  ],
+  [
+    'is a StatefulSet',
     { deployments: [], statefulsets: [workload('shop', 2)], pods: pair('shop', { kind: 'StatefulSet' }) },
     'does not move',
   ],
-  ['a node selector', { deployments: [selecting] }, 'no other machine'],
+  ['its node selector fits no other', { deployments: [selecting] }, 'no other machine'],
   [
-    'only cordoned machines to move to',
+    'all other machines are cordoned',
     { nodes: othersWith('node.kubernetes.io/unschedulable') },
     'no other machine',
   ],
-  ['only failed machines to move to', { nodes: othersWith('muster.dev/lost') }, 'no other machine'],
+  ['all others have failed', { nodes: othersWith('muster.dev/lost') }, 'no other machine'],
 ])(
-  'muster evicts no pod to spread an app with %s over several machines, and the app’s status hint says why',
+  'if an app runs on a single machine and %s, muster evicts none of its pods to spread it, and the app’s status hint says why',
   async (_, lists, hint) => {
     expect(await new Leader().sees(600, lists)).toEqual([])
     const apps = judgeApps(await indexOf({ ...CROWDED, ...lists }), Date.now())

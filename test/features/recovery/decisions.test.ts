@@ -134,19 +134,16 @@ it.each([
 )
 
 it.each([
-  ['recovered restored', undefined],
-  ['restore restored restore', 'running'],
-  ['restore restored act-broken', 'done'],
-  ['restore act-broken restored', 'cancelled'],
-])(
-  'the state of the last datastore restore is $1 if the cluster history has the events "%s" (restore: started, restored: ended, act-broken: lock broken by force)',
-  (causes, state) => {
-    const history = causes
-      .split(' ')
-      .map((cause, index) => ({ cause, index, term: 1, node: null, at: 0, by: null }))
-    expect(lastRestore({ history, settings: CLUSTER })?.state).toBe(state)
-  },
-)
+  ['has no state if the cluster history records no start of a restore', 'recovered restored', undefined],
+  ['counts as running if it started after the previous one ended', 'restore restored restore', 'running'],
+  ['counts as done if it ended before the disruption lock was broken', 'restore restored act-broken', 'done'],
+  ['counts as cancelled if the disruption lock was broken first', 'restore act-broken restored', 'cancelled'],
+])('the last datastore restore %s', (_, causes, state) => {
+  const history = causes
+    .split(' ')
+    .map((cause, index) => ({ cause, index, term: 1, node: null, at: 0, by: null }))
+  expect(lastRestore({ history, settings: CLUSTER })?.state).toBe(state)
+})
 
 it('disaster recovery does not prefer a backup that is dated in the future, unless all backups of its cluster are', () => {
   const dated = (minutes: number, cluster = 'lost') => ({

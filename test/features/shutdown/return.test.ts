@@ -39,32 +39,36 @@ test.each([{ alive: false }, { stage: 'joining' }] as const)(
   },
 )
 
-test.each<[string, ShutdownRecord | null, StatusDocument | null]>([
-  ['', null, null],
-  ['', { ...BACK, phase: 'over' }, null],
-  ['root is shutting the cluster down', GOING, null],
-  ['root is shutting the cluster down: UPS', { ...GOING, why: 'UPS' }, null],
-  ['this machine did not power off with the cluster: denied', { ...BACK, failure: 'denied' }, null],
-  ['the cluster is starting after a shutdown', BACK, null],
-  ['the cluster is starting after a shutdown, and waits for a', BACK, seeing({ alive: false })],
-])(
-  'the status describes a cluster shutdown or the restart after it, and says nothing if neither is in progress (expected text: "%s")',
-  (text, record, seen) => {
-    expect(
-      shutdownProblems(record, seen)
-        .map(({ message }) => message)
-        .join(),
-    ).toBe(text)
-  },
-)
+test.each<[string, string, ShutdownRecord | null, StatusDocument | null]>([
+  ['if no shutdown has happened', '', null, null],
+  ['once the restart is complete', '', { ...BACK, phase: 'over' }, null],
+  ['during a shutdown', 'root is shutting the cluster down', GOING, null],
+  ['if the user gave a reason', 'root is shutting the cluster down: UPS', { ...GOING, why: 'UPS' }, null],
+  [
+    'if powering off failed',
+    'this machine did not power off with the cluster: denied',
+    { ...BACK, failure: 'denied' },
+    null,
+  ],
+  ['after power-on', 'the cluster is starting after a shutdown', BACK, null],
+  [
+    'while machine a is still off',
+    'the cluster is starting after a shutdown, and waits for a',
+    BACK,
+    seeing({ alive: false }),
+  ],
+])('%s, the status message about a cluster shutdown is "%s"', (_, text, record, seen) => {
+  expect(
+    shutdownProblems(record, seen)
+      .map(({ message }) => message)
+      .join(),
+  ).toBe(text)
+})
 
 test.each([
-  [null, 'power on the other machines;'],
-  [seeing({ alive: false }), 'power on a;'],
-  [seeing({ stage: 'joining' }), 'all machines are on'],
-])(
-  'when a cluster starts after a shutdown, the status hint asks to power on only machines that are still off (expected text: "$1")',
-  (seen, hint) => {
-    expect(shutdownProblems(BACK, seen)[0]?.hint).toContain(hint)
-  },
-)
+  ['the state of the other machines is unknown', null, 'power on the other machines;'],
+  ['machine a is still off', seeing({ alive: false }), 'power on a;'],
+  ['the last machine is still joining', seeing({ stage: 'joining' }), 'all machines are on'],
+])('when a cluster starts after a shutdown and %s, the status hint says "$2"', (_, seen, hint) => {
+  expect(shutdownProblems(BACK, seen)[0]?.hint).toContain(hint)
+})

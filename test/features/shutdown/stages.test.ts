@@ -34,35 +34,29 @@ const viewOf = (peers: ShutdownPeer[], changes: Partial<ShutdownView> = {}): Shu
 const from = (stage: ShutdownStage, seconds: number, ...view: Parameters<typeof viewOf>) =>
   advance({ ...GOING, stage }, viewOf(...view), 1_000 * seconds)
 
-test.each<[string, Partial<ShutdownPeer>]>([
-  ['on', UNTOLD],
-  ['going', { answer: 'none' }],
-  ['going', { alive: false }],
-  ['off', GONE],
-  ['silent', { ...GONE, reported: null }],
-  ['stays', STAYS],
-])(
-  'the progress report of a cluster shutdown lists a machine’s power state as "%s" if its last reply and heartbeat were %j',
-  (state, changes) => {
-    expect(stateOfPeer(server(changes))).toBe(state)
-  },
-)
+test.each<[string, string, Partial<ShutdownPeer>]>([
+  ['has yet to reply to the request', 'on', UNTOLD],
+  ['has stopped replying but still sends heartbeats', 'going', { answer: 'none' }],
+  ['has replied but sends no more heartbeats', 'going', { alive: false }],
+  ['has stopped both its replies and its heartbeats', 'off', GONE],
+  ['never replied and sends no heartbeats', 'silent', { ...GONE, reported: null }],
+  ['reports that it cannot power off', 'stays', STAYS],
+])('the progress report of a cluster shutdown lists a machine that %s as "%s"', (_, state, changes) => {
+  expect(stateOfPeer(server(changes))).toBe(state)
+})
 
 describe('during a cluster shutdown (phases: announce, stop apps, power off agents, backup, power off servers), a server', () => {
-  test.each<[ShutdownStage, number, ShutdownPeer]>([
-    ['announce', 10, agent(UNTOLD)],
-    ['apps', 40, server()],
-    ['agents', 55, agent()],
-    ['backup', 70, server()],
-    ['servers', 75, server()],
-    ['servers', 75, server(UNTOLD)],
-  ])(
-    'gives up waiting for other machines to finish the "%s" phase %i s after the shutdown began',
-    (stage, seconds, peer) => {
-      expect(from(stage, seconds - 0.01, [peer]).stage).toBe(stage)
-      expect(from(stage, seconds + 0.01, [peer]).stage).not.toBe(stage)
-    },
-  )
+  test.each<[string, ShutdownStage, number, ShutdownPeer]>([
+    ['an agent to acknowledge the request', 'announce', 10, agent(UNTOLD)],
+    ['the apps to stop', 'apps', 40, server()],
+    ['the agents to power off', 'agents', 55, agent()],
+    ['the datastore backup', 'backup', 70, server()],
+    ['a server that is still in an earlier phase', 'servers', 75, server()],
+    ['a server that has not acknowledged the request', 'servers', 75, server(UNTOLD)],
+  ])('waits for %s only until $2 s into a shutdown with a 100 s timeout', (_, stage, seconds, peer) => {
+    expect(from(stage, seconds - 0.01, [peer]).stage).toBe(stage)
+    expect(from(stage, seconds + 0.01, [peer]).stage).not.toBe(stage)
+  })
 
   test.each<[ShutdownStage, ShutdownStage, ShutdownPeer]>([
     ['announce', 'apps', server()],

@@ -22,7 +22,7 @@ it.each([
   ['services', 'spec'],
   ['ingresses', 'spec'],
 ])(
-  'a server backs up the datastore when one of the %s is created, and when its %s changes',
+  'a server backs up the datastore when a Kubernetes object of the resource type "%s" is created, and when its `%s` field changes',
   async (plural, field) => {
     const world = await settledWorld()
     for (const value of ['old', 'new']) {

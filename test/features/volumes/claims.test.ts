@@ -32,16 +32,16 @@ const volumeWith = (outcome: { id: string; ok: boolean } | null): LocalVolume =>
 })
 
 it.for([
-  ['PersistentVolumeClaim', 'shop', 'books', true],
-  ['PersistentVolumeClaim', null, 'books', false],
-  ['Namespace', null, 'shop', true],
-  ['HelmChart', 'kube-system', 'till', true],
-  ['Cluster', 'shop', 'db', true],
-  ['CustomResourceDefinition', null, 'clusters.postgresql.cnpg.io', true],
-  ['Deployment', 'shop', 'db', false],
+  ['is lost with', 'PersistentVolumeClaim', 'shop', 'books', true],
+  ['survives', 'PersistentVolumeClaim', null, 'books', false],
+  ['is lost with', 'Namespace', null, 'shop', true],
+  ['is lost with', 'HelmChart', 'kube-system', 'till', true],
+  ['is lost with', 'Cluster', 'shop', 'db', true],
+  ['is lost with', 'CustomResourceDefinition', null, 'clusters.postgresql.cnpg.io', true],
+  ['survives', 'Deployment', 'shop', 'db', false],
 ] as const)(
-  'muster predicts whether deleting the %s %s/%s also deletes the PVC shop/books of the database Cluster shop/db in the Helm release till (PVC is deleted: %s)',
-  async ([kind, namespace, name, isDeleted]) => {
+  'for the PVC shop/books, which belongs to the PostgreSQL Cluster "db" and the Helm release "till", muster predicts that it %s the deletion of the %s "$3" (namespace: %s)',
+  async ([_, kind, namespace, name, isDeleted]) => {
     const ownerReferences = [{ apiVersion: 'postgresql.cnpg.io/v1', kind: 'Cluster', name: 'db' }]
     const metadata = {
       namespace: 'shop',

@@ -121,31 +121,40 @@ describe('a volume backup', () => {
 })
 
 it.each([
-  ['ordered', 0, '', 'b: carry out'],
-  ['ordered', 1, '', 'a: undo, b: undo, c: undo'],
-  ['prepare', 0, '', 'b: undo'],
-  ['stop', 0, 'b', 'a: undo, c: undo'],
-  ['swap', 0, 'b', 'a: finish, c: finish'],
-  ['bind', 0, '', 'b: finish'],
-] as const)(
-  'servers a, b and c start a new volume restore, undo one abandoned before the data swap, and finish one abandoned later (b’s restore is at "%s" for %d h, unreachable: [%s], decisions: "%s")',
-  (step, hours, unreachable, expected) => {
-    const order: Order = {
-      id: '',
-      kind: 'restore',
-      step,
-      by: 'b',
-      // The owner's clock is wrong, which must not matter.
-      at: 0,
-      cluster: 'ours',
-      to: 'd',
-      snapshot: null,
-      object: {},
-      progress: '',
-    }
-    expect(jobs(on('d', { order }), unreachable, {}, hours * HOUR)).toBe(expected)
-  },
-)
+  ['that was just requested is run only by its assigned server', 'ordered', 0, '', 'b: carry out'],
+  [
+    'that has not begun after an hour may be undone by any server',
+    'ordered',
+    1,
+    '',
+    'a: undo, b: undo, c: undo',
+  ],
+  ['interrupted during its preparation is undone by its assigned server', 'prepare', 0, '', 'b: undo'],
+  ['whose server fails while stopping the app is undone by the others', 'stop', 0, 'b', 'a: undo, c: undo'],
+  [
+    'whose server fails while replacing the data is finished by the others',
+    'swap',
+    0,
+    'b',
+    'a: finish, c: finish',
+  ],
+  ['interrupted after the data was replaced is finished by its assigned server', 'bind', 0, '', 'b: finish'],
+] as const)('a volume restore %s', (_, step, hours, unreachable, expected) => {
+  const order: Order = {
+    id: '',
+    kind: 'restore',
+    step,
+    by: 'b',
+    // The owner's clock is wrong, which must not matter.
+    at: 0,
+    cluster: 'ours',
+    to: 'd',
+    snapshot: null,
+    object: {},
+    progress: '',
+  }
+  expect(jobs(on('d', { order }), unreachable, {}, hours * HOUR)).toBe(expected)
+})
 
 it('volumes of one lost machine are restored together, and volumes of different machines separately', () => {
   const [second, other] = [on('x'), on('y')]
@@ -169,19 +178,16 @@ it('volumes of one lost machine are restored together, and volumes of different 
 })
 
 it.each([
-  [{}, { kind: 'paused', pauseMs: 2_000 }, false],
-  [{ [PAUSE]: '10s' }, { kind: 'paused', pauseMs: 10_000 }, false],
-  [{ [PAUSE]: '1h' }, { kind: 'paused', pauseMs: 2_000 }, true],
-  [{ [HOW]: 'false' }, { kind: 'paused', pauseMs: 2_000 }, true],
-  [{ [HOW]: 'Live\n' }, { kind: 'live' }, false],
-  [{ [COMMAND]: 'dump' }, { kind: 'dump', command: 'dump' }, false],
-  [{ [COMMAND]: 'dump', [HOW]: 'none' }, null, false],
-])(
-  'a PVC with the annotations %j is backed up with the method %j (invalid values give the default, and null means no backup)',
-  (annotations, method, isMistake) => {
-    expect(policyOf(annotations)).toEqual({ method, mistake: isMistake ? expect.any(String) : null })
-  },
-)
+  ['pause the app for up to 2 s for', {}, { kind: 'paused', pauseMs: 2_000 }, false],
+  ['pause the app for up to 10 s for', { [PAUSE]: '10s' }, { kind: 'paused', pauseMs: 10_000 }, false],
+  ['report an error and use the defaults for', { [PAUSE]: '1h' }, { kind: 'paused', pauseMs: 2_000 }, true],
+  ['report an error and use the defaults for', { [HOW]: 'false' }, { kind: 'paused', pauseMs: 2_000 }, true],
+  ['do not pause the app for', { [HOW]: 'Live\n' }, { kind: 'live' }, false],
+  ['run the dump command for', { [COMMAND]: 'dump' }, { kind: 'dump', command: 'dump' }, false],
+  ['skip', { [COMMAND]: 'dump', [HOW]: 'none' }, null, false],
+])('volume backups %s a PVC with the annotations %j', (_, annotations, method, isMistake) => {
+  expect(policyOf(annotations)).toEqual({ method, mistake: isMistake ? expect.any(String) : null })
+})
 
 describe('among a volume’s backups', () => {
   const made = (hours: number, more: Partial<Snapshot> = {}): Snapshot => ({
@@ -224,46 +230,43 @@ describe('among a volume’s backups', () => {
 
   it.each([
     [
-      'this cluster’s backup of an unpaused app over a test cluster’s backup',
+      'this cluster’s backup of an unpaused app over a test cluster’s backup, without a warning',
       made(2, { kind: 'unfit' }),
       made(1, { cluster: 'test' }),
       null,
     ],
     [
-      'a consistent backup over a slightly newer one of an unpaused app',
+      'a consistent backup over a slightly newer one of an unpaused app, without a warning',
       made(2),
       made(1, { kind: 'unfit' }),
       null,
     ],
     [
-      'an old backup over a much newer one of an unpaused app',
+      'an old backup over a much newer one of an unpaused app, with a warning',
       made(4_320),
       made(1, { kind: 'unfit' }),
       '--live --at',
     ],
     [
-      'an old backup over a much newer one of another cluster',
+      'an old backup over a much newer one of another cluster, with a warning',
       made(48),
       made(1, { cluster: 'test' }),
       'much newer backup from another',
     ],
     [
-      'another cluster’s backup if this cluster has none',
+      'another cluster’s backup if this cluster has none, with a warning',
       made(1, { cluster: 'test' }),
       made(2, { cluster: 'test' }),
       'made by another cluster',
     ],
-  ])(
-    'a restore by default picks %s, with a warning only if that choice is doubtful, and --at can select the other backup',
-    (_, first, other, doubt) => {
-      const all = [other, first]
-      expect(chooseSnapshot(all, { at: null, live: false }, 'ours', NOW)).toBe(first)
-      expect(alternativesTo(first, all, 'ours').doubts).toEqual(
-        doubt === null ? [] : [expect.stringContaining(doubt)],
-      )
-      expect(chooseSnapshot(all, { at: other.at, live: other.kind === 'unfit' }, 'ours', NOW)).toBe(other)
-    },
-  )
+  ])('a restore by default picks %s, and --at can select the other backup', (_, first, other, doubt) => {
+    const all = [other, first]
+    expect(chooseSnapshot(all, { at: null, live: false }, 'ours', NOW)).toBe(first)
+    expect(alternativesTo(first, all, 'ours').doubts).toEqual(
+      doubt === null ? [] : [expect.stringContaining(doubt)],
+    )
+    expect(chooseSnapshot(all, { at: other.at, live: other.kind === 'unfit' }, 'ours', NOW)).toBe(other)
+  })
 
   const large = { bytes: 21e6 }
   it.each([
@@ -368,20 +371,17 @@ describe('a volume operation with the coordinating server b, the source machine 
   }
 
   it.each([
-    ['move', 'stop', '', 'cd'],
-    ['move', 'stop', 'd', 'cd'],
-    ['move', 'swap', 'c', 'd'],
-    ['restore', 'prepare', '', 'bcd'],
-    ['restore', 'prepare', 'd', 'bc'],
-    ['save', 'prepare', '', ''],
-  ] as const)(
-    'prevents the removal of the machines whose disks it still needs (operation: %s, step: %s, unreachable: [%s], not removable: [%s])',
-    (kind, step, off, blocked) => {
-      const isBlocked = (node: string) =>
-        jobsNeedingDisk(node, [running(kind, step)], view('a', off)).length > 0
-      expect([...'abcd'].filter(isBlocked).join('')).toBe(blocked)
-    },
-  )
+    ['c and d while a move is stopping the app', 'move', 'stop', '', 'cd'],
+    ['c and d while a move is stopping the app, even if d is unreachable', 'move', 'stop', 'd', 'cd'],
+    ['only d if c is unreachable while a move puts the data in place', 'move', 'swap', 'c', 'd'],
+    ['b, c and d while a restore is being prepared', 'restore', 'prepare', '', 'bcd'],
+    ['only b and c if d is unreachable while a restore is being prepared', 'restore', 'prepare', 'd', 'bc'],
+    ['no machine if the operation is a backup', 'save', 'prepare', '', ''],
+  ] as const)('blocks the removal of %s', (_, kind, step, off, blocked) => {
+    const isBlocked = (node: string) =>
+      jobsNeedingDisk(node, [running(kind, step)], view('a', off)).length > 0
+    expect([...'abcd'].filter(isBlocked).join('')).toBe(blocked)
+  })
 
   it('is reported as stalled after 2 minutes if it has stopped the app, and otherwise after 30 minutes', () => {
     const problemsAfter = (minutes: number, step: Order['step']) =>

@@ -9,7 +9,7 @@ it.each([
   // After a clock jump, muster 0.3.0 drops the sequence number from the volume's record, and a restore follows.
   [104, undefined],
 ] as const)(
-  'simulated volume backups, restores and disaster recovery violate no data safety invariant (seed %d, injected faults: %j)',
+  'simulated volume backups, restores and disaster recovery violate no data safety invariant under injected faults (random seed %d)',
   async (seed, faults) => {
     const scenario = new Scenario(seed, faults)
     expect(await scenario.run()).toBeNull()
@@ -17,9 +17,9 @@ it.each([
   },
 )
 
-it.each(volumeMutants)(
-  'for mutation testing, the code to be replaced by the deliberate bug $name occurs exactly once in its source file',
-  ({ file, from }) => {
+it.each(volumeMutants.map((mutant) => [mutant.name, mutant] as const))(
+  'the source code that mutation testing replaces to inject the bug "%s" occurs exactly once in its file',
+  (_, { file, from }) => {
     expect(
       readFileSync(new URL(`../../../src/core/${file}`, import.meta.url), 'utf8').split(from),
     ).toHaveLength(2)

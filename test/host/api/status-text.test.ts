@@ -12,22 +12,31 @@ const relayed = (relay: StatusRelay): StatusNode => ({
   rttMs: relay.rttMs ?? undefined,
 })
 
-it.for<[string, StatusNode]>([
-  ['direct', node('direct')],
-  ['direct, 2 ms', { ...node('direct'), rttMs: 2 }],
-  ['', node('none')],
-  ['', node('self')],
-  ['', node('direct', undefined, false)],
-  ['over TCP', node('relayed', { via: null, rttMs: null, obstacle: null })],
-  ['over TCP, 12 ms, UDP blocked', relayed({ via: null, rttMs: 12, obstacle: 'blocked' })],
-  ['via rack-3, 34 ms, symmetric NAT', relayed({ via: 'rack-3', rttMs: 34, obstacle: 'symmetric-nat' })],
-  ['via rack-3, 34 ms', relayed({ via: 'rack-3', udp: true, rttMs: 34, obstacle: null })],
-  ['via rack-3, over TCP, 34 ms', relayed({ via: 'rack-3', udp: false, rttMs: 34, obstacle: null })],
+it.for<[string, string, StatusNode]>([
+  ['a directly connected peer', 'direct', node('direct')],
+  ['a direct peer with a known latency', 'direct, 2 ms', { ...node('direct'), rttMs: 2 }],
+  ['a peer without a connection', '', node('none')],
+  ['the local machine', '', node('self')],
+  ['an unreachable peer', '', node('direct', undefined, false)],
+  ['a TCP tunnel', 'over TCP', node('relayed', { via: null, rttMs: null, obstacle: null })],
+  [
+    'a TCP tunnel due to a firewall',
+    'over TCP, 12 ms, UDP blocked',
+    relayed({ via: null, rttMs: 12, obstacle: 'blocked' }),
+  ],
+  [
+    'a peer relayed due to NAT',
+    'via rack-3, 34 ms, symmetric NAT',
+    relayed({ via: 'rack-3', rttMs: 34, obstacle: 'symmetric-nat' }),
+  ],
+  ['a UDP relay', 'via rack-3, 34 ms', relayed({ via: 'rack-3', udp: true, rttMs: 34, obstacle: null })],
+  [
+    'a TCP relay',
+    'via rack-3, over TCP, 34 ms',
+    relayed({ via: 'rack-3', udp: false, rttMs: 34, obstacle: null }),
+  ],
   // A daemon that reports no details about the relay.
-  ['relayed', node('relayed')],
-])(
-  'the status table describes how a peer is reached (directly, through a relay, or blank if not at all), in this case as "%s"',
-  ([words, shown]) => {
-    expect(pathText(shown)).toBe(words)
-  },
-)
+  ['a relay without details', 'relayed', node('relayed')],
+])('for %s, the status table shows the network path as "%s"', ([_, words, shown]) => {
+  expect(pathText(shown)).toBe(words)
+})

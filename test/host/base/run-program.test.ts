@@ -18,9 +18,9 @@ it('runProgram explains a failure with stderr, or else with the exit code or sig
 })
 
 it.each([
-  ['/no/such/program', 'ENOENT'],
-  [import.meta.filename, 'EACCES'],
-])('runProgram fails to start %s and reports %s', async (program, errno) => {
+  ['a missing program', '/no/such/program', 'ENOENT'],
+  ['a file that is not executable', import.meta.filename, 'EACCES'],
+])('runProgram reports $2 when asked to start %s', async (_, program, errno) => {
   const why = expect.stringContaining(errno)
   expect(await runProgram(program, [])).toMatchObject({ ok: false, exitCode: null, stdout: '', errno, why })
 })
@@ -56,18 +56,15 @@ it('runProgram returns only the start of a program’s output if the output exce
 })
 
 it.each([
-  [false, ['out'], 'error'],
-  [true, ['error', 'out'], ''],
-])(
-  'streamProgram includes a program’s stderr only on request (requested: %s, expected lines: %j)',
-  async (mergesStderr, lines, stderr) => {
-    const { output, ended } = streamProgram('sh', ['-c', 'echo out; echo error >&2; exit 3'], {
-      mergesStderr,
-    })
-    expect((await text(output)).trim().split('\n').sort()).toEqual(lines)
-    expect(await ended).toMatchObject({ exitCode: 3, stdout: '', stderr })
-  },
-)
+  ['omits the program’s stderr if mergesStderr is off', false, ['out'], 'error'],
+  ['includes the program’s stderr if mergesStderr is on', true, ['error', 'out'], ''],
+])('the output stream of streamProgram %s', async (_, mergesStderr, lines, stderr) => {
+  const { output, ended } = streamProgram('sh', ['-c', 'echo out; echo error >&2; exit 3'], {
+    mergesStderr,
+  })
+  expect((await text(output)).trim().split('\n').sort()).toEqual(lines)
+  expect(await ended).toMatchObject({ exitCode: 3, stdout: '', stderr })
+})
 
 it('streamProgram ends the stream of a missing or stopped program', async () => {
   const missing = streamProgram('/no/such/program', [], { mergesStderr: true })

@@ -9,32 +9,32 @@ const FEDORA = { ...ROOT, '/sys/fs/selinux/enforce': '1' }
 const [EACCES, EPERM] = ['fopen: Permission denied', 'Cannot mknod: Operation not permitted']
 
 it.each<[string, string, string, string, Record<string, string>]>([
-  ['AppArmor', 'a program with an enforced profile', '/usr/bin/wg', EACCES, UBUNTU],
-  ['AppArmor', 'a capability that the profile lacks', 'tar', EPERM, UBUNTU],
-  ['AppArmor', 'wg in a container', 'wg', EACCES, CONTAINER],
+  ['AppArmor', 'EACCES under an enforced profile', '/usr/bin/wg', EACCES, UBUNTU],
+  ['AppArmor', 'EPERM under an enforced profile', 'tar', EPERM, UBUNTU],
+  ['AppArmor', 'EACCES from wg in a container', 'wg', EACCES, CONTAINER],
   [
     'AppArmor',
-    'a confined muster',
+    'EACCES while muster itself runs under an enforced profile',
     'mount',
     EACCES,
     { ...CONTAINER, '/proc/self/attr/current': 'docker-default (enforce)' },
   ],
-  ['SELinux', 'a program that may not start', 'etcd', 'spawn etcd EACCES', FEDORA],
-  ['no module', 'a profile in complain mode', 'curl', EACCES, UBUNTU],
-  ['no module', 'a program without a profile', 'ip', EACCES, UBUNTU],
-  ['no module', 'a container without a capability', 'wg', EPERM, CONTAINER],
-  ['no module', 'an unrelated error', 'wg', 'No such device', UBUNTU],
+  ['SELinux', 'EACCES on spawn in enforcing mode', 'etcd', 'spawn etcd EACCES', FEDORA],
+  ['no module', 'EACCES under an AppArmor profile in complain mode', 'curl', EACCES, UBUNTU],
+  ['no module', 'EACCES from a program without an AppArmor profile', 'ip', EACCES, UBUNTU],
+  ['no module', 'EPERM in a container', 'wg', EPERM, CONTAINER],
+  ['no module', 'an error that is not about permissions', 'wg', 'No such device', UBUNTU],
   [
     'no module',
-    'an ordinary user',
+    'EACCES as a non-root user',
     'tar',
     EACCES,
     { ...UBUNTU, '/proc/self/status': 'Uid:\t1000\t1000\t1000\t1000' },
   ],
-  ['no module', 'permissive SELinux', 'wg', EACCES, { ...FEDORA, '/sys/fs/selinux/enforce': '0' }],
-  ['no module', 'a kernel with neither AppArmor nor SELinux', 'wg', EACCES, ROOT],
+  ['no module', 'EACCES in permissive mode', 'wg', EACCES, { ...FEDORA, '/sys/fs/selinux/enforce': '0' }],
+  ['no module', 'EACCES on a kernel with neither AppArmor nor SELinux', 'wg', EACCES, ROOT],
 ])(
-  'the check whether a Linux security module caused a permission error blames %s in the case of %s',
+  'when a program fails, the diagnosis of Linux security modules blames %s for %s',
   (module, _, program, error, files) => {
     expect(likelyDenial(program, error, (path) => files[path] ?? null)?.module ?? 'no module').toBe(module)
   },

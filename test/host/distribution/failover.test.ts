@@ -68,19 +68,16 @@ describe('a pod on a failed machine', () => {
   )
 
   it.each([
-    [{ operator: 'Exists' }, false],
-    [{ operator: 'Exists', effect: 'NoExecute', tolerationSeconds: 300 }, false],
-    [{ key: UNREACHABLE, effect: 'NoExecute' }, false],
-    [{ key: UNREACHABLE, effect: 'NoExecute', tolerationSeconds: 30 }, false],
-    [{ key: UNREACHABLE, effect: 'NoExecute', tolerationSeconds: 300 }, true],
-    [{ operator: 'Exists', effect: 'NoSchedule' }, true],
-    [{ key: 'CriticalAddonsOnly', operator: 'Exists' }, true],
-  ])(
-    'is rescheduled early unless it has a custom toleration for unreachable Nodes (toleration: %j, rescheduled early: %s)',
-    (toleration, may) => {
-      expect(moves({ tolerations: [toleration] })).toBe(may)
-    },
-  )
+    ['is not', { operator: 'Exists' }, false],
+    ['is not', { operator: 'Exists', effect: 'NoExecute', tolerationSeconds: 300 }, false],
+    ['is not', { key: UNREACHABLE, effect: 'NoExecute' }, false],
+    ['is not', { key: UNREACHABLE, effect: 'NoExecute', tolerationSeconds: 30 }, false],
+    ['is', { key: UNREACHABLE, effect: 'NoExecute', tolerationSeconds: 300 }, true],
+    ['is', { operator: 'Exists', effect: 'NoSchedule' }, true],
+    ['is', { key: 'CriticalAddonsOnly', operator: 'Exists' }, true],
+  ])('%s rescheduled early by muster’s failover if it has the toleration %j', (_, toleration, may) => {
+    expect(moves({ tolerations: [toleration] })).toBe(may)
+  })
 })
 
 describe('the failover of an unreachable machine’s workloads', () => {
@@ -90,14 +87,14 @@ describe('the failover of an unreachable machine’s workloads', () => {
   })
 
   it.each([
-    ['rack-1_5c2f', 'rack-1', true],
-    ['Rack-1.shop.example_5c2f', 'rack-1', true],
-    ['rack-10_5c2f', 'rack-1', false],
-    ['rack-1_b_5c2f', 'rack-1', false],
-    ['rack-1_5c2f', null, false],
+    ['releases', 'rack-1_5c2f', 'rack-1', true],
+    ['releases', 'Rack-1.shop.example_5c2f', 'rack-1', true],
+    ['does not release', 'rack-10_5c2f', 'rack-1', false],
+    ['does not release', 'rack-1_b_5c2f', 'rack-1', false],
+    ['does not release', 'rack-1_5c2f', null, false],
   ])(
-    'releases a leader election Lease only if that machine holds it (holder: %s, machine’s host name: %s, released: %s)',
-    async (holder, hostName, isFreed) => {
+    '%s a leader election Lease held by "%s" if the machine’s host name is %j',
+    async (_, holder, hostName, isFreed) => {
       const api = kubernetes(heldBy(holder))
       await markAsFailed(api, { ...machine, hostName }, false, noVolumes)
       expect(api.changes).toEqual(isFreed ? ['PATCH kube-scheduler'] : [])
@@ -206,23 +203,20 @@ describe('the failover of an unreachable machine’s workloads', () => {
   })
 
   it.each([
-    [UNREACHABLE, ['DELETE pod']],
-    ['gpu', []],
-  ])(
-    'deletes a pod that has a replicated volume only if its Node is tainted as unreachable (the Node’s taint: %s)',
-    async (key, changes) => {
-      const volumes = [{ name: 'data', persistentVolumeClaim: { claimName: 'till' } }]
-      const api = kubernetes({
-        ...serving({ ...podOf('StatefulSet'), spec: { nodeName: 'rack-1', volumes } }, { db: ALONE }),
-        'rack-1': { metadata: metadata('rack-1'), spec: { taints: [{ key }] } },
-      })
-      const volume = { name: 'pvc-1', claim: 'default/till', isInUse: true, isHealthy: true }
-      await markAsFailed(api, machine, false, async () => [
-        { ...volume, good: BOTH, rebuilding: [], failed: [] },
-      ])
-      expect(api.changes.filter((change) => change.includes('pod'))).toEqual(changes)
-    },
-  )
+    ['deletes', UNREACHABLE, ['DELETE pod']],
+    ['does not delete', 'gpu', []],
+  ])('%s a pod that has a replicated volume if its Node’s only taint is "%s"', async (_, key, changes) => {
+    const volumes = [{ name: 'data', persistentVolumeClaim: { claimName: 'till' } }]
+    const api = kubernetes({
+      ...serving({ ...podOf('StatefulSet'), spec: { nodeName: 'rack-1', volumes } }, { db: ALONE }),
+      'rack-1': { metadata: metadata('rack-1'), spec: { taints: [{ key }] } },
+    })
+    const volume = { name: 'pvc-1', claim: 'default/till', isInUse: true, isHealthy: true }
+    await markAsFailed(api, machine, false, async () => [
+      { ...volume, good: BOTH, rebuilding: [], failed: [] },
+    ])
+    expect(api.changes.filter((change) => change.includes('pod'))).toEqual(changes)
+  })
 
   it.each([
     [
@@ -331,24 +325,21 @@ it('a kubelet counts as reachable whether its port accepts or refuses connection
 })
 
 it.each([
-  ['120\n', true, '5'],
-  ['120\n', false, '120\n'],
-  ['30\n', true, '30\n'],
-])(
-  'the conntrack SYN timeout is shortened only if it has its default value and pod failover is enabled (before: %j, enabled: %s, after: %j)',
-  async (before, isOn, after) => {
-    const directory = testDirectory()
-    const knob = putFile(join(directory, 'timeout'), before)
-    const asked = Promise.withResolvers<void>()
-    const loop = shortenConntrackTimeout(() => {
-      asked.resolve()
-      return isOn
-    }, knob)
-    await asked.promise
-    await loop.stop()
-    expect(readFileSync(knob, 'utf8')).toBe(after)
-  },
-)
+  ['is lowered from its default of 120 s to 5 s if pod failover is enabled', '120\n', true, '5'],
+  ['keeps its default of 120 s if pod failover is disabled', '120\n', false, '120\n'],
+  ['keeps a custom value even if pod failover is enabled', '30\n', true, '30\n'],
+])('the kernel’s conntrack SYN timeout %s', async (_, before, isOn, after) => {
+  const directory = testDirectory()
+  const knob = putFile(join(directory, 'timeout'), before)
+  const asked = Promise.withResolvers<void>()
+  const loop = shortenConntrackTimeout(() => {
+    asked.resolve()
+    return isOn
+  }, knob)
+  await asked.promise
+  await loop.stop()
+  expect(readFileSync(knob, 'utf8')).toBe(after)
+})
 
 it('a rollout waits for the workloads that lack ready replicas', async () => {
   const workload = (name: string, spec: object, status: object) => ({

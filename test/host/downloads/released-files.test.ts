@@ -21,7 +21,7 @@ async function updated(): Promise<{ readonly nodes: Nodes; readonly node: Conten
   return { nodes, node: await nodes.start({ directory }) }
 }
 
-it('complete downloads from release b34da5e0 are reused, and partial ones are downloaded again', async () => {
+it('after a muster update, complete downloads that the earlier release left on disk are reused, and partial ones are downloaded again', async () => {
   const { nodes, node } = await updated()
   const origin = await nodes.origin(PART)
   expect(await node.content.find(sha256(WHOLE))).toBe(join(node.directory, sha256(WHOLE)))

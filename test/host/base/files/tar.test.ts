@@ -3,7 +3,7 @@ import { packTar } from 'modern-tar'
 import { expect, it } from 'vitest'
 import { tarEntries } from '../../../../src/host/base/files/tar.ts'
 
-it('the tar reader returns a complete file after skipping a short entry', async () => {
+it('the tar reader returns all bytes of a 300 kB file after the caller skips the one-byte file before it in the archive', async () => {
   const last = Buffer.alloc(300_000, 'x')
   const archive = await packTar([
     { header: { name: 'short', size: 1 }, body: 'x' },

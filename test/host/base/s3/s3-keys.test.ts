@@ -14,7 +14,7 @@ const plain = `aws_access_key_id = ${ID}\naws_secret_access_key = ${SECRET}\n`
 
 describe('an S3 credentials file', () => {
   it.each([
-    ['two lines', plain, KEYS],
+    ['two `name = value` lines', plain, KEYS],
     ['environment variable names', `AWS_ACCESS_KEY_ID=${ID}\nAWS_SECRET_ACCESS_KEY=${SECRET}`, KEYS],
     [
       'with colons and comments',
@@ -52,8 +52,8 @@ describe('an S3 credentials file', () => {
       WITH_TOKEN,
     ],
     ['PowerShell', `$Env:AWS_ACCESS_KEY_ID="${ID}"\n$Env:AWS_SECRET_ACCESS_KEY="${SECRET}"\n`, KEYS],
-    ['cmd', `set AWS_ACCESS_KEY_ID=${ID}\r\nset AWS_SECRET_ACCESS_KEY=${SECRET}\r\n`, KEYS],
-    ['fish', `set -gx AWS_ACCESS_KEY_ID ${ID}\nset -gx AWS_SECRET_ACCESS_KEY ${SECRET}\n`, KEYS],
+    ['Windows cmd', `set AWS_ACCESS_KEY_ID=${ID}\r\nset AWS_SECRET_ACCESS_KEY=${SECRET}\r\n`, KEYS],
+    ['the fish shell', `set -gx AWS_ACCESS_KEY_ID ${ID}\nset -gx AWS_SECRET_ACCESS_KEY ${SECRET}\n`, KEYS],
     [
       'another provider’s keys with special characters',
       'aws_access_key_id = shop\naws_secret_access_key = a;b#c,d"e\n',
@@ -68,15 +68,20 @@ describe('an S3 credentials file', () => {
 
 describe('an unusable S3 credentials file', () => {
   it.each([
-    [`aws_access_key_id = ${ID}\n`, /lacks aws_secret_access_key$/],
-    ['', /lacks aws_access_key_id and aws_secret_access_key$/],
-    ['aws_access_key_id = two words\naws_secret_access_key = x', /lacks aws_access_key_id$/],
+    ['lacks the secret key', `aws_access_key_id = ${ID}\n`, /lacks aws_secret_access_key$/],
+    ['is empty', '', /lacks aws_access_key_id and aws_secret_access_key$/],
     [
+      'has a space in the key ID',
+      'aws_access_key_id = two words\naws_secret_access_key = x',
+      /lacks aws_access_key_id$/,
+    ],
+    [
+      'configures SSO instead of keys',
       '[default]\nsso_session = shop\nsso_role_name = admin\n',
       /configures SSO, .* needs a static access key/,
     ],
-    [Buffer.from([0xc3, 0x28, 0x0a]), /is not a text file/],
-  ])('is rejected with the cause if it contains %j', (text, cause) => {
+    ['is not valid text', Buffer.from([0xc3, 0x28, 0x0a]), /is not a text file/],
+  ])('is rejected with an error that names the cause if it %s', (_, text, cause) => {
     const path = file(text)
     expect(() => readKeys(path)).toThrow(cause)
     expect(() => keysWarning(path)).toThrow(cause)

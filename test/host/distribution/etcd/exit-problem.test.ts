@@ -29,14 +29,11 @@ describe('the exit reason of etcd', () => {
     ['unwritable', logLine('fatal', 'failed to open WAL', 'open 0.wal: read-only file system')],
     ['other', logLine('error', 'x', 'open /proc/sys/net/core/somaxconn: read-only file system')],
     ['removed', logLine('warn', 'server error', 'the member has been permanently removed from the cluster')],
-  ])(
-    'is recognised as "%s" from an error message of that kind among other log lines (sample message %$)',
-    (cause, output) => {
-      expect(
-        exitReason(logLine('warn', 'before') + output + logLine('info', 'closing etcd server')).cause,
-      ).toBe(cause)
-    },
-  )
+  ])('is classified as "%s" if its log contains the line %j', (cause, output) => {
+    expect(
+      exitReason(logLine('warn', 'before') + output + logLine('info', 'closing etcd server')).cause,
+    ).toBe(cause)
+  })
 
   it('falls back to the most severe log message, not the last line or a stack trace', () => {
     const output = `${logLine('panic', 'failed to open wal', 'file is corrupt')}goroutine 1 [running]:\nmain.go:3\n`

@@ -71,21 +71,18 @@ describe('the command line of k0s', () => {
   })
 
   it.each([
-    ['--single', 'single'],
-    ['--config=/etc/k0s.yaml', 'config'],
-    ['-c', 'config'],
-    ['--kubelet-extra-args=--max-pods=64 --node-ip=10.0.0.1', 'node-ip'],
-    ['--kubelet-extra-args=--config=/etc/kubelet', null],
-    ['--disable-components=metrics-server', null],
-    ['--disable-components=metrics-server,control-api', 'disable-components=control-api'],
+    ['must not contain', '--single', 'single'],
+    ['must not contain', '--config=/etc/k0s.yaml', 'config'],
+    ['must not contain', '-c', 'config'],
+    ['must not contain', '--kubelet-extra-args=--max-pods=64 --node-ip=10.0.0.1', 'node-ip'],
+    ['may contain', '--kubelet-extra-args=--config=/etc/kubelet', null],
+    ['may contain', '--disable-components=metrics-server', null],
+    ['must not contain', '--disable-components=metrics-server,control-api', 'disable-components=control-api'],
     // Running clusters may have this flag.
-    ['--disable-components=system-rbac', null],
-  ])(
-    'is checked for user arguments that only muster may set (argument: `%s`, forbidden flag or null if allowed: %s)',
-    (word, flag) => {
-      expect(reservedFlag('k0s', [word])?.name ?? null).toBe(flag)
-    },
-  )
+    ['may contain', '--disable-components=system-rbac', null],
+  ])('%s the user-supplied argument `%s`', (_, word, flag) => {
+    expect(reservedFlag('k0s', [word])?.name ?? null).toBe(flag)
+  })
 
   it('determines through --enable-worker whether a server is expected to have a Kubernetes Node', () => {
     expect(hasNode(withArgs())).toBe(true)
@@ -241,12 +238,12 @@ describe('k0s join tokens', () => {
 
 describe('parsing k0s output', () => {
   it.each([
-    ['v1.36.1+k0s.0\n', 'v1.36.1+k0s.0'],
-    ['v1.36.0-rc.1+k0s.0', 'v1.36.0-rc.1+k0s.0'],
-    ['k3s version v1.33.10+k3s1 (0123)', null],
-    ['v1.33.10+k3s1', null],
-    ['', null],
-  ])('reads %j as the k0s version %s (null means not a k0s version)', (output, version) => {
+    ['the k0s version', 'v1.36.1+k0s.0\n', 'v1.36.1+k0s.0'],
+    ['the k0s pre-release version', 'v1.36.0-rc.1+k0s.0', 'v1.36.0-rc.1+k0s.0'],
+    ['no k0s version', 'k3s version v1.33.10+k3s1 (0123)', null],
+    ['no k0s version', 'v1.33.10+k3s1', null],
+    ['no k0s version', '', null],
+  ])('finds %s in the version output %j', (_, output, version) => {
     expect(versionIn(K0S, output)).toBe(version)
   })
 

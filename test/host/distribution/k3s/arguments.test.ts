@@ -204,7 +204,7 @@ describe('network detection for k3s', () => {
     ['10.9.0.15', ['10.9.0.16', '192.168.56.12'], '10.9.0.15'],
     ['203.0.113.5', ['192.168.56.12'], '203.0.113.5'],
   ])(
-    'picks the LAN address of a machine with two interfaces (address on the default route: %s, members’ addresses: %j, expected: %s)',
+    'picks $2 as the LAN address if the default route’s interface has %s, a second interface has 192.168.56.11, and the cluster members have the addresses %j',
     (address, members, expected) => {
       const all = {
         eth0: [info(address, `${address}/24`)],

@@ -226,16 +226,13 @@ describe('the check before k3s starts', () => {
 
 describe('inspecting the k3s data directory', () => {
   it.each([
-    ['db/etcd/member/wal/0.wal', { isPresent: true, hasLog: true }],
-    ['db/state.db', { isPresent: true, hasLog: false }],
-    ['tls/server-ca.key', { isPresent: true, hasLog: false }],
-    ['manifests/own.yaml', { isPresent: false, hasLog: false }],
-    ['db/etcd/tombstone', { isPresent: false, isTombstone: true }],
-  ])(
-    'tells whether it holds cluster data, an etcd log or a removal tombstone (only file: %s, expected: %j)',
-    (file, state) => {
-      putFile(join(paths.server, file), 'x')
-      expect(readData(paths)).toMatchObject({ marker: null, ...state })
-    },
-  )
+    ['cluster data with an etcd log', 'db/etcd/member/wal/0.wal', { isPresent: true, hasLog: true }],
+    ['cluster data without an etcd log', 'db/state.db', { isPresent: true, hasLog: false }],
+    ['cluster data without an etcd log', 'tls/server-ca.key', { isPresent: true, hasLog: false }],
+    ['no cluster data', 'manifests/own.yaml', { isPresent: false, hasLog: false }],
+    ['that the server was removed from etcd', 'db/etcd/tombstone', { isPresent: false, isTombstone: true }],
+  ])('finds %s if its only file is %s', (_, file, state) => {
+    putFile(join(paths.server, file), 'x')
+    expect(readData(paths)).toMatchObject({ marker: null, ...state })
+  })
 })

@@ -86,14 +86,14 @@ describe('parsing user arguments for k3s', () => {
 
 describe('the output of `k3s --version`', () => {
   it.each([
-    ['k3s version v1.33.10+k3s1 (148243c4)\ngo version go1.24.5\n', 'v1.33.10+k3s1'],
-    ['k3s version v1.34.0-rc1+k3s1 (1)', 'v1.34.0-rc1+k3s1'],
-    ['warning: x\nk3s version v1.33.10+k3s1', 'v1.33.10+k3s1'],
-    ['k3s-v1.33 version v1.33.10+k3s1 (148243c4)', 'v1.33.10+k3s1'],
-    ['kubectl version v1.33.4', null],
-    ['k3s version 1.33', null],
-    ['', null],
-  ])('%j is parsed as the version %s (null means not a k3s version)', (output, version) => {
+    ['the k3s version', 'k3s version v1.33.10+k3s1 (148243c4)\ngo version go1.24.5\n', 'v1.33.10+k3s1'],
+    ['the k3s version', 'k3s version v1.34.0-rc1+k3s1 (1)', 'v1.34.0-rc1+k3s1'],
+    ['the k3s version', 'warning: x\nk3s version v1.33.10+k3s1', 'v1.33.10+k3s1'],
+    ['the k3s version', 'k3s-v1.33 version v1.33.10+k3s1 (148243c4)', 'v1.33.10+k3s1'],
+    ['no k3s version', 'kubectl version v1.33.4', null],
+    ['no k3s version', 'k3s version 1.33', null],
+    ['no k3s version', '', null],
+  ])('yields %s if it is %j', (_, output, version) => {
     expect(versionIn(K3S, output)).toBe(version)
   })
 })
@@ -249,7 +249,7 @@ describe('the search of the k3s log for the reason why k3s exited', () => {
   })
 
   it.each([1, 3, 5])(
-    'fits the hint for %i files that k3s rejected as newer than the datastore, including its warning, into 400 characters',
+    'gives a hint of at most 400 characters to move and keep the files if k3s rejects %i file(s) as newer than the datastore',
     (count) => {
       const files = Array(count).fill('/var/lib/rancher/k3s/server/cred/encryption-config.json').join(', ')
       for (const name of ['a', 'a'.repeat(63)]) {
@@ -353,11 +353,17 @@ describe('the overlap check for pod and service CIDRs', () => {
 
 describe('the output of `systemctl show`', () => {
   it.each([
-    ['ActiveState=active\nMainPID=42\nNRestarts=3', 42, true, 3],
-    ['ActiveState=activating\nMainPID=0\nNRestarts=1', null, true, 1],
-    ['LoadState=not-found\nActiveState=inactive\nMainPID=0\nNRestarts=0', null, false, 0],
-    ['', null, false, 0],
-  ])('%j is parsed into PID, active state and restart count', (text, pid, isActive, restarts) => {
+    ['an active unit with PID 42 and 3 restarts', 'ActiveState=active\nMainPID=42\nNRestarts=3', 42, true, 3],
+    [
+      'an active unit with no PID and 1 restart',
+      'ActiveState=activating\nMainPID=0\nNRestarts=1',
+      null,
+      true,
+      1,
+    ],
+    ['an inactive unit', 'LoadState=not-found\nActiveState=inactive\nMainPID=0\nNRestarts=0', null, false, 0],
+    ['an inactive unit', '', null, false, 0],
+  ])('is parsed as %s if it is %j', (_, text, pid, isActive, restarts) => {
     expect(parseShow(text)).toMatchObject({ pid, isActive, restarts })
   })
 })

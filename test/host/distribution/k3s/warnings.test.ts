@@ -41,16 +41,16 @@ describe('the embedded k3s registry', () => {
   })
 
   it.each([
-    ['configs: {}\n', ['k3s.no-mirrors']],
-    ['mirrors: {}\n', ['k3s.no-mirrors']],
-    ['mirrors:\nconfigs: {}\n', ['k3s.no-mirrors']],
-    ['mirrors:\n  docker.io:\n', []],
-    ['\ufeffmirrors:\r\n  docker.io:\r\n', []],
-    ['{"mirrors": {"docker.io": {}}}', []],
-    ['mirrors: {"*": {}}\n', []],
+    ['warns', 'configs: {}\n', ['k3s.no-mirrors']],
+    ['warns', 'mirrors: {}\n', ['k3s.no-mirrors']],
+    ['warns', 'mirrors:\nconfigs: {}\n', ['k3s.no-mirrors']],
+    ['does not warn', 'mirrors:\n  docker.io:\n', []],
+    ['does not warn', '\ufeffmirrors:\r\n  docker.io:\r\n', []],
+    ['does not warn', '{"mirrors": {"docker.io": {}}}', []],
+    ['does not warn', 'mirrors: {"*": {}}\n', []],
   ])(
-    'leaves the user’s registries.yaml unchanged, and warns only if it lists no mirrors (file: %j, expected warnings: %j)',
-    async (text, codes) => {
+    'leaves the user’s registries.yaml unchanged and %s about missing mirrors if the file contains %j',
+    async (_, text, codes) => {
       putFile(paths.registries, text)
       await write(SHARING)
       expect(readFileSync(paths.registries, 'utf8')).toBe(text)

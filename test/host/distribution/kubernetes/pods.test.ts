@@ -48,15 +48,12 @@ it('pod conditions and Node taints are parsed unchanged, so that a patch can wri
 })
 
 it.each([
-  [404, null],
-  [409, null],
-  [429, 'refused'],
-])(
-  'a pod eviction counts as done if the pod is gone or replaced, and fails if it is refused (HTTP status: %i, expected error: %s)',
-  async (status, reason) => {
-    expect(await evictPod(responding(status), POD)).toBe(reason)
-  },
-)
+  ['done', 404, null],
+  ['done', 409, null],
+  ['refused', 429, 'refused'],
+])('a pod eviction counts as %s if the API server returns HTTP %i', async (_, status, reason) => {
+  expect(await evictPod(responding(status), POD)).toBe(reason)
+})
 
 it('a pod eviction falls back to policy/v1beta1 if the API server does not accept policy/v1', async () => {
   const api = responding(400)

@@ -83,7 +83,7 @@ describe('the CoreDNS configuration', () => {
   )
 
   it.each([K0S, K3S])(
-    'loses muster’s DNS entries in a clean-up for the machine that wrote them, but not in a clean-up for another machine',
+    'has muster’s DNS entries removed when muster cleans up after the machine that wrote them, but not after another machine (sample Corefile %$)',
     async (corefile) => {
       const maps: Record<string, Data> = { coredns: { Corefile: corefile } }
       await update(apiWith(maps))

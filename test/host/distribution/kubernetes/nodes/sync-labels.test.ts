@@ -48,25 +48,22 @@ describe('applying the configured labels and taints to a Node', () => {
   })
 
   it.each([
-    ['example.org/a', true],
-    ['plain', true],
-    ['node.kubernetes.io/instance-type', true],
-    ['topology.kubernetes.io/zone', true],
-    ['node-role.kubernetes.io/worker', false],
-    ['kubernetes.io/anything', false],
-  ])(
-    'passes the label %s as a kubelet flag only if a kubelet may set that label (allowed: %s)',
-    (label, may) => {
-      expect(isForKubelet(label)).toBe(may)
-    },
-  )
+    ['example.org/a', 'may', true],
+    ['plain', 'may', true],
+    ['node.kubernetes.io/instance-type', 'may', true],
+    ['topology.kubernetes.io/zone', 'may', true],
+    ['node-role.kubernetes.io/worker', 'may not', false],
+    ['kubernetes.io/anything', 'may not', false],
+  ])('treats "%s" as a label that a kubelet %s set on its own Node', (label, _, may) => {
+    expect(isForKubelet(label)).toBe(may)
+  })
 
   it.each([
-    ['a=b:NoSchedule', { key: 'a', value: 'b', effect: 'NoSchedule' }],
-    ['a:NoExecute', { key: 'a', effect: 'NoExecute' }],
-    ['a=b', null],
-    ['a:Sometimes', null],
-  ])('parses the taint "%s" as %j (null means invalid)', (text, taint) => {
+    ['parses the key, value and effect of', 'a=b:NoSchedule', { key: 'a', value: 'b', effect: 'NoSchedule' }],
+    ['parses the key and effect of', 'a:NoExecute', { key: 'a', effect: 'NoExecute' }],
+    ['rejects', 'a=b', null],
+    ['rejects', 'a:Sometimes', null],
+  ])('%s the taint "%s"', (_, text, taint) => {
     expect(parseTaint(text)).toEqual(taint)
   })
 
@@ -122,22 +119,27 @@ describe('applying the configured labels and taints to a Node', () => {
   })
 
   it.each([
-    ['["agent","--node-ip","10.86.0.4"]', { 'k3s.io/external-ip': null }],
-    ['["agent","--node-external-ip","192.168.7.4"]', null],
-    [undefined, null],
-  ])(
-    'removes the external-ip annotation only if k3s is known to run without --node-external-ip (k3s arguments: %s)',
-    (nodeArgs, gone) => {
-      const annotations = {
-        'k3s.io/external-ip': '192.168.7.4',
-        ...(nodeArgs === undefined ? {} : { 'k3s.io/node-args': nodeArgs }),
-      }
-      const node = { ...NODE, annotations }
-      const patch = labelPatch(node, { labels: {}, taints: [] })
-      if (gone === null) expect(patch).toBeNull()
-      else expect(patch).toMatchObject({ metadata: { annotations: gone } })
-    },
-  )
+    [
+      'removes the external-ip annotation if k3s runs without --node-external-ip',
+      '["agent","--node-ip","10.86.0.4"]',
+      { 'k3s.io/external-ip': null },
+    ],
+    [
+      'keeps the external-ip annotation if k3s runs with --node-external-ip',
+      '["agent","--node-external-ip","192.168.7.4"]',
+      null,
+    ],
+    ['keeps the external-ip annotation if the arguments of k3s are unknown', undefined, null],
+  ])('%s', (_, nodeArgs, gone) => {
+    const annotations = {
+      'k3s.io/external-ip': '192.168.7.4',
+      ...(nodeArgs === undefined ? {} : { 'k3s.io/node-args': nodeArgs }),
+    }
+    const node = { ...NODE, annotations }
+    const patch = labelPatch(node, { labels: {}, taints: [] })
+    if (gone === null) expect(patch).toBeNull()
+    else expect(patch).toMatchObject({ metadata: { annotations: gone } })
+  })
 
   describe('after a LAN address change', () => {
     const NOTE = '["server","--node-ip","10.86.0.1","--node-external-ip","192.168.7.4"]'

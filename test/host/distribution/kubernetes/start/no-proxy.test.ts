@@ -7,24 +7,25 @@ const machine = { ...MACHINE, ranges: [...MACHINE.ranges, { interface: 'muster0'
 const HTTPS_PROXY = 'http://proxy.example:3128'
 
 it.each([
-  ['without a proxy', { A: 'b' }, { A: 'b' }],
-  ['with a proxy', { HTTPS_PROXY }, { HTTPS_PROXY, NO_PROXY: '10.86.0.0/16' }],
+  ['gets no NO_PROXY if it sets no proxy', { A: 'b' }, { A: 'b' }],
   [
-    'with existing exceptions',
+    'gets the mesh CIDR as NO_PROXY if it sets a proxy',
+    { HTTPS_PROXY },
+    { HTTPS_PROXY, NO_PROXY: '10.86.0.0/16' },
+  ],
+  [
+    'gets the mesh CIDR appended to its existing NO_PROXY',
     { HTTPS_PROXY, NO_PROXY: 'a.b' },
     { HTTPS_PROXY, NO_PROXY: 'a.b,10.86.0.0/16' },
   ],
   [
-    'with lower-case variables',
+    'gets the mesh CIDR appended to its lower-case no_proxy',
     { https_proxy: 'x', no_proxy: 'a' },
     { https_proxy: 'x', no_proxy: 'a,10.86.0.0/16' },
   ],
-])(
-  'Kubernetes is started with a NO_PROXY that keeps mesh traffic off HTTP proxies, in an environment %s',
-  (_, given, expected) => {
-    expect(withNoProxy(given, k3sOrder(), machine)).toEqual(expected)
-  },
-)
+])('the environment in which Kubernetes starts %s', (_, given, expected) => {
+  expect(withNoProxy(given, k3sOrder(), machine)).toEqual(expected)
+})
 
 it('NO_PROXY is not added to the environment of Kubernetes if the user chooses to replace that whole environment', () => {
   const plain = plainKubernetes()
