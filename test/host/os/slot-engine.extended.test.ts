@@ -12,17 +12,17 @@ import { slotContract, type TestMachine } from './slot-engine.ts'
 
 const fakes: readonly (readonly [string, () => TestMachine, Parameters<typeof slotContract>[0]['death']])[] =
   [
-    ['rauc, installing without arming', () => new RaucFake(false), 'died'],
-    ['rauc, as it comes', () => new RaucFake(true), 'died'],
+    ['RAUC with activate-installed=false', () => new RaucFake(false), 'died'],
+    ['RAUC with its default configuration', () => new RaucFake(true), 'died'],
     ['ostree', () => new OstreeFake(), null],
     ['rpm-ostree with greenboot', () => new RpmOstreeFake(), 'died'],
-    ['atomic host', () => new RpmOstreeFake(['atomic', 'host']), 'died'],
+    ['Atomic Host', () => new RpmOstreeFake(['atomic', 'host']), 'died'],
     ['bootc with greenboot', () => new BootcFake(), 'died'],
     ['bootc over composefs', () => new BootcFake('composefs'), 'died'],
     ['Ubuntu Core 16 and 18', () => new SnapFake(false), 'died'],
     ['Ubuntu Core 20 and later', () => new SnapFake(true), 'died'],
     ['kairos-agent with GRUB', () => new KairosAgentFake(), 'died'],
-    ['kairos-agent with images for UEFI', () => new KairosUkiFake(), 'died'],
+    ['kairos-agent with unified kernel images', () => new KairosUkiFake(), 'died'],
     ['Talos', () => new TalosFake(), 'unknown'],
     ['Talos before 1.13', () => new TalosFake('v1.12.4'), 'unknown'],
     ['RancherOS', () => new RosFake(), null],
@@ -99,7 +99,7 @@ describe('the `exec` OS upgrade backend reports an error if the user’s program
     ['omits required fields', 'echo "{}"', 'MUSTER_E_SLOT_ADAPTER', /booted/],
     ['fails', 'echo "no disk" >&2; exit 1', 'MUSTER_E_SLOT_ADAPTER', /no disk/],
     ['does not support a subcommand', 'exit 2', 'MUSTER_E_SLOT_UNSUPPORTED', /status/],
-    ['asks for a retry', 'echo "locked" >&2; exit 75', 'MUSTER_E_SLOT_LATER', /locked/],
+    ['exits with code 75 (temporary failure)', 'echo "locked" >&2; exit 75', 'MUSTER_E_SLOT_LATER', /locked/],
   ])('%s', async (_, script, code, why) => {
     const started = start(script)
     await expect(started).rejects.toMatchObject({ code })

@@ -45,7 +45,7 @@ describe('the IP addresses that a machine announces to its peers', () => {
     })
   })
 
-  it('have their public addresses among the few endpoints that hole punching tries', () => {
+  it('list the public endpoint early enough for hole punching to try it, even on a machine with 20 addresses', () => {
     const addresses = Array.from({ length: 20 }, (_, i) => multiaddr(`/ip6/2001:db8::${i + 1}/tcp/7946`))
     const made = addressesEvent(addresses, 51_871, ['203.0.113.9:40000'])
     const endpoints = made.kind === 'addresses' ? made.endpoints : []

@@ -12,10 +12,14 @@ function secondsUntilDue(sent: number, received: number, isDoubted = false): num
 }
 
 it.for<[string, number, number]>([
-  ['soon if sent packets get no response', secondsUntilDue(5, 0), POLL_BUSY_MS / 1_000],
+  [
+    'at its shortest polling interval if sent packets get no response',
+    secondsUntilDue(5, 0),
+    POLL_BUSY_MS / 1_000,
+  ],
   ['less often while responses arrive', secondsUntilDue(5, 5), POLL_ACTIVE_MS / 1_000],
   [
-    'soon if one peer was unresponsive while others respond',
+    'at its shortest polling interval if one peer was unresponsive while others respond',
     secondsUntilDue(5, 5, true),
     POLL_BUSY_MS / 1_000,
   ],

@@ -4,10 +4,10 @@ import { toolFailed, toolMissing } from '../../../../src/host/net/mesh/mesh-prob
 import { permissionError } from '../../../../src/host/net/mesh/network-tools.ts'
 
 it.each([
-  ['[{"dev":"tailscale0"}]\n', 'tailscale0'],
-  ['[{"type":"local","dev":"lo"}]\n', null],
-  ['', null],
-])('the `ip route get` output %j is parsed as the outgoing device %s', async (stdout, device) => {
+  ['[{"dev":"tailscale0"}]\n', 'the outgoing device tailscale0', 'tailscale0'],
+  ['[{"type":"local","dev":"lo"}]\n', 'no outgoing device', null],
+  ['', 'no outgoing device', null],
+])('the `ip route get` output %j yields %s', async (stdout, _, device) => {
   expect(await routedDevice(Promise.resolve({ stdout }))).toBe(device)
 })
 

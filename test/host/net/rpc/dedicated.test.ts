@@ -116,8 +116,8 @@ it('shutdown and reset RPCs from a non-member get no answer, and the caller’s 
 })
 
 describe.each([
-  ['on their dedicated protocols', true],
-  ['on the shared protocol', false],
+  ['sent over their own libp2p protocols', true],
+  ['sent over the general-purpose RPC protocol', false],
 ])('shutdown and reset RPCs %s', (_, hasProtocols) => {
   it('identify their sender, and only a server may prepare another machine’s reset', async () => {
     const { server, agent, signal } = await pair(hasProtocols)

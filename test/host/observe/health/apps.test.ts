@@ -188,7 +188,7 @@ describe('the health of an app with a local volume', () => {
     })
   })
 
-  it('distinguishes local volumes from shared and unclaimed volumes', async () => {
+  it('is based on a volume list in which an NFS volume has no machine and a released volume has no claim', async () => {
     const own = localVolume('data', 'rack-1')
     const shared = { ...own, spec: { claimRef: own.spec.claimRef, nfs: {} } }
     const volumes = await readVolumes(
@@ -283,7 +283,7 @@ describe('the check for apps that are unreachable from outside', () => {
     )
   })
 
-  it('reports a NodePort if kube-proxy is disabled, or uses nftables without the suggested flag', async () => {
+  it('reports a NodePort if kube-proxy is disabled, or uses nftables without the --kube-proxy-arg that serves NodePorts on the shared address', async () => {
     const nftables = ['--kube-proxy-arg', 'proxy-mode=nftables']
     const [hint = ''] = await findings(PORT, nftables)
     const [cure = ''] = /--kube-proxy-arg=[^`]+/.exec(hint) ?? []

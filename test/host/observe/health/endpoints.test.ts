@@ -35,24 +35,21 @@ it('an app gets a URL for each Ingress rule, with HTTPS if a certificate covers 
 })
 
 it.each([
-  [SHARED, SHARED],
-  [undefined, '192.0.2.11'],
-  ['2001:db8::10', '192.0.2.11'],
-])(
-  'with ServiceLB, app URLs use the shared address if it is IPv4, and otherwise a machine’s address (shared: %s, expected: %s)',
-  async (shared, host) => {
-    const labels = {
-      'svccontroller.k3s.cattle.io/svcnamespace': 'shop',
-      'svccontroller.k3s.cattle.io/svcname': 'till',
-    }
-    const lists = {
-      daemonsets: [{ metadata: named('svclb-till'), spec: { template: { metadata: { labels } } } }],
-      services: [balancer('192.0.2.11', { port: 8080 })],
-      ingresses: ingresses({ rules: [rule()] }, assigned('192.0.2.11')),
-    }
-    expect(await endpoints(lists, shared)).toEqual([`http://${host}/`, `http://${host}:8080/`])
-  },
-)
+  ['the shared address if it is IPv4', SHARED, SHARED],
+  ['a machine’s address if there is no shared address', undefined, '192.0.2.11'],
+  ['a machine’s address if the shared address is IPv6', '2001:db8::10', '192.0.2.11'],
+])('with ServiceLB, app URLs use %s', async (_, shared, host) => {
+  const labels = {
+    'svccontroller.k3s.cattle.io/svcnamespace': 'shop',
+    'svccontroller.k3s.cattle.io/svcname': 'till',
+  }
+  const lists = {
+    daemonsets: [{ metadata: named('svclb-till'), spec: { template: { metadata: { labels } } } }],
+    services: [balancer('192.0.2.11', { port: 8080 })],
+    ingresses: ingresses({ rules: [rule()] }, assigned('192.0.2.11')),
+  }
+  expect(await endpoints(lists, shared)).toEqual([`http://${host}/`, `http://${host}:8080/`])
+})
 
 it('app endpoints use the address of a third-party load balancer, with URLs only for HTTP ports', async () => {
   const ports = [{ port: 443 }, { port: 8123, name: 'http' }, { port: 5432 }, { port: 443, protocol: 'UDP' }]

@@ -45,7 +45,7 @@ describe('Prometheus counters', () => {
     expect(text).toContain('muster_other_total 9489\n')
   })
 
-  it('tolerate names that normalise to the same metric name', async () => {
+  it('are still exported if two counter names, such as a.b and a-b, map to the same metric name', async () => {
     const metrics = createMetrics()
     metrics.count('a.b')
     metrics.count('a-b')

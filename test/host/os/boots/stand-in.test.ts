@@ -43,13 +43,13 @@ it('the problem report after a fallback to the previous OS image quotes the init
 })
 
 it.each([
-  ['COS_PERSISTENT damaged /dev/sda6', 'COS_PERSISTENT is damaged', '`e2fsck /dev/sda6`'],
-  ['COS_PERSISTENT missing ', 'COS_PERSISTENT is missing', 'replace the disk'],
-  ['COS_PERSISTENT shut /dev/sda6', 'COS_PERSISTENT is locked', '`muster disk open`'],
-  ['COS_OEM repaired /dev/sda3', 'COS_OEM was repaired', '`muster boot restore`'],
+  ['COS_PERSISTENT is damaged', 'COS_PERSISTENT damaged /dev/sda6', '`e2fsck /dev/sda6`'],
+  ['COS_PERSISTENT is missing', 'COS_PERSISTENT missing ', 'replace the disk'],
+  ['COS_PERSISTENT is locked', 'COS_PERSISTENT shut /dev/sda6', '`muster disk open`'],
+  ['COS_OEM was repaired', 'COS_OEM repaired /dev/sda3', '`muster boot restore`'],
 ])(
-  'a machine that fell back to its recovery system explains the partition check result "%s" and suggests a fix',
-  (line, what, hint) => {
+  'a machine that fell back to its recovery system reports that the partition %s, and suggests a fix',
+  (what, line, hint) => {
     const found = standIn('recovery', 'muster.fell=boots', {
       'run/slots/partitions': `COS_STATE sound /dev/sda5\n${line}\n`,
     })
@@ -76,16 +76,17 @@ it('a machine that was manually booted into its recovery system suggests a reboo
 })
 
 it.each([
-  ['boots', 'in a row (no root);'],
-  ['unreadable', 'from the disk;'],
-])(
-  'a machine that fell back to its recovery system quotes the initrd’s error after failed boots, but not after an unreadable image (muster.fell=%s)',
-  (fell, output) => {
-    expect(
-      standIn('recovery', `muster.fell=${fell}`, { ...SOUND, 'run/slots/boot-fault': 'no root' }),
-    ).toMatchObject({
-      message: expect.stringContaining(output),
-      hint: expect.stringMatching(/^log in/),
-    })
-  },
-)
+  ['after failed boots reports the initrd’s error', 'boots', 'in a row (no root);'],
+  [
+    'because its OS image is unreadable reports that cause, not the initrd’s error',
+    'unreadable',
+    'from the disk;',
+  ],
+])('a machine that fell back to its recovery system %s', (_, fell, output) => {
+  expect(
+    standIn('recovery', `muster.fell=${fell}`, { ...SOUND, 'run/slots/boot-fault': 'no root' }),
+  ).toMatchObject({
+    message: expect.stringContaining(output),
+    hint: expect.stringMatching(/^log in/),
+  })
+})

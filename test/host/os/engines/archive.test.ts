@@ -15,20 +15,23 @@ it.each<[string, () => FakeOs, string]>([
   ['bootc', () => new BootcFake(), `bootc switch --retain --transport oci ${LAYOUT}`],
   ['rpm-ostree', () => new RpmOstreeFake(), `ostree-unverified-image:oci:${LAYOUT}`],
   ['kairos-agent', () => new KairosAgentFake(), 'kairos-agent upgrade --source ocifile:/content/os:v2'],
-])('%s boots an image from an OCI archive', async (_, make, reported) => {
-  const machine = make()
-  onTestFinished(() => machine.remove())
-  // Unpacking is tested separately below.
-  const programs: Record<string, ToolFake> = machine.programs
-  programs.sh = () => 'ustar'
-  programs.rm = () => ''
-  const target = by(null, 'v2', '/content/os:v2')
-  await (await machine.engine()).stage(target)
-  await (await machine.engine()).arm({ attempt: 1, digest: target.digest })
-  expect(machine.called.join('\n')).toContain(reported)
-  expect(await machine.boot()).toBe('v2')
-  expect((await (await machine.engine()).status()).booted.digest).toBe(target.digest)
-})
+])(
+  'an OS upgrade through %s installs an image from an OCI archive, and the machine then boots that image',
+  async (_, make, reported) => {
+    const machine = make()
+    onTestFinished(() => machine.remove())
+    // Unpacking is tested separately below.
+    const programs: Record<string, ToolFake> = machine.programs
+    programs.sh = () => 'ustar'
+    programs.rm = () => ''
+    const target = by(null, 'v2', '/content/os:v2')
+    await (await machine.engine()).stage(target)
+    await (await machine.engine()).arm({ attempt: 1, digest: target.digest })
+    expect(machine.called.join('\n')).toContain(reported)
+    expect(await machine.boot()).toBe('v2')
+    expect((await (await machine.engine()).status()).booted.digest).toBe(target.digest)
+  },
+)
 
 it('an OCI archive is unpacked into a private directory that is removed afterwards', {
   tags: ['root'],

@@ -39,7 +39,7 @@ describe.each(['ostree', 'composefs'] as const)(
       expect(await engine.status()).toMatchObject({ trial: { attempt: 2, isBooted: true }, fallback: null })
     })
 
-    it('an aborted rollout step boots the running system again, and keeps the previous one', async () => {
+    it('cancelling an OS upgrade makes the running image boot next, and keeps the previous image', async () => {
       await engine.unstage?.()
       expect((await engine.status()).slots.map(({ slot }) => slot)).toEqual([named('v2'), named('v1')])
       expect(await machine.boot()).toBe('v2')

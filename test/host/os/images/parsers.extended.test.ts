@@ -183,14 +183,14 @@ describe('extracting a container image layer over its lower layers', () => {
   })
 
   it.each([
-    ['a parent directory at the start', [file('../etc/passwd')]],
-    ['a parent directory in the middle', [file('a/../../b')]],
-    ['an absolute path', [file('/etc/passwd')]],
+    ['with a leading ".."', [file('../etc/passwd')]],
+    ['with ".." in the middle', [file('a/../../b')]],
+    ['by being absolute', [file('/etc/passwd')]],
     ['through a symlink in the same layer', [link('a'), file('a/b')]],
     ['through a link of a lower layer', [file('out/passwd')]],
-    ['a whiteout through a link', [file('out/.wh.passwd')]],
-    ['through a directory that it replaces by a link', [link('etc'), file('etc/passwd')]],
-  ])('rejects a path that escapes the root: %s', async (_, entries) => {
+    ['as a whiteout behind a symlink', [file('out/.wh.passwd')]],
+    ['through a directory that the layer replaces with a symlink', [link('etc'), file('etc/passwd')]],
+  ])('rejects a path that escapes the root %s', async (_, entries) => {
     await expect(planLayer(entries, below({ out: 'symlink', etc: 'directory' }))).rejects.toThrow(
       /outside|symbolic link/,
     )
@@ -211,7 +211,7 @@ describe('extracting a container image layer over its lower layers', () => {
     expect((await planLayer(entries, below({ out: 'symlink' }))).remove).toEqual(['out'])
   })
 
-  it('stays fast with 60,000 files and 3,000 whiteouts', async () => {
+  it('needs less than three times the CPU time to check 60,000 files with 3,000 whiteouts as with one', async () => {
     const names = (count: number, name: string): LayerEntry[] =>
       Array.from({ length: count }, (_, i) => file(`usr/share/doc/${i % 500}/${name}${i}`))
     const cpuTime = async (whiteouts: number): Promise<number> => {
@@ -235,6 +235,7 @@ describe('kernel architecture detection', () => {
 
   it.each([
     [
+      'x64 for a 64-bit bzImage',
       'x64',
       head((bytes) => {
         bytes.writeUInt16LE(0xaa55, 0x1fe)
@@ -244,6 +245,7 @@ describe('kernel architecture detection', () => {
       }),
     ],
     [
+      'ia32 for a 32-bit bzImage',
       'ia32',
       head((bytes) => {
         bytes.writeUInt16LE(0xaa55, 0x1fe)
@@ -251,8 +253,9 @@ describe('kernel architecture detection', () => {
         bytes.writeUInt16LE(0x20b, 0x206)
       }),
     ],
-    ['arm64', head((bytes) => bytes.write('ARM\x64', 0x38))],
+    ['arm64 for an ARM64 kernel image', 'arm64', head((bytes) => bytes.write('ARM\x64', 0x38))],
     [
+      'riscv64 for a RISC-V EFI executable',
       'riscv64',
       head((bytes) => {
         bytes.write('MZ')
@@ -262,20 +265,18 @@ describe('kernel architecture detection', () => {
       }),
     ],
     [
+      'arm64 for the first 4 KiB of a gzipped ARM64 kernel',
       'arm64',
       gzipSync(Buffer.concat([head((bytes) => bytes.write('ARM\x64', 0x38)), randomBytes(65_536)])).subarray(
         0,
         4_096,
       ),
     ],
-    [null, gzipSync(head(() => undefined))],
-    [null, head(() => undefined)],
-  ])(
-    'reads the CPU architecture from a kernel file’s header, or null if it is unrecognised (expected: %s, sample header %$)',
-    (architecture, bytes) => {
-      expect(kernelArchitecture(bytes)).toBe(architecture)
-    },
-  )
+    ['null for a gzipped file of zeros', null, gzipSync(head(() => undefined))],
+    ['null for a file of zeros', null, head(() => undefined)],
+  ])('returns %s', (_, architecture, bytes) => {
+    expect(kernelArchitecture(bytes)).toBe(architecture)
+  })
 
   it('never throws on arbitrary bytes', () => {
     fc.assert(

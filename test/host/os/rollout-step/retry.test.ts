@@ -67,7 +67,7 @@ afterEach(async () => {
   await machine.remove()
 })
 
-it('a machine can retry an OS image that it has rolled back', async () => {
+it('a machine that has rolled back a new OS image boots that image when the upgrade is retried', async () => {
   await order({ kind: 'stage' }, { staged: 1 })
   await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
   expect(await reboot()).toBe('v2')
@@ -127,9 +127,12 @@ it('if the maintenance window closes before an OS upgrade’s reboot, the next a
   expect(await reboot()).toBe('v2')
 })
 
-it.each(['rest', 'stage'] as const)(
-  'a drained machine still boots its old OS image if the rollout postpones its upgrade, and can upgrade later (rollout phase after postponing: "%s")',
-  async (kind) => {
+it.each([
+  ['do nothing', 'rest'],
+  ['only stage the new image', 'stage'],
+] as const)(
+  'a drained machine still boots its old OS image if the rollout postpones its upgrade and tells it to %s, and can upgrade later',
+  async (_, kind) => {
     await order({ kind: 'stage' }, { staged: 1 })
     await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
     await order({ kind }, { drained: null, fallback: null })

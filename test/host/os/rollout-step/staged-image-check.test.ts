@@ -23,7 +23,7 @@ describe('a new OS image that does not contain muster', () => {
     why = 'muster is not in it'
   })
 
-  test('is reported during staging, and accepted once the error is fixed', async () => {
+  test('is reported as a problem when it is written to disk, and accepted once a later check finds muster in it', async () => {
     await restart({ stagedImageError })
     running?.apply(order({ kind: 'stage' }))
     await expectFacts({ staged: null, problem: 'muster is not in it' })
@@ -46,7 +46,7 @@ describe('a new OS image that does not contain muster', () => {
 describe('an OS image that fills the disk', () => {
   const reserve = (): string => join(directory, 'reserve')
 
-  test('is still rolled back with a reboot', async () => {
+  test('is rolled back with a reboot even though muster cannot write its progress file', async () => {
     machine.armed = { attempt: 7, digest: NEW }
     machine.boot()
     await restart()

@@ -85,7 +85,7 @@ describe('when peer addresses are parsed and announced,', () => {
     )
   })
 
-  it('withoutPeerId removes only the peer ID', () => {
+  it('removing the peer ID from a multiaddr leaves its IP and port unchanged', () => {
     fc.assert(
       fc.property(fc.ipV4(), port, (ip, number) => {
         const plain = multiaddr(`/ip4/${ip}/tcp/${number}`)

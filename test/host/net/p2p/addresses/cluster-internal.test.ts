@@ -57,12 +57,12 @@ describe('the cluster-internal IP ranges, which daemons must not use to reach ea
   })
 
   it.each([
-    ['of the mesh', '10.86.0.4', {}],
+    ['of a machine in the mesh', '10.86.0.4', {}],
     ['of flannel on another machine', '10.42.2.0', {}],
     ['of a Service', '10.43.0.1', {}],
-    ['of a Service, without a mesh', '10.43.0.1', { vpnMode: 'none' }],
-    ['of pods of k0s', '10.244.1.1', { distribution: 'k0s' }],
-    ['of a Service of k0s', '10.111.0.1', { distribution: 'k0s' }],
+    ['of a Service in a cluster without a mesh', '10.43.0.1', { vpnMode: 'none' }],
+    ['of a pod in a k0s cluster', '10.244.1.1', { distribution: 'k0s' }],
+    ['of a Service in a k0s cluster', '10.111.0.1', { distribution: 'k0s' }],
   ] as const)('include the address %s (%s)', (_what, ip, changes) => {
     expect(inside(changes)(ip)).toBe(true)
   })

@@ -98,14 +98,23 @@ it('mDNS queries go out once per LAN interface, and not to containers, pods or t
 })
 
 it.each([
-  ['no cable', { lo: [on('127.0.0.1', true)], vnet0: [on('fe80::1')] }, 'network.no-interface'],
-  ['a mesh, but no cable', { muster0: [on('10.86.0.1')] }, 'network.no-interface'],
-  ['no DHCP', { eth0: [on('fe80::1')] }, 'network.no-address'],
-  ['a link-local address', { eth0: [on('169.254.7.1'), on('fe80::1')] }, undefined],
-  ['IPv6 alone', { eth0: [on('fd78::1'), on('fe80::1')] }, undefined],
-])(
-  'the mDNS check reports a problem only if multicast is unusable (machine with %s, expected problem code: $2)',
-  (_, interfaces, code) => {
-    expect(multicastProblem(['192.168.78.1'], interfaces)?.code).toBe(code)
-  },
-)
+  [
+    'a missing interface on a machine without a network cable',
+    { lo: [on('127.0.0.1', true)], vnet0: [on('fe80::1')] },
+    'network.no-interface',
+  ],
+  [
+    'a missing interface on a machine with only the mesh interface',
+    { muster0: [on('10.86.0.1')] },
+    'network.no-interface',
+  ],
+  ['a missing address on a machine without a DHCP lease', { eth0: [on('fe80::1')] }, 'network.no-address'],
+  [
+    'no problem on a machine with a link-local IPv4 address',
+    { eth0: [on('169.254.7.1'), on('fe80::1')] },
+    undefined,
+  ],
+  ['no problem on an IPv6-only machine', { eth0: [on('fd78::1'), on('fe80::1')] }, undefined],
+])('the mDNS check reports %s', (_, interfaces, code) => {
+  expect(multicastProblem(['192.168.78.1'], interfaces)?.code).toBe(code)
+})

@@ -45,7 +45,7 @@ describe('with mDNS discovery,', () => {
     expect(ours.map(({ agent }) => agent.counts('network.stranger'))).toEqual([0, 0, 0])
   })
 
-  it('malformed responses affect no host', async () => {
+  it('hosts stay connected and report no problem after they receive malformed responses', async () => {
     const fuzzer = await agents.host({ token: 10 })
     const script = `${import.meta.dirname}/mdns-fuzzer.ts`
     const received = fuzzer.exec(`${process.execPath} ${script} _lab7._udp.local ${fuzzer.ip} 3000`)

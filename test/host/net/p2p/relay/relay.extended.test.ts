@@ -93,7 +93,7 @@ describe('two peers that accept no inbound connections', () => {
   })
 })
 
-describe('a blocked peer', () => {
+describe('a peer that is banned from the p2p network', () => {
   it('cannot connect through a relay that has not yet learned of the revocation', async () => {
     const relay = await peers.start()
     const [a, b] = await meet(relay)

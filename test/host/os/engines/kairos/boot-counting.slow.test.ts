@@ -112,7 +112,10 @@ describe('a power cut at any write after a successful boot', () => {
 })
 
 describe('`muster boot restore`', () => {
-  it.each([false, true])('can be repeated after a power cut at any step (torn write: %s)', async (isTorn) => {
+  it.each([
+    ['before', false],
+    ['during', true],
+  ])('repairs the active slot when repeated after a power cut %s any step', async (_, isTorn) => {
     for (let step = 0, isCut = true; isCut; step++) {
       await using machine = await fresh()
       writeFileSync(machine.files.layout.active, Buffer.alloc(4_096))
@@ -137,7 +140,7 @@ describe('the GRUB menu', () => {
     ['fallback', 'passive'],
     ['recovery', 'recovery'],
     ['reset', 'recovery'],
-  ])('boots the entry %s once, without an automatic reboot', async (entry, slot) => {
+  ])('entry "%s" boots the %s image, and the next boot uses the active slot again', async (entry, slot) => {
     await using machine = await upgraded()
     expect(await machine.powerOn(entry)).toBe(slot)
     expect(machine.commandLine).not.toContain('muster.fell')

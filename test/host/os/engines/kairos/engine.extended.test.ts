@@ -27,7 +27,7 @@ async function machineOn(grub: Grub, active: PreparedImage = v1): Promise<Kairos
 }
 
 describe.each<Grub>(['muster', 'kairos'])('a Kairos OS upgrade with the GRUB configuration of %s', (grub) => {
-  it('keeps a new image on trial until it is confirmed', async () => {
+  it('reports a trial boot of the new image until that image is marked as good', async () => {
     const machine = await machineOn(grub)
     await machine.engine().stage(v2)
     const staged = await machine.engine().status()
@@ -82,7 +82,7 @@ describe.each<Grub>(['muster', 'kairos'])('a Kairos OS upgrade with the GRUB con
     expect(await upgrade(machine, v2, 2)).toEqual({ slot: 'active', version: 'v2' })
   })
 
-  it('performs three upgrades in a row', async () => {
+  it('boots the new image in each of three consecutive upgrades, and keeps the last two images in the slots', async () => {
     const machine = await machineOn(grub)
     for (const [i, image] of [v2, v1, v2].entries()) {
       expect((await upgrade(machine, image, i)).version).toBe(image.version)

@@ -8,6 +8,7 @@ const v1 = await imageOf('v1')
 const v2 = await imageOf('v2')
 const panics = await imageOf('v2-panics', 'panics')
 const unreadable = await imageOf('v2-unreadable', 'unreadable')
+const cut = (isTorn: boolean): [string, boolean] => [isTorn ? 'during' : 'before', isTorn]
 
 async function machineOn(grub: Grub): Promise<KairosTestMachine> {
   const machine = await KairosTestMachine.installed(grub, v1, factory)
@@ -24,8 +25,9 @@ describe.each<readonly [Grub, string, PreparedImage, readonly boolean[]]>([
   ['kairos', 'an image that panics', panics, [false, true]],
   ['kairos', 'an image that GRUB cannot load', unreadable, [false, true]],
 ])('with the GRUB configuration of %s, an upgrade to %s', (grub, _, image, halves) => {
-  it.each(halves)('survives a power cut at any step (torn write: %s)', (isTorn) =>
-    cutInEveryStep(() => machineOn(grub), { image, good: v2, isTorn }),
+  it.each(halves.map(cut))(
+    'leaves the machine bootable and upgradable after a power cut %s any step',
+    (_, isTorn) => cutInEveryStep(() => machineOn(grub), { image, good: v2, isTorn }),
   )
 })
 
@@ -37,7 +39,7 @@ describe('a rollback to the image in the passive slot', () => {
     return machine.boot()
   }
 
-  it.each([false, true])('survives a power cut at any step (torn write: %s)', async (isTorn) => {
+  it.each([false, true].map(cut))('can be completed after a power cut %s any step', async (_, isTorn) => {
     for (let step = 0; ; step++) {
       const machine = await machineOn('muster')
       for (const [i, image] of [v2, v1].entries()) {
@@ -62,7 +64,7 @@ describe('a rollback to the image in the passive slot', () => {
 })
 
 describe('updating the recovery image', () => {
-  it.each([false, true])('survives a power cut at any step (torn write: %s)', async (isTorn) => {
+  it.each([false, true].map(cut))('can be completed after a power cut %s any step', async (_, isTorn) => {
     for (let step = 0; ; step++) {
       const machine = await machineOn('muster')
       await upgrade(machine, v2)

@@ -7,7 +7,7 @@ const read = (header: string): unknown[] =>
 
 it.each([
   [
-    'Gitea’s header',
+    'extracts the scheme and parameters from Gitea’s header',
     'Bearer realm="https://git.example.org/v2/token",service="container_registry",scope="*", Basic realm="Gitea Container Registry"',
     [
       ['bearer', { realm: 'https://git.example.org/v2/token', service: 'container_registry', scope: '*' }],
@@ -15,7 +15,7 @@ it.each([
     ],
   ],
   [
-    'Forgejo’s header',
+    'extracts the scheme and parameters from Forgejo’s header',
     'Bearer realm="https://git.example.org/v2/token", Basic',
     [
       ['bearer', { realm: 'https://git.example.org/v2/token' }],
@@ -23,7 +23,7 @@ it.each([
     ],
   ],
   [
-    'the challenge of Docker Hub, GitLab, GHCR and Quay',
+    'extracts the scheme and parameters from the challenge of Docker Hub, GitLab, GHCR and Quay',
     'Bearer realm="https://auth.docker.io/token",service="registry.docker.io",scope="repository:shop/os:pull"',
     [
       [
@@ -37,7 +37,7 @@ it.each([
     ],
   ],
   [
-    'the challenge of ECR',
+    'extracts the scheme and parameters from the challenge of ECR',
     'Basic realm="https://123456789012.dkr.ecr.eu-central-1.amazonaws.com/",service="ecr.amazonaws.com"',
     [
       [
@@ -49,9 +49,13 @@ it.each([
       ],
     ],
   ],
-  ['Nexus’ header', 'BASIC realm="Sonatype Nexus"', [['basic', { realm: 'Sonatype Nexus' }]]],
   [
-    'a challenge next to a token68 challenge',
+    'extracts the scheme and parameters from Nexus’ header',
+    'BASIC realm="Sonatype Nexus"',
+    [['basic', { realm: 'Sonatype Nexus' }]],
+  ],
+  [
+    'extracts the scheme and parameters from a challenge next to a token68 challenge',
     'Negotiate YII+/==, Basic realm = lab',
     [
       ['negotiate', {}],
@@ -59,21 +63,21 @@ it.each([
     ],
   ],
   [
-    'a challenge without quotes',
+    'extracts the scheme and parameters from a challenge without quotes',
     'Bearer realm=https://a.example/token?a=b',
     [['bearer', { realm: 'https://a.example/token?a=b' }]],
   ],
-  ['an empty header', '', []],
-  ['parameters without a scheme', 'realm="https://a.example/token"', []],
+  ['finds no challenge in an empty header', '', []],
+  ['finds no challenge in parameters without a scheme', 'realm="https://a.example/token"', []],
   [
-    'two challenges with unparsable text between them',
+    'extracts the scheme and parameters from two challenges with unparsable text between them',
     'Basic realm="a", @@ ?, realm="lost", Bearer realm="b"',
     [
       ['basic', { realm: 'a' }],
       ['bearer', { realm: 'b' }],
     ],
   ],
-])('the WWW-Authenticate parser reads %s', (_, header, challenges) => {
+])('the WWW-Authenticate parser %s', (_, header, challenges) => {
   expect(read(header)).toEqual(challenges)
 })
 
@@ -104,7 +108,7 @@ it('the WWW-Authenticate parser reads any RFC 9110 challenge list, with arbitrar
   )
 })
 
-it('the WWW-Authenticate parser handles arbitrary text quickly', () => {
+it('the WWW-Authenticate parser never throws on arbitrary text, and parses long repetitive headers within 500 ms of CPU time', () => {
   fc.assert(fc.property(fc.string(), (text) => void parseChallenges(text)))
   const began = process.threadCpuUsage()
   for (const piece of ['"\\', 'a ', 'a = ', '"', ',', '\\']) parseChallenges(piece.repeat(8_000))
