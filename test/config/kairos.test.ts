@@ -163,10 +163,31 @@ const CASES: readonly (readonly [key: string, value: string, effect: Readonly<Re
   ['kubevip.image', 'example.org/kube-vip', {}],
 ]
 
+const SETTING_LABELS: Readonly<Record<string, string>> = {
+  network: 'the network name',
+  expect: 'the expected machine count',
+  serverPreference: 'the preference for the server role',
+  servers: 'the server count',
+  dht: 'DHT discovery',
+  names: 'mesh DNS',
+  address: 'the shared address',
+  server: 'the k3s server options',
+  external: 'the use of an external datastore',
+  registry: 'the use of the embedded registry',
+}
+
+/** Describes the expected result of a case, for its title. */
+function describeEffect({ warns, ...settings }: Readonly<Record<string, unknown>>): string {
+  const changes = Object.entries(settings).map(
+    ([name, value]) => `sets ${SETTING_LABELS[name] ?? name} to ${JSON.stringify(value)}`,
+  )
+  return `${changes.join(', ') || 'changes no muster setting'}, and ${warns === undefined ? 'does not warn' : 'warns'} about that key`
+}
+
 describe('translating a Kairos cloud-config', () => {
-  it.each(CASES)(
-    'with `%s: %s` yields the equivalent muster settings, if any, and warns only where muster behaves differently',
-    (key, value, what) => {
+  it.each(CASES.map(([key, value, what]) => [key, value, describeEffect(what), what] as const))(
+    'with `%s: %s` %s',
+    (key, value, _result, what) => {
       expect(effect(key, value)).toEqual(what)
     },
   )

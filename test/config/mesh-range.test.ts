@@ -36,11 +36,14 @@ describe('the mesh CIDR', () => {
     ['10.42.0.0/16', /^overlaps with 10\.42\.0\.0\/16/],
     ['10.43.128.0/24', /^overlaps with 10\.43\.0\.0\/16, which Kubernetes uses for services/],
     ['10.40.0.0/14', /^overlaps with 10\.42\.0\.0\/16/],
-  ])('may be %s only if Kubernetes does not use that range', (cidr, error) => {
-    expect(cidrError(cidr)).toBeNull()
-    expect(kubernetesError(cidr)).toMatch(error)
-    expect(kubernetesError('10.86.0.0/16')).toBeNull()
-  })
+  ])(
+    '%s is valid in itself, but is rejected with Kubernetes because it overlaps the default pod or service range',
+    (cidr, error) => {
+      expect(cidrError(cidr)).toBeNull()
+      expect(kubernetesError(cidr)).toMatch(error)
+      expect(kubernetesError('10.86.0.0/16')).toBeNull()
+    },
+  )
 
   it('is detected as overlapping its subnets, its supernets and itself, but never an IPv6 range', () => {
     expect(overlaps('10.86.0.0/16', '10.86.3.0/24')).toBe(true)

@@ -30,13 +30,13 @@ items:
   })
 
   it.for([
-    ['', 1],
-    [`${HEAD}---\n`, 6],
-    ['---\n', null],
-    ['# a comment\n', null],
+    ['warns', 'at the start of the file', '', 1],
+    ['warns', 'after another document', `${HEAD}---\n`, 6],
+    ['does not warn', 'after a leading `---` line', '---\n', null],
+    ['does not warn', 'after a comment', '# a comment\n', null],
   ])(
-    'warns about a YAML document in braces if and only if k3s would misread it as JSON (text before the document: %j)',
-    ([before, line]) => {
+    '%s that k3s would misread a YAML document in braces as JSON if the document is %s',
+    ([, , before, line]) => {
       expect(read(`${before}{apiVersion: v1, kind: Secret, metadata: {name: till}}`)).toMatchObject({
         warnings: line === null ? [] : [{ message: expect.stringContaining(`{ at line ${line}:`) }],
       })
@@ -51,23 +51,26 @@ items:
 
   // kubectl 1.32 reads each of these.
   it.for([
-    ['a list in brackets, not indented', '  finalizers: [\n  "example.org/one",\n"a/b"\n  ]\n'],
-    ['a map in braces, not indented', '  labels: {\na: "b\nc", d: e\n}\ndata:\n  text: |\n    "open [\n'],
+    ['an unindented multi-line [list]', '  finalizers: [\n  "example.org/one",\n"a/b"\n  ]\n'],
+    ['an unindented multi-line {map}', '  labels: {\na: "b\nc", d: e\n}\ndata:\n  text: |\n    "open [\n'],
     [
       'multi-line quoted strings',
       `data:\n  a: "one\n  two"\n  b: >\n    it's\n  c: 'one\ntwo''s'\n  d: it's\n`,
     ],
-    ['a comment without a space', 'data:\n  a: "one"# two\n'],
-    ['an anchor that is used often', `  labels: &l {a: b}\nmore: [${'*l, '.repeat(500)}]\n`],
-    ['merged maps', '  labels: &l {a: b}\n  annotations:\n    <<: *l\n    <<: *l\n    a: c\n'],
-    ['placeholders in a script', `data:\n  a: |\n    echo \${HOME} {{ .Values.a }}\n`],
-    ['HTML in a value', 'data:\n  a: |\n    ```\n    5\u00a0kg\n    ```\n'],
-    ['a date and a time of day', 'data: {a: 2026-01-02, b: 12:30, c: "yes"}\n'],
-  ])('accepts %s', ([, rest]) => {
+    ['a comment with no space before its #', 'data:\n  a: "one"# two\n'],
+    ['a YAML anchor that is referenced 500 times', `  labels: &l {a: b}\nmore: [${'*l, '.repeat(500)}]\n`],
+    [
+      'a map with repeated YAML merge keys (<<)',
+      '  labels: &l {a: b}\n  annotations:\n    <<: *l\n    <<: *l\n    a: c\n',
+    ],
+    ['template placeholders in a block scalar', `data:\n  a: |\n    echo \${HOME} {{ .Values.a }}\n`],
+    ['a Markdown code fence in a block scalar', 'data:\n  a: |\n    ```\n    5\u00a0kg\n    ```\n'],
+    ['an unquoted date and time of day as ConfigMap values', 'data: {a: 2026-01-02, b: 12:30, c: "yes"}\n'],
+  ])('accepts %s, without a warning', ([, rest]) => {
     expect(read(HEAD + rest)).toMatchObject({ kind: 'manifest', objects: [SHOP], warnings: [] })
   })
 
-  it.for([
+  const questionable = [
     [
       `${HEAD}---\n${HEAD}  labels:\n    app: a\n    app: b\n`,
       'has the key "app" twice in one map, at line 12',
@@ -79,30 +82,38 @@ items:
     [pod(`{image: "shop:\${version}"}`), 'has a template’s placeholder'],
     [`${HEAD}data:\n\u00a0 a: b\n`, 'has a no-break space or another unusual space at line 6'],
     ['apiVersion: v1\nkind: Pod\n', 'has a Pod without a name'],
-  ] as const)('succeeds, with the warning that the file $1', ([text, message]) => {
-    expect(read(text)).toMatchObject({
-      warnings: [{ message: expect.stringContaining(`app.yaml ${message}`) }],
-    })
-  })
+  ] as const
+  it.for(questionable.map(([text, message]) => [message, text] as const))(
+    'succeeds with a warning if the file %s',
+    ([message, text]) => {
+      expect(read(text)).toMatchObject({
+        warnings: [{ message: expect.stringContaining(`app.yaml ${message}`) }],
+      })
+    },
+  )
 
   it.for([
-    ['an unquoted *', `${HEAD}data:\n  host: *.example.org\n`, /at line 6: a value that begins with \*/],
-    ['a quote that never ends', `${HEAD}data:\n  a: "one\n  b: two\n`, /is not valid YAML at line/],
-    ['a wrong indentation', `${HEAD}---\n${HEAD} a: b\n`, /is not valid YAML at line 10/],
-    ['a kustomization', 'apiVersion: kustomize.config.k8s.io/v1beta1\nkind: Kustomization\n', /kustomize/],
-    ['a bare kustomization', 'resources: [app.yaml]\n', /kustomize/],
-    ['a compose file', 'services: {web: {image: nginx}}\n', /is a Docker Compose file/],
-    ['a code fence', `\`\`\`yaml\n${HEAD}\`\`\`\n`, /code fence at line 1/],
-    ['a no-break space', HEAD.replace('kind: ', 'kind:\u00a0'), /no-break space .* at line 2/],
+    [
+      'an unquoted leading *',
+      `${HEAD}data:\n  host: *.example.org\n`,
+      /at line 6: a value that begins with \*/,
+    ],
+    ['an unclosed quote', `${HEAD}data:\n  a: "one\n  b: two\n`, /is not valid YAML at line/],
+    ['wrongly indented YAML', `${HEAD}---\n${HEAD} a: b\n`, /is not valid YAML at line 10/],
+    ['a Kustomization', 'apiVersion: kustomize.config.k8s.io/v1beta1\nkind: Kustomization\n', /kustomize/],
+    ['a kustomization.yaml without apiVersion and kind', 'resources: [app.yaml]\n', /kustomize/],
+    ['a Docker Compose file', 'services: {web: {image: nginx}}\n', /is a Docker Compose file/],
+    ['YAML wrapped in a Markdown code fence', `\`\`\`yaml\n${HEAD}\`\`\`\n`, /code fence at line 1/],
+    ['a no-break space after `kind:`', HEAD.replace('kind: ', 'kind:\u00a0'), /no-break space .* at line 2/],
     ['a web page', '<!DOCTYPE html>\n<html></html>\n', /web page/],
     [
-      'a template of Helm',
+      'an unrendered Helm template',
       `${HEAD}  namespace: {{ .Release.Namespace }}\n`,
       /folder or archive.*muster app apply/,
     ],
     ['a non-Helm template', `${HEAD}  namespace: {{ site }}\n`, /template’s \{\{ … \}\} at line 5/],
     ['a compressed file', gzipSync(HEAD), /gzip/],
-    ['an alias bomb', `${HEAD}a0: &a0 [x]\n${bomb((a) => `[${a}, ${a}]`)}`, /more than 10000 times/],
+    ['a YAML alias bomb', `${HEAD}a0: &a0 [x]\n${bomb((a) => `[${a}, ${a}]`)}`, /more than 10000 times/],
     ['a YAML merge bomb', `${HEAD}a0: &a0 {a: b}\n${bomb((a) => `{<<: [${a}, ${a}]}`)}`, /more than 10000/],
   ] as const)('refuses %s, and names the file', ([, text, cause]) => {
     const reading = read(text)

@@ -199,7 +199,7 @@ describe('a token file', () => {
     ['empty', '\n# nothing\n', /^contains no token$/],
     ['too long', 'x'.repeat(20_000), /has more than 16384 bytes$/],
     ['from another program', 'hello', /^the value is not a network token: /],
-  ])('that is %s is refused', (_what, text, message) => {
+  ])('is refused if it is %s', (_what, text, message) => {
     const files = testFiles()
     if (text !== undefined) files.write('token', text)
     const file = files.write('muster.yaml', `muster: {token_file: token, ${kind}}`)
@@ -227,11 +227,11 @@ describe('a token file', () => {
 
 describe('a network token under the wrong configuration key', () => {
   it.each([
-    ['token_file', `token_file: ${TOKEN}`],
-    ['discovery.peers.0', `discovery: {peers: [${TOKEN}]}`],
-    ['state', `state: /${TOKEN}`],
-    ['state', `state: ${EDGEVPN}`],
-  ])('(%s) is rejected without being printed', (key, line) => {
+    ['a muster', 'token_file', `token_file: ${TOKEN}`],
+    ['a muster', 'discovery.peers.0', `discovery: {peers: [${TOKEN}]}`],
+    ['a muster', 'state', `state: /${TOKEN}`],
+    ['an EdgeVPN', 'state', `state: ${EDGEVPN}`],
+  ])('is rejected without being printed if it is %s token under `%s`', (_kind, key, line) => {
     const [error] = errorsOf([testFiles().write('muster.yaml', muster(line))])
     expect(error).toMatchObject({
       key: `muster.${key}`,
@@ -239,7 +239,7 @@ describe('a network token under the wrong configuration key', () => {
     })
   })
 
-  it('(MUSTER_TOKEN_FILE) is rejected without being printed', () => {
+  it('is rejected without being printed if it is given as the file name in MUSTER_TOKEN_FILE', () => {
     const file = testFiles().write('muster.yaml', 'muster: {distribution: {kind: none}}')
     expect(errorsOf([file], { env: { MUSTER_TOKEN_FILE: TOKEN } }).map(short)).toEqual([
       '- MUSTER_TOKEN_FILE: the value is a token, not the name of a file',

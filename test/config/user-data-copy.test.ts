@@ -52,7 +52,7 @@ describe('a top-level muster block in cloud-init’s cached user data', () => {
     expect(read).toThrow(`${copy}:8: muster.tokn`)
   })
 
-  it('is required for the user data to count as a muster configuration', () => {
+  it('is required, so user data without that block gives the error "no configuration found"', () => {
     writeCopy('k3s:\n    enabled: true\n')
     expect(read).toThrow('no configuration found')
   })

@@ -39,10 +39,13 @@ describe('the configured shared address', () => {
     ['address: 10.43.0.9', '10.43.0.0/16, which k3s uses for services'],
     ['address: 10.52.0.9, distribution: {args: [--cluster-cidr=10.52.0.0/16]}', '10.52.0.0/16'],
     ['address: 10.96.0.9, distribution: {kind: k0s}', '10.96.0.0/12'],
-  ] as const)('is rejected inside a Kubernetes address range: %s', ([keys, range]) => {
-    expect(refusal(write(keys))).toContain(`muster.address: this address is in ${range}`)
-    expect(read([write(keys)], { mayBeMember: true }).newcomerErrors).toHaveLength(1)
-  })
+  ] as const)(
+    'in `%s` is rejected because it lies in the Kubernetes pod or service range',
+    ([keys, range]) => {
+      expect(refusal(write(keys))).toContain(`muster.address: this address is in ${range}`)
+      expect(read([write(keys)], { mayBeMember: true }).newcomerErrors).toHaveLength(1)
+    },
+  )
 
   it('gets a warning if it is IPv6, which apps do not listen on', () => {
     const codes = (more: string) =>
@@ -67,7 +70,7 @@ describe('cloud-init user data', () => {
     ],
     ['gzip', gzipSync(BLOCK)],
   ] as const)(
-    'that muster cannot read as a configuration is rejected with an error that mentions "%s"',
+    'that uses a feature that muster cannot read (%s) is rejected with an error that names the feature',
     ([cause, text]) => {
       expect(refusal(files.write('user-data', text))).toContain(cause)
     },
@@ -120,7 +123,7 @@ describe('a value passed to `muster config`', () => {
   )
 
   it.for(['shop', 'apps/shop.yaml', '{file: shop.yaml}'])(
-    'can identify the manifest to remove as "%s"',
+    'removes the manifest named shop from distribution.manifests if the value to remove is "%s"',
     (value) => {
       expect(edited({ kind: 'remove', key: 'distribution.manifests', value }).k3s?.manifests).toMatchObject([
         { name: 'till' },

@@ -205,7 +205,7 @@ describe('a cluster formed by muster 0.2.0', () => {
   })
 
   test.each(['etcd', 'k3s'] as const)(
-    'raises the etcd heartbeat interval of %s to the same value under 0.2.0 and this release',
+    'with the distribution %s and mixed muster releases raises the etcd heartbeat interval to 1000 ms at 700 ms of latency',
     async (distribution) => {
       const k3s = distribution === 'k3s' ? plainKubernetes() : null
       const world = await createWorld({
@@ -229,7 +229,7 @@ describe('a cluster formed by muster 0.2.0', () => {
     },
   )
 
-  test('reports a server’s damaged datastore to the leader, whichever of the two runs the older muster release', async () => {
+  test('reports a server’s damaged datastore to the leader, whether that server or the leader runs the older muster release', async () => {
     for (const isLeaderOld of [true, false]) {
       const world = await running({ count: 3, core: () => OLDEST })
       if (!isLeaderOld) install(world, world.actors)
@@ -369,7 +369,7 @@ test.each([
     ],
   ],
 ] as const)(
-  'the list of fields that need a higher format level has exactly the fields that the %s muster release does not know',
+  'every message or stored-state field added since the %s muster release is declared as needing a higher format level, apart from listed exceptions',
   (release, unlisted) => {
     const earlier = coreOf(release)
     const known = ({ messageSchema: message, durableSchema: state }: Core): string[] =>

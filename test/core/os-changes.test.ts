@@ -116,7 +116,7 @@ describe('in an OS rollout,', () => {
     ).not.toBeNull()
   })
 
-  test('a server can be the canary unless an agent already is', async () => {
+  test('a server may upgrade first as the single canary, but may not start once an agent is upgrading as the canary', async () => {
     const { begun, apply, first, agent } = await setUp({ canary: 1 })
     expect(apply(begun, { kind: 'reboot', node: first.id })).not.toBeNull()
     const turned = defined(apply(begun, { kind: 'os-turn', node: agent.id }))
@@ -154,7 +154,7 @@ describe('in an OS rollout,', () => {
       expect(steered(halted, to, {})).toMatchObject({ reason: null })
   })
 
-  test('changed limits apply immediately without restarting the rollout', async () => {
+  test('changes to maxUnavailable and the maintenance window apply immediately without restarting the rollout', async () => {
     const { begun, apply, agent, other } = await setUp()
     const one = defined(apply(begun, { kind: 'os-turn', node: agent.id }))
     expect(apply(one, { kind: 'os-turn', node: other.id })).toBeNull()

@@ -242,7 +242,7 @@ describe('login access to a machine', () => {
   })
 })
 
-describe('cloud-config keys shipped with an OS upgrade', () => {
+describe('cloud-config settings shipped with an OS upgrade', () => {
   const OEM = 'oem/90_custom.yaml'
   const CARL = { users: ['carl'] }
   /** Boots an OS image with these keys, and returns the account names. */
@@ -266,9 +266,11 @@ describe('cloud-config keys shipped with an OS upgrade', () => {
   })
 
   it.each([
-    [null, null],
-    [{}, null],
+    ['accepted', 'the OS image ships none', null, null],
+    ['accepted', 'they are an empty map', {}, null],
     [
+      'accepted',
+      'every file in write_files is world-readable',
       {
         write_files: [
           { path: '/etc/a', content: Buffer.from([255]) },
@@ -278,25 +280,24 @@ describe('cloud-config keys shipped with an OS upgrade', () => {
       null,
     ],
     [
+      'refused',
+      'a file in write_files is not world-readable',
       { later: 'key', write_files: [{ path: '/etc/a', permissions: '0640' }] },
       expect.stringMatching(/^.etc.a .* is private/),
     ],
-  ])(
-    'are refused on an encrypted machine if and only if write_files has a file that is not world-readable (shipped keys: %j)',
-    (keys, exposure) => {
-      files.write(
-        'system.img',
-        Buffer.concat([Buffer.alloc(4096), ...(keys === null ? [] : [trailerOf(keys)])]),
-      )
-      expect(exposureIn(files.path('system.img'))).toEqual(exposure)
-    },
-  )
+  ])('are %s on an encrypted machine if %s', (_result, _condition, keys, exposure) => {
+    files.write(
+      'system.img',
+      Buffer.concat([Buffer.alloc(4096), ...(keys === null ? [] : [trailerOf(keys)])]),
+    )
+    expect(exposureIn(files.path('system.img'))).toEqual(exposure)
+  })
 
   it('can remove the machine’s last login account', () => {
     expect(bootSystem(1, {})).toEqual([])
   })
 
-  it('are merged into the machine’s cloud-config, and survive a later upgrade without keys', () => {
+  it('are merged into the machine’s cloud-config, and survive a later upgrade that ships no settings', () => {
     bootSystem(1, CARL)
     keepCarried(files.directory)
     expect(written(OEM)).toEqual({ muster: { token: TOKEN, address: '192.0.2.10' }, ...CARL })

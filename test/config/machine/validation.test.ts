@@ -67,7 +67,7 @@ describe('validation of a cloud-config’s machine settings', () => {
     ['network: {ethernets: {eth0: {addresses: [192.0.2.11/24]}}}', 'would be the address of every machine'],
     ['network: {ethernets: {a: {}}, vlans: {v: {id: 7, link: b}}}', 'link: is not the name of another entry'],
     ['network: {ethernets: {a: {}}, bonds: {bond-of-machine-1: {interfaces: [a]}}}', 'at most 15'],
-  ])('rejects %j with the error "%s"', (text, error) => {
+  ])('rejects %j with an error that contains "%s"', (text, error) => {
     expect(errors(`${HEAD}${text}`)).toEqual([expect.stringContaining(error)])
   })
 
@@ -86,7 +86,7 @@ describe('validation of a cloud-config’s machine settings', () => {
     },
   )
 
-  it.each([
+  const accepted: [string, string[]][] = [
     ['locale: de_DE.UTF-8\nusers: [default]', ['locale', 'users.0']],
     [
       nic(
@@ -100,12 +100,16 @@ describe('validation of a cloud-config’s machine settings', () => {
     ['runcmd: [apt-get -y install htop, "curl -sfL https://get.k3s.io | sh -"]', ['runcmd.0', 'runcmd.1']],
     ['runcmd: ["test -e /srv/done || reboot", reboot-notifier]', []],
     ['users:\n- name: anna\n  ssh_authorized_keys:', []],
-  ])('accepts %j, and the list of keys that it warns about is %j', (text, keys) => {
-    expect(read(`${HEAD}${text}`)).toMatchObject({
-      machineErrors: [],
-      review: { warnings: keys.map((key) => ({ key })) },
-    })
-  })
+  ]
+  it.each(accepted.map(([text, keys]) => [text, keys.join(' and ') || 'nothing', keys] as const))(
+    'accepts %j and warns about %s',
+    (text, _warned, keys) => {
+      expect(read(`${HEAD}${text}`)).toMatchObject({
+        machineErrors: [],
+        review: { warnings: keys.map((key) => ({ key })) },
+      })
+    },
+  )
 
   it('also runs in `muster config check FILE`', async () => {
     const { code, stdout } = await run(['config', 'check', files.write('a.yaml', `${HEAD}runcmd: [reboot]`)])
@@ -124,12 +128,12 @@ describe('validation of a cloud-config’s machine settings', () => {
   })
 
   it.each([
-    ['users: [anna]', false],
-    ['users: [{name: anna, passwd: open, lock_passwd: yes}]', false],
-    ['users: [{name: anna, passwd: open}]', true],
-    ['users: [{name: anna, passwd: "*"}]', false],
-    [`ssh_authorized_keys: [${SSH_KEY}]`, true],
-  ])('determines whether anybody can log in to a machine with %j (can log in: %s)', (text, hasLogin) => {
+    ['nobody', 'users: [anna]', false],
+    ['nobody', 'users: [{name: anna, passwd: open, lock_passwd: yes}]', false],
+    ['somebody', 'users: [{name: anna, passwd: open}]', true],
+    ['nobody', 'users: [{name: anna, passwd: "*"}]', false],
+    ['somebody', `ssh_authorized_keys: [${SSH_KEY}]`, true],
+  ])('finds that %s can log in to a machine configured with %j', (_who, text, hasLogin) => {
     expect(read(`${HEAD}${text}`)).toMatchObject({ machineErrors: [], hasLogin })
   })
 })

@@ -32,7 +32,7 @@ describe('the quorum of machines needed to form a new cluster', () => {
     [6, 4],
     [7, 5],
     [10, 6],
-  ])('for an expected machine count of %i is %i', (expected, quorum) => {
+  ])('with an expected size of %i is %i of those machines', (expected, quorum) => {
     expect(bootstrapQuorum(expected)).toBe(quorum)
   })
 

@@ -148,7 +148,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     expect(refused(acceptor)).toContain('a second genesis in one term')
   })
 
-  test('is rejected if it includes a promise that is not valid for it', async () => {
+  test('is rejected if it includes an invalid promise, such as one for another term, candidate or cluster size', async () => {
     const { world, candidate, acceptor, message } = await caught()
     const { genesis, layers } = message.proposal
     const first = defined(layers[0])

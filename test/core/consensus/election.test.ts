@@ -167,7 +167,7 @@ describe('in Raft leader elections, a node', () => {
     expect(isGranted(voter)).toBe(false)
   })
 
-  test('answers vote requests even as an agent, since it may have missed its own promotion to server, unless it is barred from voting', async () => {
+  test('answers vote requests even as an agent, since it may have missed its own promotion to server, but not while it is a known clone or is checking whether its disk is an old copy', async () => {
     const world = await formed({ count: 4 })
     const { voters } = planIn(world.actor(0)).plan
     const agent = defined(world.actors.find(({ id }) => !voters.includes(id)))

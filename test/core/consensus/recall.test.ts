@@ -243,7 +243,7 @@ describe('a starting server’s check that its disk is not an old copy', () => {
     expect(voter.state.blocked?.code).toBe('state.restored')
   })
 
-  test('can rely on peers to keep the server’s highest-term vote, in any arrival order', async () => {
+  test('uses a peer’s record of the server’s latest Raft vote, which a late vote from a lower term does not overwrite', async () => {
     const world = await formed({ count: 3 })
     const [voter, other] = atLeast(2, followersOf(world))
     const signature = new Uint8Array(1)

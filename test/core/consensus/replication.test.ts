@@ -316,7 +316,7 @@ describe('a change of the Raft voter set', () => {
 })
 
 describe('the leader’s queue of proposed changes', () => {
-  test('drops a change that has become invalid or unsafe', async () => {
+  test('drops a change that no longer applies to the plan, and a server removal that would lose the quorum', async () => {
     const { world, leader, voter, other } = await three()
     const proposed = (what: Cause['what']): boolean => {
       const before = sent(leader, 'offer').length

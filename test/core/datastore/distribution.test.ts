@@ -272,7 +272,7 @@ describe('a server that joins the datastore', () => {
     world.until(() => action(joiner) === 'join')
   })
 
-  test('has its join aborted at the deadline if it reports an invalid result', async () => {
+  test('has its join aborted at the deadline if its report of success has an invalid signature', async () => {
     const { world, joiner } = await joining()
     const { act } = planIn(joiner).plan
     if (act === null) throw new Error('no lock')

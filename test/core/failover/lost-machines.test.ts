@@ -77,7 +77,7 @@ test('the leader checks for failed machines only every four seconds while all ar
 })
 
 describe('an unreachable machine', () => {
-  test('is marked as failed after the time set in `failover_after`, and the leader repeats the failover twice a second until the machine returns', () => {
+  test('is marked as failed after the time set in `failover_after`, and the leader requests the failover of its pods twice a second until the machine returns', () => {
     const own = without(agent)
     own.after(19_900)
     expect(own.effects).toEqual([])
@@ -182,7 +182,7 @@ describe('the rule that pods are failed over only while at least half of the mac
     expect(own.after(21_000)).toBe(3)
   })
 
-  test('is checked again when a failed machine briefly returns and then fails together with others', () => {
+  test('prevents a second failover of a machine that briefly returns and then fails together with too many others', () => {
     const own = without(agent)
     expect(own.after(21_000)).toBe(1)
     own.unanswered.clear()
@@ -193,7 +193,7 @@ describe('the rule that pods are failed over only while at least half of the mac
   })
 })
 
-test('a new leader times the failover of the previous leader from before the election, and that of other machines from the election', () => {
+test('a new leader fails over the unreachable previous leader sooner than other unreachable machines, whose timeout starts only at the election', () => {
   const own = without(third, agent)
   const { replication } = own.state
   const leadership = replication.leadership ?? expect.fail('it leads')
@@ -213,7 +213,7 @@ test.each<[string, (actor: Actor) => unknown]>([
   ['runs no Kubernetes', (actor) => amend(actor, { settings: { ...plan.settings, k3s: null } })],
   ['has no plan', ({ state }) => Object.assign(state.durable, { certified: null })],
 ])(
-  'a leader that %s stops failing over an unreachable machine, and stops checking for failed machines',
+  'a leader that %s stops moving pods off an unreachable machine, and stops checking for failed machines',
   (_, change) => {
     const own = without(agent)
     expect([own.after(21_000), failoverDeadlines(own.state).length]).toEqual([1, 1])

@@ -79,7 +79,7 @@ describe('a different cluster generation that another member advertises', () => 
 })
 
 describe('the signed record that authorises a new cluster generation', () => {
-  test('is sent only to nodes in a generation that it descends from, and receiving it twice is not an error', async () => {
+  test('is sent on request to a node of the preceding generation but not of an unrelated one, and receiving the record twice is not an error', async () => {
     const { world, left } = await lostQuorum()
     const before = left.state.genesisId
     expect(recover(world, left, proposed(survey(world, left)).id)).toBe(true)

@@ -84,7 +84,7 @@ const WORDS: Readonly<
 }
 
 test.each(Object.entries(WORDS))(
-  'a node ignores %s from another cluster generation, but acts on one from its own generation',
+  'a node that receives %s ignores the message if it is from another cluster generation, and acts on it if it is from the node’s own generation',
   async (_kind, wordsOf) => {
     const here = await fixture()
     const isMovedBy = (era: Digest): boolean => {

@@ -18,8 +18,11 @@ async function withOne(release: number) {
   return { world, one, others }
 }
 
-describe('a server whose format level differs from that of the other servers', () => {
-  test.each([0, 1])('by %i still counts towards the quorum', async (step) => {
+describe('a server whose muster release supports', () => {
+  test.each([
+    ['the same format level as', 0],
+    ['a format level one higher than', 1],
+  ])('%s the other servers counts towards the quorum', async (_level, step) => {
     const { world, one, others } = await withOne(LEVEL + step)
     const [a, b] = atLeast(2, others)
     world.switchOff(a)
@@ -28,21 +31,24 @@ describe('a server whose format level differs from that of the other servers', (
   })
 
   test.each([
-    [-2, 'release.too-old', 'there'],
-    [-1, 'release.below-level', 'there'],
-    [2, 'release.too-new', 'here'],
-  ])('by %i does not count towards the quorum, and is reported as a problem', async (step, code, where) => {
-    const { world, one, others } = await withOne(LEVEL + step)
-    const [a, b] = atLeast(2, others)
-    expect(leaderOf(world).id).not.toBe(one.id)
-    expect(statusIn(world, a).problems).toContainEqual(
-      expect.objectContaining({ code, hint: expect.stringContaining(`update muster ${where}`) }),
-    )
-    // The remaining compatible server has no majority, however the incompatible server votes.
-    world.switchOff(a)
-    const { index } = planIn(b)
-    world.pass(60_000)
-    expect(b.state.replication.role).not.toBe('leader')
-    expect(planIn(b).index).toBe(index)
-  })
+    ['two lower', -2, 'release.too-old', 'there'],
+    ['one lower', -1, 'release.below-level', 'there'],
+    ['two higher', 2, 'release.too-new', 'here'],
+  ])(
+    'a format level %s than the other servers does not count towards the quorum, and is reported as a problem',
+    async (_level, step, code, where) => {
+      const { world, one, others } = await withOne(LEVEL + step)
+      const [a, b] = atLeast(2, others)
+      expect(leaderOf(world).id).not.toBe(one.id)
+      expect(statusIn(world, a).problems).toContainEqual(
+        expect.objectContaining({ code, hint: expect.stringContaining(`update muster ${where}`) }),
+      )
+      // The remaining compatible server has no majority, however the incompatible server votes.
+      world.switchOff(a)
+      const { index } = planIn(b)
+      world.pass(60_000)
+      expect(b.state.replication.role).not.toBe('leader')
+      expect(planIn(b).index).toBe(index)
+    },
+  )
 })

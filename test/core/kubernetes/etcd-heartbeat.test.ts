@@ -36,7 +36,7 @@ describe('the etcd heartbeat interval that muster chooses', () => {
     },
   )
 
-  test('does not flap when the latency lies between two thresholds', () => {
+  test('keeps its current value while the latency lies between the thresholds for lowering and raising the interval', () => {
     expect(heartbeatFor('k0s', 95, 250)).toBe(250)
     expect(heartbeatFor('k0s', 45, 250)).toBe(100)
     fc.assert(

@@ -2,26 +2,26 @@ import { describe, expect, it } from 'vitest'
 import { etcdError, type ReleaseFeature, releasesWith } from '../../../src/core/kubernetes/releases.ts'
 
 describe('the table of k3s and k0s features', () => {
-  it.each<[ReleaseFeature, string | null, boolean]>([
-    ['token-rotation', 'v1.21.3+k3s1', false],
-    ['token-rotation', 'v1.25.14+k3s1', false],
-    ['token-rotation', 'v1.25.15+k3s1', true],
-    ['token-rotation', 'v1.28.2+k3s1', false],
-    ['token-rotation', 'v1.28.3+k3s1', true],
-    ['token-rotation', 'v1.29.0+k3s1', true],
-    ['token-rotation', 'v1.24.17+k0s.0', true],
-    ['registry', 'v1.29.2+k3s1', false],
-    ['registry', 'v1.33.10+k3s1', true],
-    ['pods-on-mesh', 'v1.28.15+k0s.0', false],
-    ['pods-on-mesh', 'v1.36.1+k0s.0', true],
+  it.each<[ReleaseFeature, string, string | null, boolean]>([
+    ['token-rotation', 'not supported in', 'v1.21.3+k3s1', false],
+    ['token-rotation', 'not supported in', 'v1.25.14+k3s1', false],
+    ['token-rotation', 'supported in', 'v1.25.15+k3s1', true],
+    ['token-rotation', 'not supported in', 'v1.28.2+k3s1', false],
+    ['token-rotation', 'supported in', 'v1.28.3+k3s1', true],
+    ['token-rotation', 'supported in', 'v1.29.0+k3s1', true],
+    ['token-rotation', 'supported in', 'v1.24.17+k0s.0', true],
+    ['registry', 'not supported in', 'v1.29.2+k3s1', false],
+    ['registry', 'supported in', 'v1.33.10+k3s1', true],
+    ['pods-on-mesh', 'not supported in', 'v1.28.15+k0s.0', false],
+    ['pods-on-mesh', 'supported in', 'v1.36.1+k0s.0', true],
     // An unknown version is assumed to be recent.
-    ['registry', null, true],
-    ['registry', 'a build of my own', true],
-  ])('says that "%s" is supported in version %s: %s', (feature, version, hasIt) => {
+    ['registry', 'assumed to be supported in the unknown', null, true],
+    ['registry', 'assumed to be supported in the unknown', 'a build of my own', true],
+  ])('says that the feature "%s" is %s version %j', (feature, _result, version, hasIt) => {
     expect(releasesWith(feature, version) === null).toBe(hasIt)
   })
 
-  it('lists the releases that have a missing feature', () => {
+  it('lists the k3s releases that support token rotation when asked about a release that lacks it', () => {
     expect(releasesWith('token-rotation', 'v1.21.3+k3s1')).toBe(
       'v1.25.15, v1.26.10, v1.27.7, v1.28.3 and later',
     )

@@ -104,7 +104,7 @@ describe('a server', () => {
     expect(error({})).toBe('only 2 of 3 servers answer')
   })
 
-  test('is chosen as the leader’s successor only if it passes the caller’s eligibility filter', async () => {
+  test('is chosen to take over leadership if it is the only eligible server, and none is chosen if none is eligible', async () => {
     const { world, state, server, plan } = await setUp()
     const next = (suits: (id: NodeId) => boolean) => successorOf(state, plan, world.now, suits)
     expect(next((id) => id === server.id)).toBe(server.id)
@@ -275,7 +275,7 @@ describe('a leader', () => {
     expect(sent(leader, 'resign').at(-1)?.successor).toBe(other.id)
   })
 
-  test('records that a server left the datastore only if etcd had listed it before', async () => {
+  test('records a server that is being removed as having left etcd only after seeing it first present in, then absent from, etcd’s member list', async () => {
     const { world, leader, state, server, plan, members, nameOf, view, look } = await setUp()
     const act = { kind: 'remove', node: server.id, attempt: 1, why: 'demoted', successor: null } as const
     amend(leader, { acts: 1, act, datastore: plan.datastore })

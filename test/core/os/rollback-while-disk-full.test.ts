@@ -89,7 +89,7 @@ describe('a server whose disk rejects writes after an OS upgrade', () => {
     expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS, { healthy: false })?.kind).toBe('rollback')
   })
 
-  test('forgets which upgrade action it last requested when it falls back, so that the next request is not skipped as a duplicate', async () => {
+  test('clears its record of the last OS upgrade step when it falls back to its previous image, so that a repeat of that step is not skipped as a duplicate', async () => {
     const fixture = await onTrial()
     fixture.server.state.lastOrders.os = 'the order of before'
     expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS)?.kind).toBe('rollback')

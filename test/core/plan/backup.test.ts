@@ -80,20 +80,23 @@ describe('a datastore restore', () => {
     ])
   })
 
-  test.each(['server', 'agent'])('is in progress until the last %s is ready', async (role) => {
-    const world = await running({ count: 4 })
-    const holder = leaderOf(world)
-    const slow = world.actors.find((actor) => actor !== holder && orderOf(actor).role === role)
-    const isSlow = (actor: Actor): object => (actor === slow ? { ready: false } : {})
-    const awaited = () => statusIn(world, holder).restore?.waitsFor
-    expect(restore(world, holder, isSlow)).toBe('ok')
-    workUntil(world, () => isWhole(world) && (awaited()?.length ?? 0) <= 1, isSlow)
-    world.pass(10_000)
-    expect(awaited()).toEqual([slow && orderOf(slow).self.name])
-    work(world)
-    world.pass(5_000)
-    expect(awaited()).toBeUndefined()
-  })
+  test.each(['server', 'agent'])(
+    'is shown in the status as waiting for the last %s until that machine is ready',
+    async (role) => {
+      const world = await running({ count: 4 })
+      const holder = leaderOf(world)
+      const slow = world.actors.find((actor) => actor !== holder && orderOf(actor).role === role)
+      const isSlow = (actor: Actor): object => (actor === slow ? { ready: false } : {})
+      const awaited = () => statusIn(world, holder).restore?.waitsFor
+      expect(restore(world, holder, isSlow)).toBe('ok')
+      workUntil(world, () => isWhole(world) && (awaited()?.length ?? 0) <= 1, isSlow)
+      world.pass(10_000)
+      expect(awaited()).toEqual([slow && orderOf(slow).self.name])
+      work(world)
+      world.pass(5_000)
+      expect(awaited()).toBeUndefined()
+    },
+  )
 
   test('completes without a server that is powered off', async () => {
     const world = await running({ count: 3 })

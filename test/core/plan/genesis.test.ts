@@ -100,7 +100,7 @@ describe('a genesis (a cluster’s initial plan)', () => {
     expect(genesis.secrets.map(({ node }) => node)).toEqual(genesis.voters)
   })
 
-  test('provides the ID of the first cluster generation on every node', async () => {
+  test('has an ID that every node also uses as the ID of the first cluster generation', async () => {
     const { world, id } = await made()
     for (const actor of world.actors) expect(planIn(actor).plan.era).toBe(id)
   })
