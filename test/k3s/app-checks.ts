@@ -195,7 +195,7 @@ export function appChecks(of: () => AppCluster): void {
     await untilProblem('page', null)
   })
 
-  it('every member counts a local volume in its status, and names it before its machine is removed', async () => {
+  it('every member shows a local volume without a backup in its status, and prints the volume’s path when asked to remove the volume’s machine', async () => {
     const { server, members, call } = of()
     const made = await call('POST', '/api/v1/persistentvolumes', localVolume('notes', server.name, 'default'))
     expect(made.status, made.text).toBe(201)

@@ -46,12 +46,16 @@ describe('k3s', () => {
     expect((await a.run(['--version'])).stdout).toMatch(/^\S+ version v\d+\.\d+\.\d+\+k3s\d+ \(/)
   })
 
-  itNeeds([], 'extracts itself into the --data-dir given to ctr, and then rejects that flag', async () => {
-    const { exitCode } = await a.run(['ctr', '--data-dir', '/var/lib/elsewhere'])
-    expect(exitCode).toBe(1)
-    const { stdout } = await a.host.exec(['readlink', '/var/lib/elsewhere/data/current'])
-    expect(stdout).toMatch(/^\/var\/lib\/elsewhere\/data\/[0-9a-f]{64}$/)
-  })
+  itNeeds(
+    [],
+    'unpacks its binaries into DIR when run as `k3s ctr --data-dir DIR`, and then exits with code 1',
+    async () => {
+      const { exitCode } = await a.run(['ctr', '--data-dir', '/var/lib/elsewhere'])
+      expect(exitCode).toBe(1)
+      const { stdout } = await a.host.exec(['readlink', '/var/lib/elsewhere/data/current'])
+      expect(stdout).toMatch(/^\/var\/lib\/elsewhere\/data\/[0-9a-f]{64}$/)
+    },
+  )
 
   itNeeds(
     [],

@@ -19,7 +19,7 @@ describe('servers with k3s 1.21', () => {
 
   itNeeds(
     ['fake'],
-    'form a cluster although the first join fails, and report which releases can rotate tokens',
+    'form a cluster although the first join fails, and report that token rotation needs a newer k3s',
     async () => {
       for (const { machine } of [a, b]) {
         await machine.install('old')

@@ -18,7 +18,7 @@ const eventually = <T>(what: string, check: () => Promise<T>) =>
 
 itNeeds(
   ['fake'],
-  'a datastore restore stops stale pods once on every machine, including an agent that was off',
+  'a datastore restore stops the pods from before the restore exactly once on every machine, including an agent that was off',
   async ({ onTestFinished }) => {
     const cluster = await createK3sCluster({ name: 'k3s-restored-pods', hosts: 5 })
     const { lab } = cluster
@@ -68,7 +68,7 @@ itNeeds(
 
 itNeeds(
   ['containerd', 'images'],
-  'real pods on a server and an agent work after a restore',
+  'real pods on a server and an agent work after the datastore is restored from a snapshot',
   async ({ onTestFinished }) => {
     const cluster = await createCluster({
       name: 'k3s-restored-pods',

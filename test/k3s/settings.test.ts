@@ -70,16 +70,20 @@ describe('on a k3s server,', () => {
   })
   afterAll(() => machines.lab.destroy())
 
-  itNeeds([], 'the registry mirror is configured, or reported as unsupported on an old release', async () => {
-    if (releasesWith('registry', await a.machine.version()) !== null) {
-      expect(await a.untilProblem('k3s.old-release')).toContain('no embedded registry')
-      expect(await config()).not.toContain('embedded-registry')
-      return
-    }
-    expect(await config()).toMatch(/^embedded-registry: true$/m)
-    // k3s shares images only for these registries.
-    expect(await sh('cat /etc/rancher/k3s/registries.yaml')).toMatch(/^mirrors:\n {2}"\*": \{\}$/m)
-  })
+  itNeeds(
+    [],
+    'muster enables k3s’ embedded registry mirror, and reports a problem instead if k3s is too old to have one',
+    async () => {
+      if (releasesWith('registry', await a.machine.version()) !== null) {
+        expect(await a.untilProblem('k3s.old-release')).toContain('no embedded registry')
+        expect(await config()).not.toContain('embedded-registry')
+        return
+      }
+      expect(await config()).toMatch(/^embedded-registry: true$/m)
+      // k3s shares images only for these registries.
+      expect(await sh('cat /etc/rancher/k3s/registries.yaml')).toMatch(/^mirrors:\n {2}"\*": \{\}$/m)
+    },
+  )
 
   itNeeds(['node'], 'the configured environment variables reach k3s', async () => {
     // The real k3s overwrites /proc/PID/environ with its process title, but lists its K3S_ variables on the Node.
@@ -132,7 +136,7 @@ describe('on a k3s server,', () => {
     },
   )
 
-  itNeeds(['node'], 'image archives are imported', async () => {
+  itNeeds(['node'], 'the configured container image archives are imported into containerd', async () => {
     await expectAirgapImage(a.machine)
   })
 

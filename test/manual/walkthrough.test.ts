@@ -241,7 +241,7 @@ it('a user who follows the manual applies an app, which answers at the shared ad
   await expectHealthy()
 })
 
-it('a user who follows the manual sees the deleted objects when an app is updated, and does not restart k3s', async () => {
+it('a user who follows the manual is asked to confirm the objects that an app update deletes, and k3s does not restart', async () => {
   const starts = await k3sStarts()
   expect(await updateApp(rack2, 'new-prices')).toMatch(/offer[\s\S]*\[y\/N\]/)
   await expectHealthy()
@@ -296,7 +296,7 @@ it('a user who follows the manual rolls back a k3s setting without undoing a lat
 
 itNeeds(
   ['versions'],
-  'a user who follows the manual upgrades k3s from a file on one server, with a pause',
+  'a user who follows the manual upgrades k3s from a file on one server, pauses and resumes the rollout, and gets a healthy cluster with the new version',
   async () => {
     if (releases.next === null) throw new Error('there is no next release')
     rack1.receive(releases.next.path, 'k3s')
@@ -389,7 +389,7 @@ it('a user who follows the manual authorizes a colleague’s key, which works un
   await soonShown(laptop, COMMANDS.sites, (output) => expect(output).not.toMatch(/^shop-12 +formed /m))
 })
 
-it('a user who follows the manual runs a rendezvous from the same package', async () => {
+it('a user who follows the manual starts a rendezvous from muster’s package, and finds its address in its log', async () => {
   const [start, showLog] = atLeast(2, BLOCKS.runRendezvous)
   await shop.typeAsRoot(laptop, start)
   await shop.eventually('its log has its address', async () =>

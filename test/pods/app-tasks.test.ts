@@ -71,13 +71,13 @@ describeNeeds(['containerd', 'images'], 'the manual’s procedures for operating
       .toContain('password wrong')
   })
 
-  it('repair the app with a new password and a restart', async () => {
+  it('make an app that crashed on a wrong password serve again, by setting the right password and restarting it', async () => {
     await setPassword('right')
     await laptop(`${kubectl('rollout restart')}; ${kubectl('rollout status')}`)
     await expect.poll(() => laptop(`curl -fsS -m 5 ${cluster.host(1).address}`), POLL).toContain('Welcome')
   })
 
-  it('need no step for CoreDNS to follow a changed name server of its machine', async () => {
+  it('are not needed after a machine’s name server changes, because CoreDNS picks up the new name server automatically', async () => {
     const onServer = (script: string) => succeeds(cluster.host(1).exec(['sh', '-ec', script]))
     const line = `nameserver ${cluster.host(2).address}`
     await onServer(`echo ${line} >${RESOLVER_PATH}`)

@@ -204,7 +204,7 @@ else
       await expect.poll(job, SOON).not.toBe(first)
     })
 
-    it('a corrected chart from an OCI registry is accepted, and a claim that it dropped is kept', async () => {
+    it('a corrected chart from an OCI registry is accepted, and a PersistentVolumeClaim that the new version omits is not deleted', async () => {
       const registry = `oci://${laptop.address}:5000/charts`
       await helm(`push ${TILL}-1.2.0.tgz ${registry} --plain-http`, laptop)
       const line = `apply ${registry}/till --plain-http ${values('image: {name: till, tag: 2}')}`
@@ -241,7 +241,7 @@ else
       expect(await kubectl('get configmap lunch -o jsonpath={.data.dish}')).toBe('pie')
     })
 
-    it('empty values and a rollback reset the values, and a values file in the chart’s folder is never uploaded', async () => {
+    it('a chart’s values are reset by applying empty values or by a rollback, and a values file in the chart’s folder is never uploaded', async () => {
       writeChart(shared('dinner'), 'dinner', '1.0.0\nkubeVersion: ">=1.36.2-0"', {
         ...MENU,
         'values.yaml': 'dish: bread',
@@ -305,7 +305,7 @@ else
       expect(await outputOf(muster('app remove seed --yes'))).toBe('seed is removed')
     })
 
-    it('a chart stays applied under muster 0.3.0, which refuses to change it', async () => {
+    it('a chart stays installed after a downgrade to muster 0.3.0, which refuses to change it', async () => {
       const previous = await release(LEVEL_16_RELEASE)
       onTestFinished(() => rmSync(previous.directory, { recursive: true }))
       await server.stop()
@@ -319,7 +319,7 @@ else
       await start('second.yaml')
     })
 
-    it('a chart is uninstalled only after a confirmation that names its claim', async () => {
+    it('a chart is uninstalled only after a confirmation that names the PersistentVolumeClaim that will be deleted', async () => {
       expect(await muster('app remove till')).toMatchObject(
         failure(2, /PersistentVolumeClaim shop\/books, with the data/),
       )

@@ -111,12 +111,15 @@ describeNeeds(['containerd', 'images'], 'three servers with little CPU, memory a
     ['burns CPU', 'burn', BURN, /(node-\d): default\/burn-\w+ uses \S+ CPU/g],
     ['floods its log', 'flood', FLOOD, /(node-\d): default\/flood-\w+ writes/g],
     ['leaks memory slowly', 'slow', leak(8), /(node-\d).*(?:killed|Evicted:).* default\/slow-/g],
-  ])('survive and name a pod that %s, and keep serving', async (_, name, script, naming) => {
-    // Apps compete with the runaway pod, so single requests can time out.
-    expect(await expectSurvival(name, script, naming)).toBeLessThan(0.05)
-  })
+  ])(
+    'keep serving an app while another pod %s, and report that pod by name',
+    async (_, name, script, naming) => {
+      // Apps compete with the runaway pod, so single requests can time out.
+      expect(await expectSurvival(name, script, naming)).toBeLessThan(0.05)
+    },
+  )
 
-  it('survive and name a pod that leaks faster than the kubelet evicts, and serve again afterwards', async () => {
+  it('report by name a pod that leaks memory faster than the kubelet can evict it, and serve their app again afterwards', async () => {
     for (const server of site.servers) await shell(server, EMULATE_MEMORY_MIN)
     await expectSurvival('fast', leak(50), /(node-\d).*(?:killed|Evicted:).* default\/fast-/g)
     await until('the shop answers', () => requests.at(-1)?.failure === null)

@@ -258,7 +258,7 @@ function scenario(): void {
     await untilAnswers(TILL)
   })
 
-  it('are backed up with 2 GB of data without failing any DNS-based request, and a single file can be fetched', async () => {
+  it('cause no failed request to a Service’s DNS name while 2 GB are backed up, and a single file can be fetched from the backup', async () => {
     const site = { lab: cluster.lab, server, hosts: [server, agent], kubectl, muster, sh }
     await backsUpWithoutFailedCalls(site)
     await getsFiles(site)
@@ -287,7 +287,7 @@ function scenario(): void {
     expect(await muster('volume list')).toMatch(/data-notes-0 .* no$/m)
   })
 
-  it('are down for less than 30 s when they move with 2 GB', async () => {
+  it('are down for less than 30 s when a 2 GB volume is moved to another machine', async () => {
     const sqlite = async (query: string) =>
       Number(await inPod(TILL, `sqlite3 -cmd '.timeout 60000' till.db '${query}'`))
     const photos = () => inPod(TILL, 'cat photos/* | cksum')
@@ -314,7 +314,7 @@ function scenario(): void {
     expect(downMs).toBeLessThan(30_000)
   })
 
-  it('cause an alert while the bucket is unreachable, and are copied with their apps once it is back', async () => {
+  it('cause an alert while the S3 backup bucket is unreachable, and are backed up to it with their apps once it is back', async () => {
     const events = () => askText(server.place.socket(), '/v1/notices')
     await expect.poll(events, SOON).toContain('lacks the newest backup of')
     await sh(provider, 'nft delete table ip cut')

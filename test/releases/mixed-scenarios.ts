@@ -59,7 +59,7 @@ export function testMixedCluster(commit: string, level: number): void {
   })
   afterAll(() => rmSync(made.directory, { recursive: true }))
 
-  it('a cluster formed by the earlier release survives a rolling update and downgrade, and admits an old machine', async ({
+  it('a cluster formed by an earlier muster release survives a rolling update and downgrade, and admits a machine with that release', async ({
     onTestFinished,
   }) => {
     const { lab } = await createCluster({ name: 'mixed', hosts: 3, distribution: 'etcd' })
@@ -92,7 +92,7 @@ export function testMixedCluster(commit: string, level: number): void {
   })
 
   it.for([1, 2])(
-    'three machines form a cluster when %i of them run the earlier release',
+    'three machines form a cluster when %i of them run an earlier muster release',
     async (old, { onTestFinished }) => {
       const { lab } = await createCluster({ name: `founded-${old}`, hosts: 3, distribution: 'etcd' })
       onTestFinished(() => lab.destroy())

@@ -105,7 +105,7 @@ describe('scripts/setup.mjs', () => {
     expect(calls()).toBe('')
   })
 
-  it('installs with npm if pnpm runs the script, or asks for npm', () => {
+  it('installs dependencies with npm even if pnpm runs the script, and fails with a hint if npm is missing', () => {
     const env = { npm_execpath: join(root, 'pnpm.cjs'), PATH: root }
     const run = () =>
       spawnSync(process.execPath, [join(root, 'scripts/setup.mjs')], { encoding: 'utf8', env })

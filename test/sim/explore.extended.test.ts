@@ -38,7 +38,7 @@ describe('the model checker', () => {
     }
   })
 
-  test('throws if a model discards a message that still has an effect', async () => {
+  test('throws if its search drops a network message as obsolete although the recipient would still react to it', async () => {
     const model = { ...bootstrapModel(3, 2, { terms: 1, crashes: 0 }), isOver: () => true }
     const cores = createCores(model, await keysOf(3))
     expect(() => search(model, cores, 1_000)).toThrow('a discarded message still has an effect: prepare')

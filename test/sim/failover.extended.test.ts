@@ -36,30 +36,30 @@ const cutOff = (machine: number, other: number): Fault => ({
 
 describe('simulated failover', () => {
   test.each([0, 1, 2, 3])(
-    'starts within 9 s of a power cut on machine %i, whichever is the leader',
+    'marks machine %i of a four-machine cluster as failed within 9 s after it loses power',
     async (machine) => {
       expect(await failedOver(scenario(4, [crash(AT, machine, 100_000)], 9_000))).toBe(1)
     },
   )
 
-  test('waits for the configured failover_after', async () => {
+  test('marks a powered-off machine as failed only after the configured failover_after delay', async () => {
     const cut = [crash(AT, 3, 100_000)]
     expect(await failedOver(scenario(4, cut, 25_000, 30_000))).toBe(0)
     expect(await failedOver(scenario(4, cut, 35_000, 30_000))).toBe(1)
   })
 
-  test('handles the simultaneous loss of half of the machines', async () => {
+  test('marks three of six machines as failed if they lose power at the same time', async () => {
     const cuts = [2, 3, 4].map((machine) => crash(AT, machine, 100_000))
     expect(await failedOver(scenario(6, cuts, 30_000))).toBe(3)
   })
 
-  test('handles a new failure while most machines have been off for a long time', async () => {
+  test('marks a machine that has just lost power as failed, although most machines have been off for a long time', async () => {
     const off = [4, 5, 6, 7, 8].map((machine) => crash(AT, machine, 2_000_000))
     const late = scenario(9, [...off, crash(AT + 700_000, 3, 100_000)], 720_000)
     expect(await failedOver({ ...late, calmAt: 3_000_000 })).toBe(1)
   })
 
-  test('ends when the failed machine returns', async () => {
+  test('no longer marks a machine as failed once it is back', async () => {
     const run = await simulate(scenario(4, [crash(AT, 3, 20_000)], 30_000))
     expect(run.count('machines marked as failed')).toBe(1)
     expect(run.machines.flatMap(({ state }) => state?.failover.lost ?? [])).toEqual([])

@@ -54,7 +54,7 @@ describe('after the permanent loss of two of three servers', () => {
     expect(problemsOf(run.machine(2))).toContain('datastore-lost')
   })
 
-  test('an operator-signed recovery includes the agents, and new nodes can join', async () => {
+  test('a recovery that is signed with an operator key keeps the agents as members, and new nodes can join', async () => {
     const scenario: Scenario = {
       ...signed,
       expect: 4,
@@ -95,7 +95,7 @@ describe('a quorum loss with two surviving servers', () => {
   const five: Scenario = { expect: 5, machines: machines(5), servers: 5, membership: { replaceAfterMs: 0 } }
   const lost = [dies(80_000, 0), dies(80_000, 1), dies(80_000, 2)]
 
-  test('is recovered by confirming on each survivor', async () => {
+  test('ends with both survivors as servers of one cluster after `muster recover` is run on each', async () => {
     const run = await simulate({ ...five, faults: [...lost, recover(90_000, 3)], calmAt: 110_000 })
     ends(run)
     const [a, b] = [run.machine(3), run.machine(4)]

@@ -3,7 +3,7 @@ import { machines, type Scenario } from '../../sim/engine/scenario.ts'
 import { ends, planOf, problemsOf, simulate, stageOf } from './run-scenario.ts'
 
 describe('simulated disk faults:', () => {
-  test('a cloned disk in another machine is blocked, and duplicate host names become unique', async () => {
+  test('a machine that boots a copy of a member’s disk is blocked, and members with the same host name get unique node names', async () => {
     const run = await simulate({
       expect: 3,
       machines: [{ hostName: 'node' }, { hostName: 'node' }, { hostName: 'node' }, { startAt: 100 }],
@@ -16,7 +16,7 @@ describe('simulated disk faults:', () => {
     expect(new Set(names).size).toBe(names.length)
   })
 
-  test('an indistinguishable clone is blocked with node.cloned, and the other machines stay ready', async () => {
+  test('if hardware IDs cannot tell a machine from its clone, at least one of the two stops with the problem node.cloned, and the other machines stay ready', async () => {
     const run = await simulate({
       expect: 4,
       machines: machines(5),
@@ -46,7 +46,7 @@ describe('simulated disk faults:', () => {
     }
   })
 
-  test('a server with a stale disk is detected and stopped before it signs anything', async () => {
+  test('a server whose disk was restored from an old copy is detected and stopped before it signs anything', async () => {
     for (const copyAt of [2_000, 5_000, 9_000]) {
       const run = await simulate({
         expect: 3,

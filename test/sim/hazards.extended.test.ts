@@ -40,27 +40,29 @@ describe('a simulated bootstrap', () => {
     }
   })
 
-  test.each(['before-write', 'in-write', 'after-write', 'between-effects'] as const)(
-    'forms one cluster if the machine that leads it crashes while saving its state (crash point: %s)',
-    async (point) => {
-      for (let skip = 0; skip < 4; skip++) {
-        for (let machine = 0; machine < 4; machine++) {
-          const run = await simulate({
-            seed: 77,
-            expect: 4,
-            machines: machines(4),
-            distribution: 'none',
-            faults: [{ at: 50, machine, kind: 'crash', point, skip, power: false, offMs: 20_000 }],
-            calmAt: 30_000,
-          })
-          ends(run)
-          expect(new Set(run.machines.map(genesisOf)).size).toBe(1)
-        }
+  test.each([
+    ['just before saving its state', 'before-write'],
+    ['while saving its state', 'in-write'],
+    ['just after saving its state', 'after-write'],
+    ['between two actions, such as sending messages', 'between-effects'],
+  ] as const)('forms one cluster if the machine that leads it crashes %s', async (_, point) => {
+    for (let skip = 0; skip < 4; skip++) {
+      for (let machine = 0; machine < 4; machine++) {
+        const run = await simulate({
+          seed: 77,
+          expect: 4,
+          machines: machines(4),
+          distribution: 'none',
+          faults: [{ at: 50, machine, kind: 'crash', point, skip, power: false, offMs: 20_000 }],
+          calmAt: 30_000,
+        })
+        ends(run)
+        expect(new Set(run.machines.map(genesisOf)).size).toBe(1)
       }
-    },
-  )
+    }
+  })
 
-  test('of two separate clusters leaves both running when they meet, and makes a new node wait', async () => {
+  test('that formed one cluster on each side of a network partition leaves both running after the partition heals, and a new machine joins neither', async () => {
     const apart: Fault = { at: 0, machine: 0, kind: 'cut', with: [1], oneWay: false, ms: 60_000 }
     const scenario: Scenario = {
       expect: 2,
@@ -113,7 +115,7 @@ describe('a simulated bootstrap', () => {
     for (const machine of run.machines) expect(problemsOf(machine)).not.toContain('genesis.conflict')
   })
 
-  test('is not blocked by a token holder that keeps becoming a candidate and refuses all others', async () => {
+  test('is not blocked by a malicious machine with the token that keeps trying to lead the bootstrap and rejects all other candidates', async () => {
     const byzantine = {
       everyMs: 2_000,
       startAt: 0,
@@ -285,9 +287,13 @@ describe('a simulated machine', () => {
     ms,
   })
 
-  test.each(['mesh-hangs', 'mesh-fails', 'mesh-mute'] as const)(
-    'whose mesh is broken (%s) stays a member that is not ready, and becomes ready once the mesh works',
-    async (kind) => {
+  test.each([
+    ['setup hangs', 'mesh-hangs'],
+    ['setup fails', 'mesh-fails'],
+    ['carries no traffic', 'mesh-mute'],
+  ] as const)(
+    'whose mesh %s stays a member that is not ready, and becomes ready once the mesh works',
+    async (_, kind) => {
       const scenario: Scenario = { expect: 3, machines: machines(3), faults: [meshFault(kind, 1, 90_000)] }
       const meanwhile = await simulate({ ...scenario, calmAt: 90_000, endAt: 80_000 })
       const late = meanwhile.machine(1)

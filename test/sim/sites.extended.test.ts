@@ -9,9 +9,9 @@ const sites = (of: readonly number[], apartMs: number): Pick<Scenario, 'network'
 
 describe('a multi-site bootstrap', () => {
   test.each([
-    ['one machine is remote', [0, 0, 0, 1]],
-    ['the first site has too few machines', [1, 0, 0, 0, 1]],
-    ['both sites have enough machines', [0, 1, 0, 1, 0, 1]],
+    ['three machines are at that site and a fourth is elsewhere', [0, 0, 0, 1]],
+    ['the first machine’s site has only two machines and the other site has three', [1, 0, 0, 0, 1]],
+    ['two sites have three machines each', [0, 1, 0, 1, 0, 1]],
   ] as const)('places all servers at one site if %s', async (_, of) => {
     for (const seed of [1, 2, 3, 4, 5]) {
       const run = await simulate({

@@ -93,7 +93,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       for (let i = 0; i < 3; i++) expect(await machine.boot()).toBe('v2')
     })
 
-    it('performs two consecutive upgrades', async () => {
+    it('boots each new image in two consecutive upgrades, and reports no fallback', async () => {
       for (const [attempt, version] of (['v2', 'v3'] as const).entries()) {
         expect(await upgrade(version, attempt)).toBe(version)
         await (await machine.engine()).confirm(attempt)
@@ -239,7 +239,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       for (let i = 0; i < 3; i++) expect(await machine.boot()).toBe('v2')
     })
 
-    it('makes every operation idempotent', async () => {
+    it('boots the same images if each step (write, activate, confirm, roll back) is run twice', async () => {
       const target = machine.target('v2')
       for (let i = 0; i < 2; i++) await (await machine.engine()).stage(target)
       await twice(async () => (await machine.engine()).arm({ attempt: 1, digest: target.digest }))

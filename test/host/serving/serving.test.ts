@@ -87,12 +87,13 @@ async function change(
 }
 
 describe('if Kubernetes was unreachable when a machine’s health was recorded before a rollout changed it,', () => {
-  test.each([NO_PODS, till({ isReady: false }), null])(
-    'a new OS image is rejected if any health check fails after the upgrade (sample failure %$)',
-    async (after) => {
-      expect((await change(null, after)).failure).toContain('its result before the change is unknown')
-    },
-  )
+  test.each([
+    ['no pod starts', NO_PODS],
+    ['an app is not ready', till({ isReady: false })],
+    ['Kubernetes does not answer', null],
+  ] as const)('a new OS image is rejected if %s after the upgrade', async (_, after) => {
+    expect((await change(null, after)).failure).toContain('its result before the change is unknown')
+  })
 
   test('a guarded command is not blocked, and its checks are reported as unknown', async () => {
     expect(await change(null, NO_PODS, { isTrial: false })).toMatchObject({
@@ -159,15 +160,15 @@ describe('if no health check results were saved before an OS upgrade, as with mu
 })
 
 test.each([
-  ['docker.io/rancher/mirrored-pause:3.10', true],
-  ['registry.example.org:5000/pause:3.11', true],
-  ['registry.example.org:5000/shell:3.10', false],
-  ['registry.example.org:5001/pause:3.10', false],
-  ['example.org/rancher/mirrored-pause:3.10', false],
-  ['busybox', false],
+  ['may', 'docker.io/rancher/mirrored-pause:3.10', true],
+  ['may', 'registry.example.org:5000/pause:3.11', true],
+  ['may not', 'registry.example.org:5000/shell:3.10', false],
+  ['may not', 'registry.example.org:5001/pause:3.10', false],
+  ['may not', 'example.org/rancher/mirrored-pause:3.10', false],
+  ['may not', 'busybox', false],
 ])(
-  'the test pod that an agent requests for its health check may use only the default or configured pause image repository (image: %s, allowed: %s)',
-  (image, isAllowed) => {
+  'the test pod that an agent requests for its health check %s use the image %s if the configured pause image is registry.example.org:5000/pause:3.10',
+  (_, image, isAllowed) => {
     expect(isSandboxImage(image, 'registry.example.org:5000/pause:3.10', null)).toBe(isAllowed)
   },
 )
@@ -246,7 +247,7 @@ describe('the health check of a machine that a rollout has just changed', () => 
     })
   })
 
-  test('uncordons the Node for an evicted pod that waits for it only once the other checks pass', async () => {
+  test('uncordons the Node so that an evicted, unscheduled pod can return, but only after the other checks pass', async () => {
     const evicted = till({ isScheduled: false, isReady: false, container: null })
     expect(await change({}, { ...evicted, ...NO_PODS })).toMatchObject({ isUncordoned: false })
     expect(await change({}, evicted)).toMatchObject({ isUncordoned: true })
@@ -254,22 +255,27 @@ describe('the health check of a machine that a rollout has just changed', () => 
 })
 
 test.each([
-  ['..xx.xx.xx.', []],
-  ['xxx..x..x', ['refused']],
-  ['xxx...', ['refused', null]],
-])(
-  'the Ingress is reported as down or up again only after three consecutive probes agree (probes: "%s", where x failed and a dot passed)',
-  async (rounds, expected) => {
-    const [left, changes] = [[...rounds], [] as (string | null)[]]
-    const round = watchEntryPoint({
-      find: async () => HEALTHY.entryPoint,
-      probe: async () => (left.shift() === 'x' ? failed('refused') : PASSED),
-      onChange: (failure) => changes.push(failure),
-    })
-    while (left.length > 0) await round()
-    expect(changes).toEqual(expected)
-  },
-)
+  ['is not reported as down if at most two probes in a row fail', '..xx.xx.xx.', []],
+  [
+    'is reported as down after three failed probes, and not as up after only two successful probes',
+    'xxx..x..x',
+    ['refused'],
+  ],
+  [
+    'is reported as down after three failed probes, and as up after three successful probes',
+    'xxx...',
+    ['refused', null],
+  ],
+])('the Ingress controller %s', async (_, rounds, expected) => {
+  const [left, changes] = [[...rounds], [] as (string | null)[]]
+  const round = watchEntryPoint({
+    find: async () => HEALTHY.entryPoint,
+    probe: async () => (left.shift() === 'x' ? failed('refused') : PASSED),
+    onChange: (failure) => changes.push(failure),
+  })
+  while (left.length > 0) await round()
+  expect(changes).toEqual(expected)
+})
 
 test('a new OS image fails its health check if the directory of a volume is missing after the reboot', async () => {
   const { failure } = await change({ volumes: ['/tmp'] }, { volumes: ['/tmp', '/unmounted/till'] })

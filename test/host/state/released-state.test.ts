@@ -170,7 +170,7 @@ describe('the auxiliary state files that release b34da5e0 wrote', () => {
   const [server, agent] = [join(written, 'node-1'), join(written, 'node-4')]
   const image = '69bda83b1c623632d9ea37a7cb51fadfd36585cf81db24a59181e21433ec9cb6'
 
-  it('can still be read for the keys of replaced network tokens, the hardware IDs and the queued events', () => {
+  it('let the current release read the keys of replaced network tokens, the hardware IDs and the queued events', () => {
     expect(readFormerKeys(server)).toHaveLength(2)
     expect(readHardwareIds(server)?.disks).toHaveLength(1)
     expect(openClusterEventOutbox(server).entries.map(({ notice }) => notice.event)).toEqual([
@@ -179,7 +179,7 @@ describe('the auxiliary state files that release b34da5e0 wrote', () => {
     ])
   })
 
-  it('can still be read for the progress of an OS rollout', async () => {
+  it('let the current release read the progress of an OS rollout', async () => {
     expect(await readRolloutStep(join(server, 'os'))).toMatchObject({
       image: { number: 1, digest: image },
       state: { kind: 'up', attempt: 9 },
@@ -190,7 +190,7 @@ describe('the auxiliary state files that release b34da5e0 wrote', () => {
     expect(kept).toEqual([image])
   })
 
-  it('still yield the k3s start parameters', () => {
+  it('let the current release read the parameters with which k3s was last started', () => {
     expect(lastStart(join(server, 'k3s')).started).toMatchObject({ role: 'server', revision: 2 })
     expect(lastStart(join(agent, 'k3s'))).toMatchObject({
       started: { role: 'agent', target: '10.86.0.1' },
@@ -211,7 +211,7 @@ describe('the auxiliary state files that release 3613af61 wrote', () => {
   const server = join(FIXTURES, '3613af61/node-1')
   const first = 'fe760fdfa31192bc8a7f2ffc96c0faa0fd8d01867ad5855fb72822972cd8fc93'
 
-  it('still yield the k3s start parameters', () => {
+  it('let the current release read the parameters with which k3s was last started', () => {
     expect(lastStart(join(server, 'k3s')).started).toMatchObject({ role: 'server', artefacts: [first] })
   })
 })
@@ -231,7 +231,7 @@ describe('the data that release ff7c959e stored', () => {
     expect(new DefaultSchedule(at('node-2/backups'), false).isDaily).toBe(true)
   })
 
-  it('can still be read for the known peers and the parameters with which k3s was started', async () => {
+  it('lets the current release read the known peers and the parameters with which k3s was started', async () => {
     expect(readRememberedPeers(at('node-2'))).toMatchObject([{ addresses: ['/ip4/10.77.0.1/tcp/7946'] }])
     expect(lastStart(at('node-2/k3s')).started).toMatchObject({ role: 'server', k3s: 'v1.33.10+k3s1' })
     expect(lastStart(at('node-1/k3s')).started).toMatchObject({ role: 'agent' })

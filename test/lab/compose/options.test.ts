@@ -8,7 +8,7 @@ describe('the command line of the Docker Compose test script', () => {
     expect(parseOptions(['--short', '--official'])).toEqual({ kind: 'page', isShort: true, isOfficial: true })
   })
 
-  it('selects etcd, the fake k3s or a given k3s binary', () => {
+  it('selects etcd or the fake k3s with --distribution, and a real k3s with --k3s-bin', () => {
     expect(parseOptions(['--distribution', 'etcd'])).toEqual({ kind: 'lab', k3s: null })
     expect(parseOptions(['--distribution', 'k3s'])).toEqual({
       kind: 'lab',

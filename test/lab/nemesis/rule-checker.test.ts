@@ -31,7 +31,7 @@ describe('the chaos test’s log checker', () => {
   it.for<[Rule, string, News[]]>([
     [
       'genesis',
-      'two geneses',
+      'the bootstrap of two clusters',
       [[on('one', 'cluster.founded', { genesis: 'g' })], [on('two', 'cluster.joined', { genesis: 'h' })]],
     ],
     [
@@ -64,24 +64,32 @@ describe('the chaos test’s log checker', () => {
       'two overlapping etcd joins',
       [[permitted('one', 'join', 2)], [permitted('two', 'join', 3)], [done('one', 2)]],
     ],
-    ['acts', 'a lock with two holders', [[permitted('one', 'join', 2), permitted('two', 'join', 2)]]],
     [
       'acts',
-      'locks that are granted out of order',
+      'a disruption lock with two holders',
+      [[permitted('one', 'join', 2), permitted('two', 'join', 2)]],
+    ],
+    [
+      'acts',
+      'out-of-order disruption locks',
       [[permitted('one', 'join', 3), done('one', 3)], [permitted('one', 'join', 2)]],
     ],
-    ['ownHand', 'two servers down', [[on('one', 'datastore.ending')], [on('two', 'datastore.ending')]]],
+    [
+      'ownHand',
+      'muster stopping two servers at once',
+      [[on('one', 'datastore.ending')], [on('two', 'datastore.ending')]],
+    ],
   ])('reports $1 as a safety violation', ([rule, , polls]) => {
     expect(broken([[started, startedToo], ...polls])).toEqual([rule])
   })
 
   it.for<[string, News[]]>([
     [
-      'consecutive disruption locks',
+      'two servers that hold the disruption lock one after the other',
       [[permitted('one', 'join', 2)], [permitted('two', 'join', 3), done('one', 2)]],
     ],
     [
-      'an abandoned disruption lock',
+      'a disruption lock that is granted again after the previous holder’s attempt was abandoned',
       [
         [permitted('one', 'join', 2)],
         [on('two', 'act.given-up', { attempt: 2 }), permitted('two', 'join', 3)],
@@ -92,7 +100,7 @@ describe('the chaos test’s log checker', () => {
       [[permitted('one', 'initialise', 1)], [permitted('two', 'initialise', 2)]],
     ],
     [
-      'a lock that is requested again after a restart',
+      'a disruption lock that is requested again after a restart',
       [[permitted('one', 'join', 2)], [started, permitted('one', 'join', 2)]],
     ],
     [
@@ -109,7 +117,7 @@ describe('the chaos test’s log checker', () => {
         ],
       ],
     ],
-  ])('accepts %s', ([, polls]) => {
+  ])('reports no safety violation for %s', ([, polls]) => {
     expect(broken([[started, startedToo], ...polls])).toEqual([])
   })
 })

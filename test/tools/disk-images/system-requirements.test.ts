@@ -154,7 +154,7 @@ it.each([
   },
 )
 
-it('for muster’s Debian image, the OS image check reports only invalid and build-only cloud-config keys', async () => {
+it('for muster’s Debian image, the OS image check accepts `users:` in the cloud-config, but warns about invalid keys and about `packages:`, which only an image build reads', async () => {
   const image = await imageOf([...DEBIAN, 'usr/lib/muster/cloud-config'])
   const wanted = { ...NOTHING, others: ['users', 'packages'], machineErrors: ['a fault'] }
   expect(await checkSystemRequirements(image, wanted)).toEqual([
@@ -163,7 +163,7 @@ it('for muster’s Debian image, the OS image check reports only invalid and bui
   ])
 })
 
-it('the OS image check rejects a configuration that refers to files that the machines would lack', async () => {
+it('the OS image check rejects a cloud-config that names a file, such as a CA certificate, that is not in the image or is under /usr/local, which the persistent partition hides', async () => {
   const image = await imageOf([...DEBIAN, 'etc/muster/password', 'usr/local/password'])
   const naming = (file: string) => checkSystemRequirements(image, { ...NOTHING, files: [file] })
   expect(await naming('/etc/muster/password')).toEqual([])

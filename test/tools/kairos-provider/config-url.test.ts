@@ -58,14 +58,15 @@ it('the Kairos provider fetches `config_url` itself if Kairos failed to fetch it
   expect(read().expect).toBe(3)
 })
 
-it.each([null, '<html>Please log in</html>', '#cloud-config\ntoken: [hunter2'])(
-  'the Kairos provider logs why it does not start muster if `config_url` has never returned a valid configuration (response body, or null for none: %j)',
-  async (page) => {
-    there = page
-    const log = expect.stringMatching(/^(?!.*hunter2).*cannot get `config_url`: (http|the response)/s)
-    expect(await boot()).toMatchObject({ state: '', error: '', log })
-  },
-)
+it.each([
+  ['been unreachable', null],
+  ['returned an HTML login page', '<html>Please log in</html>'],
+  ['returned invalid YAML', '#cloud-config\ntoken: [hunter2'],
+])('the Kairos provider logs why it does not start muster if `config_url` has always %s', async (_, page) => {
+  there = page
+  const log = expect.stringMatching(/^(?!.*hunter2).*cannot get `config_url`: (http|the response)/s)
+  expect(await boot()).toMatchObject({ state: '', error: '', log })
+})
 
 it('the Kairos provider stops starting muster once the `config_url` document has no cluster settings', async () => {
   expect(await boot(muster())).toMatchObject({ state: 'success' })

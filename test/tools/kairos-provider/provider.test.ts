@@ -168,7 +168,7 @@ describe('at boot (the agent.bootstrap event), muster’s Kairos provider plugin
     expect(warnings).toEqual([])
   })
 
-  it('resolves a relative path against the original configuration file', async () => {
+  it('resolves a relative token_file path against the folder of the cloud-config file that sets it', async () => {
     make('run/systemd/system/x')
     const text = '#cloud-config\nconfig_url: https://files.example.org/x\nmuster: {token_file: token}\n'
     make('oem/90_custom.yaml', text)
@@ -235,14 +235,14 @@ describe('at boot (the agent.bootstrap event), muster’s Kairos provider plugin
     expect(ran).toEqual(['rc-service muster start'])
   })
 
-  it('returns errors, so that the Kairos agent retries', async () => {
+  it('returns an error if systemctl fails or the cloud-config is invalid YAML, so that the Kairos agent retries', async () => {
     make('run/systemd/system/x')
     exitCode = 5
     expect((await bootstrap(WITH_TOKEN)).error).toMatch(/systemctl daemon-reload exited with code 5/)
     expect((await bootstrap('p2p: [unclosed')).error).toMatch(/^muster: agent\.bootstrap/)
   })
 
-  it('reads a large event payload from the referenced file', async () => {
+  it('reads a large event payload from the file that the event names', async () => {
     make('run/systemd/system/x')
     make('data.json', JSON.stringify({ config: `${WITH_TOKEN}# ${'x'.repeat(10_000)}` }))
     const text = JSON.stringify({ name: 'agent.bootstrap', data: '', file: join(root, 'data.json') })
@@ -262,7 +262,7 @@ it('during an image build, the Kairos provider responds only to install events f
   expect(await ask('init.provider.info')).toMatchObject({ state: 'non-applicable', data: '' })
 })
 
-it('the Kairos provider returns an empty response for other events, and a well-formed response for any input', async () => {
+it('the Kairos provider returns an empty response for Kairos events that it does not handle, and a well-formed response for any input', async () => {
   const empty = { state: '', data: '', error: '', log: '' }
   for (const event of [
     'agent.boot',

@@ -43,28 +43,35 @@ async function programsOf(files: Files): Promise<BootPrograms> {
 }
 
 it.each([
-  ['Debian 13 with an existing DHCP server', DEBIAN_13, false, null],
-  ['Debian 12 with --dhcp', DEBIAN_12, true, null],
+  ['the signed Secure Boot shim for Debian 13 with an existing DHCP server', DEBIAN_13, false, null],
+  ['the signed Secure Boot shim for Debian 12 with --dhcp', DEBIAN_12, true, null],
   [
-    'Debian 12 with an existing DHCP server',
+    'an unsigned boot loader for Debian 12 with an existing DHCP server, and says why',
     DEBIAN_12,
     false,
     /beside a DHCP server.*next-server 192\.0\.2\.1/,
   ],
-  ['a system without shim', { ...DEBIAN_13, [SHIM]: null }, true, /switch Secure Boot off/],
-  ['a kernel that is not signed', { ...DEBIAN_13, [KERNEL]: program('', 0) }, true, /switch Secure Boot off/],
-])(
-  'network boot serves the signed shim if Secure Boot can work, and otherwise explains why not (setup: %s)',
-  async (_, files, isDhcp, why) => {
-    const [tftp, any] = [join(directory, 'tftp'), join(directory, 'tree', KERNEL)]
-    const installer = { kernel: any, initrd: any, mark: '', programs: await programsOf(files) }
-    const offer = await writeBootPrograms(tftp, installer, { nic: MAC, isDhcp, isUnsigned: false })
-    const offered = readFileSync(join(tftp, offer.files.get(7) ?? ''))
-    expect(offer.unsignedBecause).toEqual(why === null ? null : expect.stringMatching(why))
-    expect(offered.equals(program('shim'))).toBe(why === null)
-    expect(offered.includes('set root=(tftp,192.0.2.1)')).toBe(why !== null)
-  },
-)
+  [
+    'an unsigned boot loader for an OS image without shim, and says to turn off Secure Boot',
+    { ...DEBIAN_13, [SHIM]: null },
+    true,
+    /switch Secure Boot off/,
+  ],
+  [
+    'an unsigned boot loader for an unsigned kernel, and says to turn off Secure Boot',
+    { ...DEBIAN_13, [KERNEL]: program('', 0) },
+    true,
+    /switch Secure Boot off/,
+  ],
+])('network boot serves %s', async (_, files, isDhcp, why) => {
+  const [tftp, any] = [join(directory, 'tftp'), join(directory, 'tree', KERNEL)]
+  const installer = { kernel: any, initrd: any, mark: '', programs: await programsOf(files) }
+  const offer = await writeBootPrograms(tftp, installer, { nic: MAC, isDhcp, isUnsigned: false })
+  const offered = readFileSync(join(tftp, offer.files.get(7) ?? ''))
+  expect(offer.unsignedBecause).toEqual(why === null ? null : expect.stringMatching(why))
+  expect(offered.equals(program('shim'))).toBe(why === null)
+  expect(offered.includes('set root=(tftp,192.0.2.1)')).toBe(why !== null)
+})
 
 it('network boot rejects an OS image for an unsupported CPU architecture', async () => {
   const riscv = program('kernel').fill(Buffer.from([0x64, 0x50]), 0x84, 0x86)

@@ -75,7 +75,7 @@ const run = (script: string): string =>
     encoding: 'utf8',
   })
 
-it('the installer writes nothing unconfirmed if a disk with data appears seconds after a blank disk', () => {
+it('the installer writes to no disk without confirmation if a disk with data appears seconds after a blank disk', () => {
   addDisk('sda', '')
   expect(run('choose && echo "takes $disk"')).toBe('takes sda\n')
   addDisk('sdb', 'NTFS    ', { at: 'late' })
@@ -222,7 +222,7 @@ it.each([
   ['btrfs', '_BHRfS_M', 65_600],
   ['swap', 'SWAPSPACE2', 4_086],
   ['no partitions, but not zeros', 'letters', 3],
-])('the installer recognises %s on a disk', (name, content, offset) => {
+])('the installer recognises a disk’s existing content and describes it as "%s"', (name, content, offset) => {
   addDisk('sda', content, { offset })
   expect(run('describe sda')).toBe(`${name}\n`)
 })

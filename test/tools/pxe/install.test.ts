@@ -89,17 +89,18 @@ it('the install server’s DHCP reserves the shared address, and keeps leases ac
 })
 
 it.each([
-  ['192.0.2.10', null],
-  ['2001:db8::10', null],
-  ['192.0.2.1', expect.stringContaining('is in use by this computer (eth0)')],
-  ['192.0.2.130', expect.stringContaining('is not in the network of eth0 (192.0.2.1/25)')],
-])(
-  'an install server at 192.0.2.1/25 warns about the shared address if and only if that is its own address or an IPv4 address outside its subnet (shared address: %s)',
-  (shared, warning) => {
-    const nic = { name: 'eth0', address: '192.0.2.1', netmask: '255.255.255.128' }
-    expect(sharedAddressWarning(shared, nic)).toEqual(warning)
-  },
-)
+  ['does not warn about', '192.0.2.10', null],
+  ['does not warn about', '2001:db8::10', null],
+  ['warns that it already uses', '192.0.2.1', expect.stringContaining('is in use by this computer (eth0)')],
+  [
+    'warns that its subnet excludes',
+    '192.0.2.130',
+    expect.stringContaining('is not in the network of eth0 (192.0.2.1/25)'),
+  ],
+])('an install server at 192.0.2.1/25 %s the cluster’s shared address %s', (_, shared, warning) => {
+  const nic = { name: 'eth0', address: '192.0.2.1', netmask: '255.255.255.128' }
+  expect(sharedAddressWarning(shared, nic)).toEqual(warning)
+})
 
 describe('the install server’s tracking of machines that boot over the network', () => {
   const follow = () => {

@@ -54,13 +54,13 @@ it('install prompts appear one machine at a time, and progress output scrolls ab
 })
 
 it.each([
-  { text: 'Photos on sdb. Delete it?' },
-  { boot: 'b' },
-  { address: '192.0.2.66' },
-  { card: SECOND.card },
+  ['prompt text', { text: 'Photos on sdb. Delete it?' }],
+  ['boot ID', { boot: 'b' }],
+  ['IP address', { address: '192.0.2.66' }],
+  ['MAC address', { card: SECOND.card }],
 ])(
-  'the user’s confirmation to erase a disk is not reused for an installer request with another prompt text, boot ID, IP or MAC address (changed: %j)',
-  async (other) => {
+  'the user’s confirmation to erase a disk is not reused for an installer request with another %s',
+  async (_, other) => {
     const { answerTo, type } = laptop()
     answerTo(FIRST)
     await type('y\r')

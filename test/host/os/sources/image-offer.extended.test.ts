@@ -149,19 +149,22 @@ describe('an OS container image in a registry', () => {
     ['rpm-ostree', (pinned) => `ostree-unverified-registry:${pinned}`],
     ['kairos-agent', (pinned) => `oci:${pinned}`],
     ['exec', (pinned) => pinned],
-  ])('is passed to %s as a digest reference for each architecture', async (kind, words) => {
-    const offer = await offerImage(wanted(`docker://${registry.host}/os/test:v1`), options({ kind }))
-    expect(offer.images.map(({ arch, digest }) => ({ arch, digest }))).toEqual([
-      { arch: 'amd64', digest: digestOf(amd().manifest) },
-      { arch: 'arm64', digest: digestOf(arm().manifest) },
-    ])
-    expect(files.size).toBe(0)
-    expect(registry.sent).toBe(0)
-    const [image] = offer.images
-    expect(referenceFor(kind, image?.source ?? '')).toBe(
-      words(`${registry.host}/os/test@sha256:${digestOf(amd().manifest)}`),
-    )
-  })
+  ])(
+    'is passed to the OS upgrade backend "%s" as a digest reference for each architecture',
+    async (kind, words) => {
+      const offer = await offerImage(wanted(`docker://${registry.host}/os/test:v1`), options({ kind }))
+      expect(offer.images.map(({ arch, digest }) => ({ arch, digest }))).toEqual([
+        { arch: 'amd64', digest: digestOf(amd().manifest) },
+        { arch: 'arm64', digest: digestOf(arm().manifest) },
+      ])
+      expect(files.size).toBe(0)
+      expect(registry.sent).toBe(0)
+      const [image] = offer.images
+      expect(referenceFor(kind, image?.source ?? '')).toBe(
+        words(`${registry.host}/os/test@sha256:${digestOf(amd().manifest)}`),
+      )
+    },
+  )
 
   it('has its CPU architecture read from the OCI image configuration if it has no multi-platform index', async () => {
     const offer = await offerImage(
@@ -197,14 +200,14 @@ describe('an OS container image in a registry', () => {
       /\(rauc\) cannot use an image/,
     ],
     [
-      'for several architectures with a single signature',
+      'if it is needed for several CPU architectures but only one signature is supplied',
       { signature: SIGNER.sign('any') },
       { kind: 'bootc', keys: [SIGNER.key] },
       'MUSTER_E_SLOT_SIGNATURE',
       /a signature covers only one image/,
     ],
     [
-      'for an update tool if the signature covers another digest',
+      'if bootc would pull it and the supplied signature covers another digest',
       { architectures: ['amd64'], signature: SIGNER.sign(`sha256:${'0'.repeat(64)}\n`) },
       { kind: 'bootc', keys: [SIGNER.key] },
       'MUSTER_E_SLOT_SIGNATURE',
@@ -278,14 +281,14 @@ describe('an OS container image in a registry', () => {
   })
 })
 
-it('an image URL without a digest is rejected', async () => {
+it('an HTTPS URL of an OS image is rejected if no checksum is given for the image', async () => {
   registry = { host: 'none.test', caFile: '' } as Registry
   await expect(offerImage(wanted('https://files.test/os.img'), options())).rejects.toMatchObject({
     code: 'MUSTER_E_SLOT_DIGEST',
   })
 })
 
-it('an image reference for an update tool is always valid and pinned to a digest', () => {
+it('the container image reference that muster passes to an OS update tool is always valid and pinned to a digest', () => {
   fc.assert(
     fc.property(
       fc.constantFrom('docker.io/library/os', 'r.test:5000/a/b', 'quay.io/x/y'),

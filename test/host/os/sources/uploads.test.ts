@@ -116,7 +116,7 @@ describe('a file that a user uploads to a machine in chunks', () => {
   })
 
   it.each([DAY_MS, -DAY_MS])(
-    'expires when the clock has moved by %d ms, even across a restart',
+    'is deleted if it is still incomplete after the clock has moved by a day (%d ms), even across a daemon restart',
     async (ms) => {
       const file = newFile()
       await file.begin()

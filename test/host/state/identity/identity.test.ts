@@ -51,13 +51,15 @@ describe('a machine’s identity key', () => {
     expect((await loadOrCreateIdentity(store)).id).toBe(first.id)
   })
 
-  it('is an Ed25519 peer ID, whose key libp2p reads', async () => {
+  it('is an Ed25519 key that libp2p can load, and yields a libp2p peer ID', async () => {
     const identity = await loadOrCreateIdentity(store)
     expect(identity.id).toMatch(/^12D3KooW[1-9A-HJ-NP-Za-km-z]{44}$/)
     expect(privateKeyFromProtobuf(identity.privateKeyProtobuf.reveal()).type).toBe('Ed25519')
   })
 
-  it('has the WireGuard public key that wg computes', { tags: ['wireguard-tools'] }, async () => {
+  it('comes with a WireGuard key pair whose public key matches the output of `wg pubkey`', {
+    tags: ['wireguard-tools'],
+  }, async () => {
     const { wireguard } = await loadOrCreateIdentity(store)
     const input = Buffer.from(wireguard.privateKey.reveal()).toString('base64')
     const output = execFileSync('wg', ['pubkey'], { input, encoding: 'utf8' }).trim()
