@@ -83,7 +83,7 @@ describe('a token rotation', () => {
     },
   )
 
-  test('does not stop an agent that still has the old secret', async () => {
+  test('leaves Kubernetes running on an agent that has not received the new secret yet', async () => {
     const world = await running({ count: 4 })
     const agent = first(agentsOf(world))
     const { agentSecret } = orderOf(agent)

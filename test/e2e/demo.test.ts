@@ -87,7 +87,7 @@ describe('the command line of the demo', () => {
     expect(parseOptions(['--rollout-bad', '--nodes', '5']).rollout).toBe('bad')
   })
 
-  it('selects etcd, the fake k3s or a given k3s binary', () => {
+  it('selects etcd by default, the fake k3s with `--distribution k3s`, and a real k3s if --k3s-bin is added', () => {
     expect(parseOptions([]).k3s).toBeNull()
     expect(parseOptions(['--distribution', 'k3s']).k3s).toEqual({ binary: null, hasKubelets: false })
     const binary = process.execPath

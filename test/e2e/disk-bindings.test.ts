@@ -95,7 +95,7 @@ it('an encrypted disk still unlocks after a power cut at any step of binding or 
   await openByRecoveryKey(places.device, KEY, null)
 })
 
-it('an encrypted disk unlocks while one Tang server hangs, and keeps its bindings if none are configured', async () => {
+it('an encrypted disk bound to two Tang servers unlocks while one hangs, and stays bound to both if no list of unlock servers is given', async () => {
   const [first, second] = [await startTang(), await startTang()]
   await binderFor([first, second]).reconcile()
   expect((await binderFor(null).reconcile()).keepers).toHaveLength(2)

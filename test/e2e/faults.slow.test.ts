@@ -50,7 +50,7 @@ describe('the CLI', () => {
       says: ['wrong.yaml:2: muster.token', 'checksum'],
     },
     {
-      what: 'no YAML',
+      what: 'invalid YAML',
       text: `muster:\n  token: [\n`,
       says: ['wrong.yaml:'],
     },
@@ -64,20 +64,23 @@ describe('the CLI', () => {
       text: `muster:\n  token: TOKEN\n  distribution: {kind: swarm}\n`,
       says: ['muster.distribution.kind', 'k3s', 'etcd', 'none'],
     },
-  ])('exits with 2 and names the file and key for $what', async ({ text, says }) => {
-    const host = cluster.host(1)
-    // Change one letter. The error must never print the token.
-    const typo = cluster.token.slice(0, -1) + (cluster.token.endsWith('x') ? 'y' : 'x')
-    const path = cluster.lab.share('wrong.yaml', text.replace('TOKEN', typo))
-    const { exitCode, stderr, stdout } = await host.up({
-      upArguments: ['--config', path, '--state', STATE_PATH],
-    })
-    expect(exitCode, stderr).toBe(2)
-    for (const word of says) expect(stderr).toContain(word)
-    expect(stderr).toContain('hint: ')
-    expect(stderr + stdout).not.toContain(typo)
-    expect(existsSync(host.place.stateDirectory)).toBe(false)
-  })
+  ])(
+    'exits with 2 and says where the error is if the configuration file contains $what',
+    async ({ text, says }) => {
+      const host = cluster.host(1)
+      // Change one letter. The error must never print the token.
+      const typo = cluster.token.slice(0, -1) + (cluster.token.endsWith('x') ? 'y' : 'x')
+      const path = cluster.lab.share('wrong.yaml', text.replace('TOKEN', typo))
+      const { exitCode, stderr, stdout } = await host.up({
+        upArguments: ['--config', path, '--state', STATE_PATH],
+      })
+      expect(exitCode, stderr).toBe(2)
+      for (const word of says) expect(stderr).toContain(word)
+      expect(stderr).toContain('hint: ')
+      expect(stderr + stdout).not.toContain(typo)
+      expect(existsSync(host.place.stateDirectory)).toBe(false)
+    },
+  )
 
   it('exits with 2 if the configuration file is missing', async () => {
     const { exitCode, stderr } = await cluster.host(1).up({ upArguments: ['--config', '/nowhere.yaml'] })

@@ -121,7 +121,7 @@ describe('a guarded command on three servers', () => {
     expect(await causes(cluster.host(1))).toContain('errand-done')
   })
 
-  it('without a reboot moves to the next machine once the current one is healthy', async () => {
+  it('that is started with --all and does not reboot runs exactly once on each machine', async () => {
     await untilFree()
     await succeeded(act(cluster.host(3), ['/bin/sh', '-c', `echo $$ >>${DISK_PATH}/plain`], '--all'))
     await untilView(hosts, 'all have run it', (seen) =>

@@ -219,7 +219,7 @@ describe('the unpacked tarball', () => {
     expect(exitCode).toBe(0)
   })
 
-  it('prefers system tools other than BusyBox, and uses its bundled loader if Node does not run', () => {
+  it('uses the system’s tools by default, its bundled tools on a BusyBox system, and its bundled dynamic loader if Node cannot run with the system’s libraries', () => {
     const home = join(prefix, 'lib/muster')
     const own = join(directory, 'own-tools')
     mkdirSync(own)
@@ -247,7 +247,7 @@ describe('the unpacked tarball', () => {
     expect(run('linked', ['version'])).toContain(packageJson.version)
   })
 
-  it('prints the same help from its built-in list as from the commands themselves', () => {
+  it('prints the same text for `muster help`, which is precomputed, as for `muster --cluster=any --help`', () => {
     expect(run('bin/muster', ['help'])).toBe(run('bin/muster', ['--cluster=any', '--help']))
   })
 

@@ -24,7 +24,7 @@ beforeAll(async () => {
 })
 afterAll(() => cluster.lab.destroy())
 
-it('machines exchange their public addresses, and keep a leader when the only configured peer fails', async () => {
+it('two machines with public addresses still agree on a leader after the third, the only peer in their configuration, loses power', async () => {
   const written = cluster.host(1)
   const { name } = (await statusOf(written)).self
   await cluster.lab.powerOff(written)

@@ -40,7 +40,7 @@ beforeAll(async () => {
 })
 afterAll(() => cluster.lab.destroy())
 
-it('remote access works through the life of an operator key, from creation to removal', async () => {
+it('an operator key can run remote commands only after it is added to the cluster, and until it is removed', async () => {
   const [first, second] = members
   if (first === undefined || second === undefined) throw new Error('there are three')
   const [operator, guest] = [await newKey('boss.pem'), await newKey('guest.pem')]

@@ -78,7 +78,7 @@ describe('a rollout of the operating system', () => {
     await cluster.lab.destroy()
   })
 
-  it('reaches every machine while a client writes and its leader loses power', {
+  it('upgrades every machine and loses no acknowledged datastore write, even if the leader loses power midway', {
     timeout: ROLLOUT_MS,
   }, async () => {
     const writer = new DatastoreWriter(servers, keys, 'rollout')

@@ -43,7 +43,7 @@ it('a volume backup includes subvolumes and mounts, and is refused while a disk 
   )
 })
 
-it('a volume backup counts hard links once, and restores a sparse file or warns with volume.sparse', async () => {
+it('a volume backup counts the size of hard-linked files once, restores a sparse file with its holes, and is flagged if restic is too old to restore that file within the disk’s size', async () => {
   await using rig = await createRig({ size: '32M' })
   await rig.sh('yes | head -c 3M >0; for n in $(seq 20); do ln 0 $n; done; truncate -s 33M index', rig.path)
   const { restoresSparse } = await requireRestic(PACE)
@@ -58,7 +58,7 @@ it('a volume backup counts hard links once, and restores a sparse file or warns 
   expect(await rig.sh('stat -c "%s %b" index', await rig.restore(saved.snapshot))).toBe(`${33 * 2 ** 20} 0`)
 })
 
-it('a volume backup reports an error for an empty database dump, and a snapshot that restic cannot read', async () => {
+it('a volume backup reports an error if the database dump is empty, or if a restic snapshot in the repository is damaged', async () => {
   await using rig = await createRig({ size: '64M' })
   const { path, repository } = rig
   const method = { kind: 'dump', command: '' } as const

@@ -106,21 +106,25 @@ it.each(SEEDS.flatMap((seed) => Object.entries(CP).map(([name, cp]) => [seed, na
   },
 )
 
-it.each(SEEDS)('a volume move with pre-copying delivers an identical tree (seed %i)', async (seed) => {
-  await using rig = await createRig({ clock: { ...SYSTEM_CLOCK, now: () => Date.now() + 60_000 } })
-  const { receive, send, seal, swap } = rig.machine.handlers
-  const target = { path: `${rig.scratch}/server/till`, order: randomUUID(), host: '127.0.0.1' }
-  for (const [index, round] of fc.sample(changes, { seed, numRuns: ROUNDS, unbiased: true }).entries()) {
-    const original = await describeAfter(round, rig.path)
-    const pass = { ...target, isFinal: index % 3 === 2 }
-    const to = { ...target, ...(await receive(target, PACE.signal)) }
-    const sendWith = (secret: string) => send({ ...pass, path: rig.path, to: { ...to, secret } }, PACE.signal)
-    if (index === 0) await expect(sendWith('00')).rejects.toThrow('auth failed')
-    await sendWith(to.secret)
-    await seal(pass, PACE.signal)
-    if (!pass.isFinal) continue
-    await swap(target, PACE.signal)
-    expect(await describeAfter([], target.path), `round ${index}`).toBe(original)
-    target.order = randomUUID()
-  }
-})
+it.each(SEEDS)(
+  'moving a volume in several copy passes, while its files change between passes, leaves identical files at the destination (seed %i)',
+  async (seed) => {
+    await using rig = await createRig({ clock: { ...SYSTEM_CLOCK, now: () => Date.now() + 60_000 } })
+    const { receive, send, seal, swap } = rig.machine.handlers
+    const target = { path: `${rig.scratch}/server/till`, order: randomUUID(), host: '127.0.0.1' }
+    for (const [index, round] of fc.sample(changes, { seed, numRuns: ROUNDS, unbiased: true }).entries()) {
+      const original = await describeAfter(round, rig.path)
+      const pass = { ...target, isFinal: index % 3 === 2 }
+      const to = { ...target, ...(await receive(target, PACE.signal)) }
+      const sendWith = (secret: string) =>
+        send({ ...pass, path: rig.path, to: { ...to, secret } }, PACE.signal)
+      if (index === 0) await expect(sendWith('00')).rejects.toThrow('auth failed')
+      await sendWith(to.secret)
+      await seal(pass, PACE.signal)
+      if (!pass.isFinal) continue
+      await swap(target, PACE.signal)
+      expect(await describeAfter([], target.path), `round ${index}`).toBe(original)
+      target.order = randomUUID()
+    }
+  },
+)

@@ -56,7 +56,7 @@ describe('an OS upgrade of five machines', () => {
     expect(world.boots).not.toContain(agent)
   })
 
-  test('need not be running for the status to report that a machine cannot read its OS slots', async () => {
+  test('has not been started, and the status already reports a problem if a machine cannot read its OS slots', async () => {
     const world = await slotted({ count: 5 })
     const actor = world.actor(0)
     const slot = defined(world.slots.get(actor))
@@ -431,7 +431,7 @@ describe('the datastore snapshot before an OS upgrade', () => {
     expect(osIn(world)).toMatchObject({ number: 2, snapshot: { name, node: holder.id } })
   })
 
-  test('is named in the hint when a machine falls back', async () => {
+  test('is named in the status hint when the upgrade halts because a machine fell back to its previous image', async () => {
     const world = await slottedK3s(3)
     world.bad.set('panics-1', 'it died')
     upgrade(world, leaderOf(world), 'panics-1', { snapshot: true })

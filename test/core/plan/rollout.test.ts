@@ -44,7 +44,7 @@ beforeAll(async () => {
 
 const rolloutIn = (kind: Rollout['kind']): Rollout => defined(rolloutOf(plans[kind], kind))
 
-describe.for([...ROLLOUT_KINDS])('a rollout (%s)', (kind) => {
+describe.for([...ROLLOUT_KINDS])('a rollout of the kind "%s"', (kind) => {
   test('is unchanged after it is read from the plan and stored again', () => {
     const plan = plans[kind]
     expect({ ...plan, ...storeRollout(plan, rolloutIn(kind)) }).toEqual(plan)

@@ -120,7 +120,7 @@ describe('new k3s settings', () => {
     }
   })
 
-  test('are validated only once a new leader knows which versions the machines run', async () => {
+  test('that skip a minor version get no reply from a newly elected leader until it learns the machines’ k3s versions, and are then refused', async () => {
     const world = await running({ count: 3 }, { version: null })
     world.switchOff(leaderOf(world))
     world.drop = (_from, _to, message) => 'facts' in message && message.facts !== null

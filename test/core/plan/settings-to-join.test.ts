@@ -65,8 +65,16 @@ describe('a server that joins k3s during a rollout', () => {
   })
 
   test.each([
-    ['does not halt the rollout if it fails with the old settings', '--disable=x', 'running'],
-    ['halts the rollout if it fails with the new settings', '--kubelet-arg=v=3', 'halted'],
+    [
+      'does not halt the rollout if its k3s fails while still using the settings from before the rollout',
+      '--disable=x',
+      'running',
+    ],
+    [
+      'halts the rollout if its k3s fails with the settings that are being rolled out',
+      '--kubelet-arg=v=3',
+      'halted',
+    ],
   ])('%s', async (_, flag, state) => {
     const { world, late } = await changed(server(flag))
     const problem = { code: 'k3s.port-taken', severity: 'error', message: 'taken', hint: 'end it' } as const

@@ -72,7 +72,7 @@ describe('the update of one machine in a rollout', () => {
     expect(applied([changing, { kind: 'turned', node: agent, number: 3 }]).rollout?.under).toEqual([spare])
   })
 
-  test('ends the rollout’s halt if it succeeds and was the last update, unless another machine has failed', () => {
+  test('sets a halted rollout back to running by succeeding on the last remaining machine, unless another machine has failed', () => {
     const { image, plan, agent: node } = here
     const moved = plan.members.flatMap(({ id }) => (id === node ? [] : [id]))
     const stateAfter = (failed: NonNullable<Plan['os']>['failed']) =>

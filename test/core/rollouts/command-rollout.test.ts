@@ -136,7 +136,7 @@ describe('a command rollout (`muster run --all`)', () => {
     expect(events.map(({ event }) => event)).toEqual(['rollout.done'])
   })
 
-  test('is shown as done even after an aborted OS upgrade', async () => {
+  test('that has finished is shown as done in the status, beside an OS upgrade that was aborted earlier', async () => {
     const world = await slotted({ count: 3 })
     const leader = leaderOf(world)
     upgrade(world, leader, 'good-1')

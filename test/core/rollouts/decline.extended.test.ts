@@ -20,7 +20,7 @@ test('an unhealthy server keeps the disruption lock while it waits for permissio
   world.until(() => holder.disk?.declined !== null)
 })
 
-test('an agent that has declined its turn in an OS rollout does not reboot for that turn, unless it declined in another cluster generation', async () => {
+test('an agent that has withdrawn from an attempt to upgrade its OS does not drain for that attempt, but ignores a withdrawal recorded in another cluster generation', async () => {
   const world = await slotted({ count: 5 })
   const { voters } = planIn(leaderOf(world)).plan
   upgrade(world, leaderOf(world), 'good-1')

@@ -86,7 +86,7 @@ function watching(): Watcher {
 }
 
 describe('cluster events', () => {
-  it('do not include history from before the first check, and are not repeated', () => {
+  it('are never emitted for changes that happened before the daemon began to watch the cluster', () => {
     const watcher = new Watcher()
     watcher.enter('os-halt', 'rack-2 failed in its turn')
     watcher.change({ rollout: rollout({ state: 'done' }) })
@@ -259,7 +259,7 @@ describe('cluster events', () => {
     expect(watcher.look()).toMatchObject([{ event: 'problem.gone', message: 'rack-2 has left the cluster' }])
   })
 
-  it('close the outage of a lost server that an operator removed, and report its replacement', () => {
+  it('report the problem of an unreachable server as resolved once an operator removes that server, and then report its replacement', () => {
     const watcher = watching()
     watcher.enter('promote', 'rack-3 is a server now')
     expect(watcher.events()).toEqual([])
@@ -292,7 +292,7 @@ describe('cluster events', () => {
     ])
   })
 
-  it('do not report a problem as resolved while an internal error hides it', () => {
+  it('do not report a problem as resolved if it is missing from the status only because a status check has crashed', () => {
     const watcher = watching()
     watcher.change({ problems: [problem({ code: 'datastore.no-space' })] })
     expect(watcher.events(PROBLEM_PATIENCE_MS)).toEqual(['problem.appeared'])

@@ -142,7 +142,7 @@ describe('following the fix that the status suggests', () => {
     expect(statusIn(world, left).problems).toEqual([])
   })
 
-  test('unblocks a machine whose disk was moved', async () => {
+  test('(`muster adopt`) clears all problems after a member’s disk was moved to other hardware', async () => {
     const world = await formed({ count: 3, cluster: NONE })
     const moved = world.actor(1)
     world.switchOff(moved)

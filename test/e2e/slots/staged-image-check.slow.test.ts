@@ -155,7 +155,7 @@ it('an OS image is rejected if it lacks the OS update tool that muster needs to 
   expect(await check(root, { tool: 'cat' })).toBeNull()
 })
 
-it('an OS image check that also fails on the running system does not reject the new image', async () => {
+it('a new OS image is not rejected for a muster that fails to start during inspection if the running system fails the same inspection', async () => {
   const root = rootWith('exit 1', false)
   expect(await check(root, { here: 'idle\n' })).toMatch(/does not start/)
   expect(await check(root, { here: 'idle\nends\n' })).toBeNull()

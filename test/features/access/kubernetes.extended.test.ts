@@ -78,7 +78,7 @@ it('a reader key may read pod logs only outside kube-system, and nowhere once th
   })
 })
 
-it('the kubectl credential plugin keeps an edited role binding, works while the API server is down, and refuses a removed key', async () => {
+it('the kubectl credential plugin does not overwrite an edited ClusterRoleBinding, returns a certificate while the API server is down, and fails for a reader key that was removed', async () => {
   const site = await startSite()
   site.objects.set(`${BINDINGS}/muster:readers`, { subjects: [] })
   await credentialOf(site, 'reader')

@@ -129,16 +129,23 @@ it('`app apply --image --dry-run` sends no commands', async () => {
 })
 
 it.each([
-  ['which the manifest does not reference', 'till:3', () => saved(['shop:latest'])],
   [
+    'has no image that the app uses',
+    'which the manifest does not reference',
+    'till:3',
+    () => saved(['shop:latest']),
+  ],
+  [
+    'has another tag than the manifest',
     'shop:latest, but the container web of Pod shop uses docker.io/library/shop:1.5',
     'shop:1.5',
     () => saved(['shop:latest']),
   ],
-  ['names its image shop:2, but', 'shop:2', () => ociOf({ [REF]: 'shop:2' })],
-  ['is incomplete', 'shop:2', () => ociOf({ [REF]: SHOP }, 'config')],
-  ['is incomplete', 'shop:2', () => ociOf({ [REF]: SHOP }, 'layer')],
+  ['has an unqualified OCI name', 'names its image shop:2, but', 'shop:2', () => ociOf({ [REF]: 'shop:2' })],
+  ['lacks its config', 'is incomplete', 'shop:2', () => ociOf({ [REF]: SHOP }, 'config')],
+  ['lacks a layer', 'is incomplete', 'shop:2', () => ociOf({ [REF]: SHOP }, 'layer')],
   [
+    'has one image for the wrong architecture',
     'is built for arm64',
     'shop:2',
     () =>
@@ -151,19 +158,30 @@ it.each([
         ],
       }),
   ],
-  ['would still pull', 'shop', () => saved(['shop:latest'])],
-  ['is built for arm64, but the cluster’s machines are amd64', 'shop:2', () => saved(['shop:2'], 'arm64')],
-  ['has an image without a name', 'shop:2', () => saved(null)],
-  ['has no image for Linux', 'shop:2', () => tarOf({ 'etc/hostname': 'exported' })],
-  ['is not an image archive', 'shop:2', async () => (await saved(['shop:2'])).subarray(0, 1_550)],
+  ['is tagged latest, which Kubernetes would pull', 'would still pull', 'shop', () => saved(['shop:latest'])],
   [
+    'is for the wrong architecture',
+    'is built for arm64, but the cluster’s machines are amd64',
+    'shop:2',
+    () => saved(['shop:2'], 'arm64'),
+  ],
+  ['has an untagged image', 'has an image without a name', 'shop:2', () => saved(null)],
+  ['is a plain file system', 'has no image for Linux', 'shop:2', () => tarOf({ 'etc/hostname': 'exported' })],
+  [
+    'is truncated',
+    'is not an image archive',
+    'shop:2',
+    async () => (await saved(['shop:2'])).subarray(0, 1_550),
+  ],
+  [
+    'was re-encoded as UTF-16',
     'is not an image archive',
     'shop:2',
     async () => Buffer.from(`\ufeff${Buffer.from(await saved(['shop:2']))}`, 'utf16le'),
   ],
 ])(
-  '`app apply --image` exits with 2 and changes nothing if the image archive is invalid or does not fit the manifest or cluster, with an error containing "%s"',
-  async (words, image, archive) => {
+  '`app apply --image` exits with 2 and changes nothing if the image archive %s',
+  async (_, words, image, archive) => {
     const { code, commands, stderr } = await apply(image, await archive())
     expect([code, commands, stderr]).toEqual([2, [], expect.stringContaining(words)])
   },
@@ -246,11 +264,11 @@ it('disaster recovery names the images of an app that the backup lacks', async (
 })
 
 it.for([
-  ['shop:2', ['GET', 'PATCH']],
-  ['redis:7', ['GET']],
+  ['restarts', 'shop:2', ['GET', 'PATCH']],
+  ['does not restart', 'redis:7', ['GET']],
 ] as const)(
-  'an app rollback to an earlier build of the image shop:2 restarts a Deployment if and only if it uses that image (the Deployment uses %s)',
-  async ([image, expected]) => {
+  'an app rollback to an earlier build of the image shop:2 %s a Deployment that uses %s',
+  async ([, image, expected]) => {
     const sent: string[] = []
     const request = async (method: string, path: string): Promise<string> => {
       sent.push(`${method} ${path}`)

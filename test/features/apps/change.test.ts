@@ -72,32 +72,29 @@ describe('a Helm chart', () => {
       header: { name: `till/${path}`, size: text.length },
     }))
 
-  it.for<[string, string[]]>([
-    ['kind: Pod', ['values-live.yaml', 'sites/rome.yml']],
-    ['tpl .Values.config .', ['values-live.yaml']],
-    ['.Files.Glob "sites/*"', ['values-live.yaml']],
-    ['.Files.Get (printf "values-%s.yaml" .Values.site)', []],
-  ])(
-    'is uploaded without the extra values files that its templates cannot read (template: `%s`, omitted files: %j)',
-    ([template, omitted]) => {
-      const others = [
-        'values.yaml',
-        'values-live.yaml',
-        'sites/rome.yml',
-        'charts/db/values.yaml',
-        'crds/secret.yaml',
-      ]
-      expect(
-        unreadValues(
-          filesOf({
-            'templates/a.yaml': template,
-            ...Object.fromEntries(others.map((path) => [path, 'a: 1'])),
-          }),
-          [],
-        ),
-      ).toEqual(omitted)
-    },
-  )
+  it.for<[string, string, string[]]>([
+    ['without its extra values files', 'kind: Pod', ['values-live.yaml', 'sites/rome.yml']],
+    ['without the unused values-live.yaml', 'tpl .Values.config .', ['values-live.yaml']],
+    ['without the unused values-live.yaml', '.Files.Glob "sites/*"', ['values-live.yaml']],
+    ['with all of its extra values files', '.Files.Get (printf "values-%s.yaml" .Values.site)', []],
+  ])('is uploaded %s if its only template is `%s`', ([, template, omitted]) => {
+    const others = [
+      'values.yaml',
+      'values-live.yaml',
+      'sites/rome.yml',
+      'charts/db/values.yaml',
+      'crds/secret.yaml',
+    ]
+    expect(
+      unreadValues(
+        filesOf({
+          'templates/a.yaml': template,
+          ...Object.fromEntries(others.map((path) => [path, 'a: 1'])),
+        }),
+        [],
+      ),
+    ).toEqual(omitted)
+  })
 
   it('is searched for additional values files inside its archive', async () => {
     const files = filesOf({ 'values.yaml': 'a', 'values-live.yaml': 'a', 'templates/secret.yaml': 'a' })
@@ -118,11 +115,14 @@ describe('a Helm chart', () => {
   it.for([
     Buffer.from('archive'),
     { chart: 'till', repo: 'http://charts.example', version: '1.0.0', plainHTTP: true },
-  ])('from an archive or a repository round-trips through its HelmChart manifest (case %$)', (source) => {
-    const chart = { source, values: ['a: 1', 'b: 2'], timeout: '9ms' }
-    expect(chartOfManifest('till', chartManifest('till', 'shop', chart, 'again'))).toEqual({
-      ...chart,
-      namespace: 'shop',
-    })
-  })
+  ])(
+    'keeps its source, values and timeout when it is written to a HelmChart manifest and read back (sample chart %$)',
+    (source) => {
+      const chart = { source, values: ['a: 1', 'b: 2'], timeout: '9ms' }
+      expect(chartOfManifest('till', chartManifest('till', 'shop', chart, 'again'))).toEqual({
+        ...chart,
+        namespace: 'shop',
+      })
+    },
+  )
 })

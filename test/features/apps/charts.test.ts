@@ -118,14 +118,11 @@ describe('`muster app apply` of a chart, without the Helm CLI,', () => {
   })
 
   it.for([
-    ['twice', 'a: 1\na: 2'],
-    ['no-break space', 'a:\n\u00a0\u00a0b: 2'],
-  ] as const)(
-    'warns about a likely mistake in a Helm values file, with a message that contains "%s"',
-    async ([words, text]) => {
-      expect((await apply(file('till.tgz', ARCHIVE), '-f', file('v.yaml', text))).stderr).toContain(words)
-    },
-  )
+    ['has a duplicate key', 'twice', 'a: 1\na: 2'],
+    ['is indented with no-break spaces', 'no-break space', 'a:\n\u00a0\u00a0b: 2'],
+  ] as const)('warns about a Helm values file that %s', async ([, words, text]) => {
+    expect((await apply(file('till.tgz', ARCHIVE), '-f', file('v.yaml', text))).stderr).toContain(words)
+  })
 
   it('does not replace the release of another chart without --name', async () => {
     lab().daemon.appsNow = [
@@ -171,42 +168,53 @@ describe('`muster app apply` of a chart, without the Helm CLI,', () => {
     })
   })
 
-  it.for<[string, () => string[]]>([
-    ['larger than 768 KiB', () => [file('till.tgz', randomBytes(768 * 1024 + 1))]],
-    ['the archive is damaged', () => [file('till.tgz', ARCHIVE.subarray(0, 50))]],
-    ['not a YAML map', () => [file('till.tgz', ARCHIVE), '--values', file('v.yaml', 'a=1')]],
-    ['has a code fence', () => [file('till.tgz', ARCHIVE), '-f', file('v.yaml', '```yaml\na: 1\n```')]],
-    ['pass `--values FILE`', () => [file('till.tgz', ARCHIVE), '--set', 'a=1']],
-    ['needs Helm to pull this chart', () => ['shop/till']],
-    ['cannot be combined', () => [file('till.tgz', ARCHIVE), 'values.yaml']],
-    ['only for Helm charts', () => ['shop.yaml', '--values', 'values.yaml']],
-    ['helm is not on the PATH', () => ['oci://registry.example/till']],
-    ['needs an exact version', () => ['oci://registry.example/till', '--version', '^1', '--pull-in-cluster']],
-    ['must be an https:// URL', () => ['till', '--repo', 'http://charts.example']],
-    ['cannot move a release', () => [file('till.tgz', ARCHIVE), '--namespace', 'other']],
-  ])(
-    'rejects an invalid chart, values file or option with an error that contains "%s"',
-    async ([message, words]) => {
-      expect(await apply(...words())).toMatchObject({ code: 2, stderr: expect.stringContaining(message) })
-    },
-  )
+  it.for<[string, string, () => string[]]>([
+    ['an oversized archive', 'larger than 768 KiB', () => [file('till.tgz', randomBytes(768 * 1024 + 1))]],
+    ['a truncated archive', 'the archive is damaged', () => [file('till.tgz', ARCHIVE.subarray(0, 50))]],
+    [
+      'key=value in a values file',
+      'not a YAML map',
+      () => [file('till.tgz', ARCHIVE), '--values', file('v.yaml', 'a=1')],
+    ],
+    [
+      'Markdown in a values file',
+      'has a code fence',
+      () => [file('till.tgz', ARCHIVE), '-f', file('v.yaml', '```yaml\na: 1\n```')],
+    ],
+    ['the --set option', 'pass `--values FILE`', () => [file('till.tgz', ARCHIVE), '--set', 'a=1']],
+    ['a REPO/CHART name', 'needs Helm to pull this chart', () => ['shop/till']],
+    ['a second file argument', 'cannot be combined', () => [file('till.tgz', ARCHIVE), 'values.yaml']],
+    ['a manifest with --values', 'only for Helm charts', () => ['shop.yaml', '--values', 'values.yaml']],
+    ['an oci:// chart', 'helm is not on the PATH', () => ['oci://registry.example/till']],
+    [
+      'a version range',
+      'needs an exact version',
+      () => ['oci://registry.example/till', '--version', '^1', '--pull-in-cluster'],
+    ],
+    ['an HTTP repository', 'must be an https:// URL', () => ['till', '--repo', 'http://charts.example']],
+    ['a new namespace', 'cannot move a release', () => [file('till.tgz', ARCHIVE), '--namespace', 'other']],
+  ])('exits with 2 for %s, with an error that contains "%s"', async ([, message, words]) => {
+    expect(await apply(...words())).toMatchObject({ code: 2, stderr: expect.stringContaining(message) })
+  })
 
-  it.for<[string, string, Partial<ReleaseReport>]>([
-    ['only with k3s', 'k0s', {}],
-    ['too old to retry', 'k3s', { isSupported: false }],
-    ['does not belong to this app', 'k3s', { isNameTaken: true }],
-    ['overrides the failure policy', 'k3s', { isPolicyOverridden: true }],
-    ['takes over the existing Helm release', 'k3s', { rendered: '' }],
-    ['cannot preview', 'k3s', { objects: [{ group: '', kind: 'Service', namespace: 'shop', name: 'till' }] }],
-  ])(
-    'uploads nothing if the cluster or an existing Helm release makes the installation unsafe, and explains that with "%s"',
-    async ([message, kind, changes]) => {
-      useDistribution(kind)
-      release = { ...release, ...changes }
-      expect((await apply(file('till.tgz', ARCHIVE))).stderr).toContain(message)
-      expect(lab().daemon.manifestsTaken).toEqual([])
-    },
-  )
+  it.for<[string, string, string, Partial<ReleaseReport>]>([
+    ['the cluster runs k0s', 'only with k3s', 'k0s', {}],
+    ['k3s is outdated', 'too old to retry', 'k3s', { isSupported: false }],
+    ['the HelmChart name is taken', 'does not belong to this app', 'k3s', { isNameTaken: true }],
+    ['a HelmChartConfig conflicts', 'overrides the failure policy', 'k3s', { isPolicyOverridden: true }],
+    ['the release already exists', 'takes over the existing Helm release', 'k3s', { rendered: '' }],
+    [
+      'the release has objects that the change might delete',
+      'cannot preview',
+      'k3s',
+      { objects: [{ group: '', kind: 'Service', namespace: 'shop', name: 'till' }] },
+    ],
+  ])('uploads nothing if %s, and prints "%s"', async ([, message, kind, changes]) => {
+    useDistribution(kind)
+    release = { ...release, ...changes }
+    expect((await apply(file('till.tgz', ARCHIVE))).stderr).toContain(message)
+    expect(lab().daemon.manifestsTaken).toEqual([])
+  })
 })
 
 it('a read-only key cannot read a Helm release', () => {
@@ -214,12 +222,12 @@ it('a read-only key cannot read a Helm release', () => {
 })
 
 it.for([
-  ['{}', 1],
-  ['{failurePolicy: reinstall}', 1],
-  ['{failurePolicy: abort}', 0],
+  ['a warning', '{}', 1],
+  ['a warning', '{failurePolicy: reinstall}', 1],
+  ['no warning', '{failurePolicy: abort}', 0],
 ] as const)(
-  'a hand-written HelmChart gets a warning if a failure would make k3s reinstall the release (spec: %s, warnings: %i)',
-  ([spec, count]) => {
+  'a hand-written HelmChart gets %s that k3s reinstalls failed releases if its spec is %s',
+  ([, spec, count]) => {
     const text = `apiVersion: helm.cattle.io/v1\nkind: HelmChart\nmetadata: {name: till}\nspec: ${spec}`
     expect(readManifest(Buffer.from(text), 'it')).toHaveProperty('warnings.length', count)
   },
@@ -257,7 +265,7 @@ describe('a Helm chart in a cloud-config', () => {
       'not a valid entry',
     ],
     ['{chart: "oci://registry.example/till", version: 1.5.0}', 'k0s', 'only with k3s'],
-  ] as const)('%s is refused on %s with the error "%s"', ([entry, kind, message]) => {
+  ] as const)('that is written as %s is refused on %s with the error "%s"', ([entry, kind, message]) => {
     expect(errorsOf(config(entry, kind))[0]?.message).toContain(message)
   })
 })

@@ -181,13 +181,18 @@ it('an error about a Secret keeps the Secret’s name and the cause', () => {
 })
 
 it.for([
-  ['k3s', { annotations: { 'objectset.rio.cattle.io/owner-name': 'shop' } }, []],
-  ['k3s', { annotations: { 'objectset.rio.cattle.io/owner-name': 'till' } }, ['taken']],
-  ['k0s', { labels: { 'k0s.k0sproject.io/stack': 'till' } }, ['taken']],
-  ['k3s', { deletionTimestamp: '2026-01-02T03:00:00Z' }, ['deleted']],
+  ['intact', 'k3s', { annotations: { 'objectset.rio.cattle.io/owner-name': 'shop' } }, []],
+  [
+    'taken by another app',
+    'k3s',
+    { annotations: { 'objectset.rio.cattle.io/owner-name': 'till' } },
+    ['taken'],
+  ],
+  ['taken by another app', 'k0s', { labels: { 'k0s.k0sproject.io/stack': 'till' } }, ['taken']],
+  ['deleted', 'k3s', { deletionTimestamp: '2026-01-02T03:00:00Z' }, ['deleted']],
 ] as const)(
-  'with %s, muster detects whether an object of the app "shop" was deleted or taken by another app (metadata: %j, findings: %j)',
-  async ([kind, marks, outcomes]) => {
+  'a ConfigMap of the app "shop" counts as %s on %s if its metadata has %j',
+  async ([, kind, marks, outcomes]) => {
     const stored = {
       'GET /api/v1/namespaces/shop/configmaps/hours': { metadata: { name: 'hours', ...marks } },
     }

@@ -53,9 +53,12 @@ describe('a folder passed to `app apply`', () => {
     ['compose.yaml', 'services:\n  web: {image: shop}', 'compose.yaml is a Docker Compose file'],
     ['kustomization.yaml', 'resources: [a.yaml]', 'neither kubectl nor kustomize is installed'],
     ['README.md', 'Shop', 'contains no .yaml, .yml or .json files'],
-  ] as const)('with only %s is rejected with the cause', async ([name, text, message]) => {
-    await expect(read({ [name]: text })).rejects.toThrow(message)
-  })
+  ] as const)(
+    'that contains only %s is rejected with an error that says why it yields no manifest',
+    async ([name, text, message]) => {
+      await expect(read({ [name]: text })).rejects.toThrow(message)
+    },
+  )
 })
 
 it('`app apply` reads a Flux Kustomization in kustomization.yaml as a plain manifest, without running kustomize', async () => {

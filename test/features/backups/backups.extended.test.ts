@@ -349,7 +349,7 @@ describe('backups of uploaded container images', () => {
 })
 
 it.each(['3613af61', 'with-settings', 'level-16'])(
-  'the backup %s from an earlier release can be opened for disaster recovery',
+  'the datastore backup file %s.backup from an earlier release can be opened for disaster recovery',
   async (name) => {
     const { backups, checked } = setUp()
     const path = join(import.meta.dirname, `../../fixtures/backups/${name}.backup`)

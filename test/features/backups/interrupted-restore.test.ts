@@ -32,7 +32,7 @@ describe('a k3s server’s data', () => {
     return { server, path, undo, data: () => readFileSync(join(server, 'db/data'), 'utf8') }
   }
 
-  it('is put back after an interrupted restore, even by a later attempt', async () => {
+  it('is reverted to its pre-restore copy after an interrupted snapshot restore, even if a newer restore has been requested since', async () => {
     const { server, undo, data } = setUp({ genesis: OWN, epoch: 1 })
     await copyAside(server, copyNameBeforeRestore({ genesis: OWN, epoch: 2 }))
     putFile(join(server, 'db/data'), 'half of a backup')
@@ -40,7 +40,7 @@ describe('a k3s server’s data', () => {
     expect(data()).toBe('of before')
   })
 
-  it('is not reverted if the restore finished or the saved copy belongs to another cluster', async () => {
+  it('is not reverted to its pre-restore copy if the snapshot restore finished or that copy belongs to another cluster', async () => {
     const { server, path, undo, data } = setUp({ genesis: OWN, epoch: 1 })
     await copyAside(server, copyNameBeforeRestore({ genesis: OWN, epoch: 2 }))
     putFile(join(server, 'db/data'), 'of today')
@@ -110,7 +110,7 @@ describe('a k0s server’s data', () => {
     return { paths, restore, data: () => readFileSync(join(paths.etcd, 'member/snap/db'), 'utf8') }
   }
 
-  it('is put back after an interrupted restore, so that another restore or a join can start', async () => {
+  it('is reverted to its previous state after an interrupted snapshot restore, so that another restore or a join can start', async () => {
     const { paths, restore, data } = setUp()
     await expect(restore(2, 1)).rejects.toThrow(/power/)
     expect(readMarker(paths.marker)?.genesis).toBe(OTHER)

@@ -174,7 +174,7 @@ describe('muster bundle make', () => {
     expect(await make(config, '--from', folder)).toMatchObject({ code: 0 })
   })
 
-  it('warns about images and binaries that the configuration does not specify', async () => {
+  it('succeeds with a warning if the configuration lists no container images, or no k3s binary for a requested architecture', async () => {
     const { code, stderr } = await make(configure({ images: [] }), '--arch', ARCH, '--arch', 'arm')
     expect(code).toBe(0)
     expect(stderr).toContain('container images are missing')
@@ -230,7 +230,7 @@ describe('muster bundle make', () => {
     expect(list).not.toContain('signature')
   })
 
-  it('does not require local copies of files that only the machines need', async () => {
+  it('succeeds even if the registry password file and CA file named in the configuration do not exist on this computer', async () => {
     const registry = { username: 'shop', password_file: '/etc/os/password', ca_file: '/etc/os/ca.pem' }
     const config = configure({ os: { registries: [{ host: 'registry.example.org', ...registry }] } })
     const { code, stderr } = await make(config)

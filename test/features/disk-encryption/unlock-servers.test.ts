@@ -146,16 +146,13 @@ const report = (opens: Record<string, boolean>, hasClearKey = false) => ({
 })
 
 it.each([
-  [report({}, true), ['disk.unprotected.a']],
-  [report({ b: false, c: false }), ['disk.locked-out.a']],
-  [report({ b: false, c: true }), ['disk.keeper-fails.a']],
-  [report({ b: true, c: false }), []],
-])(
-  'the status reports the problem codes $1 for machine a’s encrypted disk if only unlock server b is reachable and the disk’s unlock test gave %j',
-  (given, codes) => {
-    expect(diskProblems('a', given, new Set('b')).map(({ code }) => code)).toEqual(codes)
-  },
-)
+  ['that it is unprotected if it has a plain-text key', report({}, true), ['disk.unprotected.a']],
+  ['a lockout if all of its unlock servers fail', report({ b: false, c: false }), ['disk.locked-out.a']],
+  ['a reachable unlock server that fails', report({ b: false, c: true }), ['disk.keeper-fails.a']],
+  ['no problem if one unlock server works and the other is unreachable', report({ b: true, c: false }), []],
+])('for an encrypted disk, the status reports %s', (_, given, codes) => {
+  expect(diskProblems('a', given, new Set('b')).map(({ code }) => code)).toEqual(codes)
+})
 
 it.each([
   [
@@ -214,15 +211,15 @@ it.each([
 )
 
 it.each([
-  ['only b', report({ b: true }), 'disk of a UNPROTECTED'],
-  ['only b, which is down', report({ b: false }), 'disk of a UNPROTECTED'],
-  ['b and a tang server that fails', report({ b: true, [TANG.id]: false }), 'disk of a UNPROTECTED'],
-  ['b and c, which is down', report({ b: true, c: false }), null],
-  ['only a tang server', report({ [TANG.id]: false }), null],
-  ['unknown machines', 'unknown', 'disk of a could not be checked'],
+  ['warns', 'only b', report({ b: true }), 'disk of a UNPROTECTED'],
+  ['warns', 'only b, which is down', report({ b: false }), 'disk of a UNPROTECTED'],
+  ['warns', 'b and a tang server that fails', report({ b: true, [TANG.id]: false }), 'disk of a UNPROTECTED'],
+  ['does not warn', 'b and c, which is down', report({ b: true, c: false }), null],
+  ['does not warn', 'only a tang server', report({ [TANG.id]: false }), null],
+  ['warns', 'unknown machines', 'unknown', 'disk of a could not be checked'],
 ] as const)(
-  'removing machine b gives a warning if and only if an encrypted disk may be left without a working unlock server (the disk is unlocked by %s)',
-  (_, disk, warning) => {
+  'removing machine b %s about another machine’s encrypted disk whose unlock servers are %s',
+  (_outcome, _servers, disk, warning) => {
     const remaining = [
       { id: 'a', name: 'a', disk },
       { id: 'c', name: 'c', disk: report({ a: true }) },

@@ -76,7 +76,7 @@ async function tokenOfNewMachine(configured = CONFIGURED): Promise<string | null
 
 describe('a machine that was told to factory-reset itself once it is removed from the cluster', () => {
   it.each([null, MARK_FORGOTTEN, '12345678'])(
-    'erases nothing if its removal does not carry the ID of that reset request, but %j',
+    'erases nothing if the reset ID recorded with its removal is %j instead of the ID of that request',
     async (why) => {
       const reset = await start(OWN)
       await reset.prepare(MARK)

@@ -78,17 +78,17 @@ describe('k3s’ bundled Traefik, as configured by muster,', () => {
   })
 
   it.each([
-    ['dedicated', 'NoSchedule', false],
-    [CONTROL_PLANE, 'NoExecute', false],
-    [CONTROL_PLANE, 'NoSchedule', true],
-    ['CriticalAddonsOnly', 'NoExecute', true],
-    ['dedicated', 'PreferNoSchedule', true],
-    ['node.kubernetes.io/unreachable', 'NoExecute', true],
-    ['muster.dev/lost', 'NoSchedule', true],
-    ['node.cloudprovider.kubernetes.io/uninitialized', 'NoSchedule', true],
+    ['is not', 'dedicated', 'NoSchedule', false],
+    ['is not', CONTROL_PLANE, 'NoExecute', false],
+    ['is', CONTROL_PLANE, 'NoSchedule', true],
+    ['is', 'CriticalAddonsOnly', 'NoExecute', true],
+    ['is', 'dedicated', 'PreferNoSchedule', true],
+    ['is', 'node.kubernetes.io/unreachable', 'NoExecute', true],
+    ['is', 'muster.dev/lost', 'NoSchedule', true],
+    ['is', 'node.cloudprovider.kubernetes.io/uninitialized', 'NoSchedule', true],
   ])(
-    'is restricted to the servers unless a permanent taint that it does not tolerate keeps it off them (servers’ taint: %s:%s)',
-    async (key, effect, isBound) => {
+    '%s restricted to running on the servers if they have the taint %s:%s',
+    async (_, key, effect, isBound) => {
       const api = withChart()
       await spreadIngress(api, [...tainted(nodes(2), key, effect), ...nodes(1, 2)])
       expect(api.objects.has(CONFIG)).toBe(isBound)
