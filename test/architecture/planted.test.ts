@@ -75,7 +75,7 @@ describe('the architecture check of imports', () => {
     ],
     ['src/host/daemon.ts', "import '../tools/pxe/serve.ts'", 'daemon must not import src/tools/pxe/serve.ts'],
     ['src/planted/planted.ts', 'export const a = 1', 'belongs to no component'],
-  ] as const)('rejects the file %s if it contains `%s`', ([path, text, message]) => {
+  ] as const)('rejects the file %s containing `%s` with the error "%s"', ([path, text, message]) => {
     const violations = errorsOf(importErrors, path, text)
     expect(violations).toHaveLength(1)
     expect(violations[0]?.message).toContain(message)
@@ -188,7 +188,7 @@ describe('the code style check reports', () => {
     expect(found('// It knows no such key. @until 14')).toEqual([])
   })
 
-  it('a URL or a missing checksum in the lock file', () => {
+  it('a package with a registry URL or without a checksum in package-lock.json', () => {
     const lock = { packages: { '': {}, 'node_modules/a': { resolved: 'https://a.example/a.tgz' } } }
     expect(lockErrors(JSON.stringify(lock))).toEqual([
       'node_modules/a has a registry URL: https://a.example/a.tgz',
@@ -280,7 +280,7 @@ it.for([
   ],
   ['setInterval(poll, 1)', 'context.clock', 'features/backups/peers.ts'],
 ] as const)(
-  'the architecture check reports %s unless the file is exempt, and reports unused exemptions',
+  'the architecture check rejects `%s` and suggests %s, except in the exempted file %s, whose exemption it reports once unused',
   ([text, fix, exempt]) => {
     expect(errorsOf(sharedToolErrors, 'src/features/a/planted.ts', text)).toMatchObject([
       { message: expect.stringContaining(fix) },

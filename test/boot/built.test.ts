@@ -98,9 +98,9 @@ describe('netplan and cloud-init in the built OS image', () => {
     return () => execa('umount', ['--lazy', root()])
   }, SLOW_MS)
 
-  it.each(VALIDATED_FILES)(
-    'report no error, or only the error that the test expects, when they validate the files for %j',
-    async (text, fault) => {
+  it.each(VALIDATED_FILES.map(([text, fault]) => [fault ? 'reject' : 'accept', text, fault] as const))(
+    '%s the cloud-config fragment %j',
+    async (_, text, fault) => {
       const file = join(directory, 'judged.yaml')
       writeFileSync(file, HEAD + text)
       const { review, machineErrors } = readDiskConfig(file, true, {})

@@ -119,7 +119,7 @@ function runScenario(program: string, archives: string): void {
   })
 
   step(
-    'the app responds to requests from the laptop, and runs under an enforced AppArmor profile',
+    'an app included in the OS image responds to requests from the operator’s laptop, and runs under an enforced AppArmor profile',
     async () => {
       expect(await page('/')).toBe('Welcome to the shop.')
       expect.soft(await page('/till/profile')).toBe('cri-containerd.apparmor.d (enforce)')
@@ -129,7 +129,7 @@ function runScenario(program: string, archives: string): void {
     },
   )
 
-  step('the app answers again after a power cut, with the data on its volume', async () => {
+  step('an app from the OS image answers again after a power cut, with its volume’s data', async () => {
     const before = await page('/till/')
     expect(before).toMatch(/^[\da-f-]{36}/)
     await machine.cutPower()

@@ -41,7 +41,7 @@ const ORDER = '--accept-downtime --yes'
 
 const base = fileIn(process.env, 'BOOTC_ROOT', constants.R_OK)
 if (base === null) leaveOut('a machine with the real bootc', 'BOOTC_ROOT')
-else describe('the real bootc', { timeout: SLOW_MS }, () => runScenario(base))
+else describe('muster on a bootc machine', { timeout: SLOW_MS }, () => runScenario(base))
 
 const put = (tree: string, path: string, text: string, mode = 0o644): string =>
   putFile(join(tree, path), text, mode)
@@ -137,13 +137,13 @@ function runScenario(base: string): void {
     expect(formed.nodes).toMatchObject([{ role: 'server', os: { version: 'v1' } }])
   })
 
-  it('upgrades to an image of a registry', async () => {
+  it('runs the new OS version after an upgrade to an image from a container registry', async () => {
     await shell.run(`muster upgrade docker://${REGISTRY}/os/test:v2 ${ORDER}`)
     await listener.endOfRolloutStep()
     await expectToRun('v2')
   })
 
-  it('rolls back to the previous image', async () => {
+  it('runs the previous OS image after `muster rollout rollback`', async () => {
     await shell.run(`muster rollout rollback ${ORDER}`)
     await listener.endOfRolloutStep()
     await expectToRun('v1')

@@ -10,7 +10,7 @@ import { SLOW_MS, useKairosMachine } from './kairos-machine.ts'
 
 const base = fileIn(process.env, 'KAIROS_ROOT', constants.R_OK)
 if (base === null) leaveOut('the real Kairos with a bad image', 'KAIROS_ROOT')
-else describe('the real Kairos with a bad image', { timeout: SLOW_MS }, () => defineTests(base))
+else describe('muster on a Kairos machine', { timeout: SLOW_MS }, () => defineTests(base))
 
 function defineTests(base: string): void {
   const machine = useKairosMachine(base)

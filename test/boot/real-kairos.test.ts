@@ -9,7 +9,7 @@ import { SLOW_MS, SPARE_GIB, useKairosMachine } from './kairos-machine.ts'
 
 const base = fileIn(process.env, 'KAIROS_ROOT', constants.R_OK)
 if (base === null) leaveOut('the real Kairos', 'KAIROS_ROOT')
-else describe('the real Kairos', { timeout: SLOW_MS }, () => defineTests(base))
+else describe('muster on a Kairos machine', { timeout: SLOW_MS }, () => defineTests(base))
 
 function defineTests(base: string): void {
   const machine = useKairosMachine(base)
@@ -30,7 +30,7 @@ function defineTests(base: string): void {
     expect(freeKiB).toBeGreaterThan((SPARE_GIB - 1) * 2 ** 20)
   })
 
-  it('upgrades, and runs the stages of the cloud-config as kairos-agent would', async () => {
+  it('boots the new OS image after an upgrade, which runs the cloud-config’s before-upgrade and after-upgrade-chroot stages', async () => {
     const status = await machine.upgradeTo('v2')
     expect(status.rollout).toMatchObject({ state: 'done', reason: null })
     expect(status.nodes).toMatchObject([{ os: { slot: 'active', version: 'v2' } }])

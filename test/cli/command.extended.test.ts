@@ -162,15 +162,18 @@ describe('the CLI’s help text', () => {
     expect(stdout).toBe((await run(['status', '--help'])).stdout)
   })
 
-  it.each([[['reset', '--help']], [[]]])('of %j fits the terminal width', async (argv) => {
-    const [stdout, stderr] = [new Screen(true, 80), new Screen(true, 80)]
-    await run(argv, { stdout, stderr })
-    // Examples are not wrapped.
-    const text = stdout.text + stderr.text
-    const lines = text.split('\n').filter((line) => !line.startsWith('  muster '))
-    expect(lines.length).toBeGreaterThan(15)
-    expect(Math.max(...lines.map((line) => line.length))).toBeLessThanOrEqual(80)
-  })
+  it.each([[['reset', '--help']], [[]]])(
+    'fits an 80-column terminal when muster is run with the arguments %j',
+    async (argv) => {
+      const [stdout, stderr] = [new Screen(true, 80), new Screen(true, 80)]
+      await run(argv, { stdout, stderr })
+      // Examples are not wrapped.
+      const text = stdout.text + stderr.text
+      const lines = text.split('\n').filter((line) => !line.startsWith('  muster '))
+      expect(lines.length).toBeGreaterThan(15)
+      expect(Math.max(...lines.map((line) => line.length))).toBeLessThanOrEqual(80)
+    },
+  )
 })
 
 describe('muster version', () => {
@@ -194,14 +197,14 @@ describe('muster version', () => {
   })
 })
 
-it('an unexpected exception exits with 1 and asks the user to report a bug', async () => {
+it('after an unexpected exception, the CLI exits with 1 and asks the user to report a bug', async () => {
   const ran = await run(['up'], { runDaemon: () => Promise.reject(new TypeError('x is not a function')) })
   expect(ran.code).toBe(1)
   expect(ran.stderr).toContain('x is not a function')
   expect(ran.stderr).toContain('please report it')
 })
 
-it('arbitrary arguments produce a documented exit code, and a single JSON error with --json', async () => {
+it('random CLI arguments always produce a documented exit code, and a single JSON error with --json', async () => {
   const word = fc.oneof(
     fc.string({ unit: 'binary' }),
     fc.constantFrom(
@@ -236,7 +239,7 @@ it('arbitrary arguments produce a documented exit code, and a single JSON error 
   )
 })
 
-it('a closed stdout pipe exits with 0 and prints no error', async () => {
+it('the CLI exits with 0 and prints no error if its stdout pipe is closed', async () => {
   const script = `
     import { runCommand } from '${join(import.meta.dirname, '../../src/cli/command.ts')}'
     process.stdin.once('data', async () => {

@@ -340,7 +340,7 @@ describe('the CLI’s contexts.yaml', () => {
       /line 3: contexts\.shop: appears twice/,
     ],
   ])(
-    'makes the CLI exit with 2, naming the file and the mistake, if it has the invalid content %s',
+    'makes the CLI exit with 2, naming the file and the mistake, if it has the invalid content %j',
     async (text, message) => {
       const { type, contexts } = laptop(lab().directory)
       writeFileSync(contexts, text, { mode: 0o600 })

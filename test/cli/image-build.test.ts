@@ -39,9 +39,9 @@ async function admitted(text: string, who = person) {
 
 describe('`muster image build`', () => {
   it.each([
-    ['as a block', MUSTER],
-    ['with comments and four spaces', `muster: # ours\n    # secret\n    token: ${TOKEN}\n`],
-    ['in braces', `muster: {token: ${TOKEN}}\n`],
+    ['in YAML block style', MUSTER],
+    ['with comments and four-space indentation', `muster: # ours\n    # secret\n    token: ${TOKEN}\n`],
+    ['in YAML flow style', `muster: {token: ${TOKEN}}\n`],
     ['with CRLF', `#cloud-config\r\nmuster:\r\n  token: ${TOKEN}\r\n`],
     ['with an empty list of operators', `muster:\n  operators: []\n  token: ${TOKEN}\n`],
   ])('adds the user’s operator key to a cloud-config written %s', async (_, text) => {
@@ -67,7 +67,7 @@ describe('`muster image build`', () => {
     expect(warnings).toEqual([expect.stringContaining(keyFile), expect.stringContaining(person.contexts)])
   })
 
-  it('creates a context that suggests `context add` while it knows no machines', async () => {
+  it('creates a CLI context without known machines, for which `muster status` suggests the complete `context add` command', async () => {
     const { keyFile } = await admitted(`${MUSTER}  address: 192.0.2.10\n`)
     const ran = await run(['--cluster', 'shop-12', 'status'], { env: { MUSTER_CONTEXTS: person.contexts } })
     expect(ran.stderr).toContain(`muster context add shop-12 192.0.2.10:7948 --key ${keyFile}`)
@@ -117,15 +117,31 @@ describe('the cloud-config for an image build', () => {
   })
 
   it.each([
-    ['packages: htop', /shop\.yaml:2: packages: must be a list/],
-    ['packages: ["htop; reboot"]', /shop\.yaml:2: packages\.0: must be a list of the names/],
-    ['image: {file: ours}', /image\.file: unknown key\n.*files, arch/],
-    ['image: {arch: x86_64}', /image\.arch: must be amd64 or arm64/],
-    ['image: {files: nowhere}', /image\.files: .*nowhere is not a folder/],
-    ['image: {files: .}', /image\.files: contains this cloud-config, whose token/],
-    ['image: {files: ours}', /machines would not see what is in .*usr\/local.*\n.*usr\/bin/],
-    ['timzone: UTC', /:\d+: timzone: nothing reads this key\n.*did you mean timezone\?/],
-  ])('is rejected before the build starts if it has %s', async (line, expected) => {
+    ['`packages` is not a list', 'packages: htop', /shop\.yaml:2: packages: must be a list/],
+    [
+      'a package name contains a shell command',
+      'packages: ["htop; reboot"]',
+      /shop\.yaml:2: packages\.0: must be a list of the names/,
+    ],
+    ['`image` has an unknown key', 'image: {file: ours}', /image\.file: unknown key\n.*files, arch/],
+    ['image.arch is neither amd64 nor arm64', 'image: {arch: x86_64}', /image\.arch: must be amd64 or arm64/],
+    ['image.files does not exist', 'image: {files: nowhere}', /image\.files: .*nowhere is not a folder/],
+    [
+      'the folder in image.files contains the cloud-config and its token',
+      'image: {files: .}',
+      /image\.files: contains this cloud-config, whose token/,
+    ],
+    [
+      'the folder in image.files contains usr/local, which the machines would not see',
+      'image: {files: ours}',
+      /machines would not see what is in .*usr\/local.*\n.*usr\/bin/,
+    ],
+    [
+      'the key `timezone` is misspelt',
+      'timzone: UTC',
+      /:\d+: timzone: nothing reads this key\n.*did you mean timezone\?/,
+    ],
+  ])('is rejected before the build starts if %s', async (_, line, expected) => {
     mkdirSync(join(directory, 'ours/usr/local'), { recursive: true })
     const ran = await run(['image', 'build', saved(`${line}\n${MUSTER}`)], {
       env: { MUSTER_CONTEXTS: person.contexts },

@@ -125,7 +125,7 @@ it('`image stick` reports a missing disk image', async () => {
 })
 
 it.each(['a b', '52:54:00', ''])(
-  '--wipe %j is rejected as neither a MAC address nor a disk serial number',
+  '`image stick` rejects --wipe %j as neither a MAC address nor a disk serial number',
   async (name) => {
     const ran = await run(['image', 'stick', 'shop.img', 'stick.img', `--wipe=${name}`])
     expect(ran.code).toBe(2)
@@ -137,7 +137,7 @@ it.each([
   ['nvme0n1', 'a disk’s name'],
   ['node-3f2a', 'a machine’s name'],
   ['52-54-00-ab-34', 'six bytes'],
-])('--wipe %s is rejected instead of being treated as a disk serial number', (name, why) => {
+])('the installer option `--wipe %s` is rejected, not taken for a disk serial number', (name, why) => {
   expect(() => addWipeTarget(name, [])).toThrow(why)
 })
 
@@ -149,7 +149,7 @@ it.each([
   '52:54:0:ab:34:56',
   'enx525400ab3456',
   '01-52-54-00-ab-34-56',
-])('--wipe %s is recognised as a MAC address', (name) => {
+])('the value of the installer option `--wipe %s` is recognised as a MAC address', (name) => {
   expect(addWipeTarget(name, [])).toContain('52:54:00:ab:34:56')
 })
 

@@ -129,7 +129,7 @@ describe('muster k3s upgrade', () => {
       'is not executable',
       'chmod +x',
     ],
-  ])('refuses %s', async (_, word, message, hint) => {
+  ])('refuses %s as the new k3s binary', async (_, word, message, hint) => {
     const { code, stderr } = await muster('k3s', 'upgrade', word(), '--yes')
     expect([code, stderr]).toEqual([2, expect.stringContaining(message)])
     expect(stderr).toContain(hint)

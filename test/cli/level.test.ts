@@ -68,12 +68,12 @@ it('`level status --json` prints the format levels and the outdated OS slots', a
 })
 
 it.each([
-  [15, 0, { k3s: { server: { env: { MUSTER_FAILOVER_AFTER_MS: '6000' } } } }],
-  [16, 20_000, { failoverAfterMs: 6_000 }],
-  [16, undefined, { failoverAfterMs: 6_000 }],
+  ['in the k3s environment', 15, 0, { k3s: { server: { env: { MUSTER_FAILOVER_AFTER_MS: '6000' } } } }],
+  ['in place of a configured 20 s', 16, 20_000, { failoverAfterMs: 6_000 }],
+  ['in a cluster that has no stored value', 16, undefined, { failoverAfterMs: 6_000 }],
 ])(
-  'at format level %i, `config unset failover_after` restores the default of 6 s (previous value in ms: %s)',
-  async (level, ms, settings) => {
+  '`config unset failover_after` sets the default of 6 s %s at format level %i',
+  async (_, level, ms, settings) => {
     atLevel(level, ms)
     await muster('config unset failover_after --yes')
     expect(carriedOut()).toMatchObject([{ settings }])

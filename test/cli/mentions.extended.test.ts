@@ -97,19 +97,16 @@ it('every muster command and flag mentioned in the source or the manual exists',
 })
 
 it.each([
-  ['surgeon', 'surgeon'],
-  ['rollout stop', 'stop'],
-  ['status --wiat ready', '--wiat'],
-  ['node approve NODE --serve', '--serve'],
-  ['node approve rack --server', null],
-  ['run -- reboot --force', null],
-  ['rollout …', null],
-])(
-  'the check for nonexistent commands and flags in the docs, given `muster %s`, reports %j (null if all exist)',
-  async (mention, unknown) => {
-    expect(await unknownIn(mention)).toBe(unknown)
-  },
-)
+  ['reports the unknown command in', 'surgeon', 'surgeon'],
+  ['reports the unknown subcommand in', 'rollout stop', 'stop'],
+  ['reports the misspelt flag in', 'status --wiat ready', '--wiat'],
+  ['reports the misspelt flag in', 'node approve NODE --serve', '--serve'],
+  ['accepts', 'node approve rack --server', null],
+  ['accepts', 'run -- reboot --force', null],
+  ['accepts', 'rollout …', null],
+])('the check that commands mentioned in the docs exist %s `muster %s`', async (_, mention, unknown) => {
+  expect(await unknownIn(mention)).toBe(unknown)
+})
 
 const KEYS = musterKeys().map((key) => `muster.${key}.`)
 const isKey = (name: string): boolean =>

@@ -43,7 +43,7 @@ it('removing or demoting one’s own operator key needs --remove-own-key', async
   }
 })
 
-it('`operator remove` of an absent key succeeds, unless it is mistyped or no leader confirms its absence', async () => {
+it('`operator remove` succeeds for a key that is not authorized, but fails if the key resembles an authorized key or the cluster has no leader', async () => {
   const { muster, other, daemon } = await shop()
   const absent = `operator remove 12D3KooW${'a'.repeat(44)} --yes`
   expect(await muster(absent)).toMatchObject({

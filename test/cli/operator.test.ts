@@ -38,7 +38,7 @@ describe('an operator key', () => {
     expect(documentOf(await run(['operator', 'public', path, '--json']))).toEqual({ operator })
   })
 
-  it('is never overwritten', async () => {
+  it('is not overwritten when `operator new` is given the same file path again', async () => {
     const { path } = await newKey()
     const before = readFileSync(path, 'utf8')
     const { code, stderr } = await run(['operator', 'new', path])

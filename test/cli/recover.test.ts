@@ -68,9 +68,9 @@ describe('muster recover', () => {
   })
 
   it.each([
-    [' ', '--why is blank'],
-    ['x'.repeat(257), '--why has 257 characters'],
-  ])('rejects an invalid reason with the error "$1" before it contacts the daemon', async (why, message) => {
+    ['blank', ' ', '--why is blank'],
+    ['257 characters long', 'x'.repeat(257), '--why has 257 characters'],
+  ])('exits with 2 before it contacts the daemon if the reason in --why is %s', async (_, why, message) => {
     await lab().start()
     const { code, stderr } = await run(at('--yes', '--why', why))
     expect([code, stderr]).toEqual([2, expect.stringContaining(message)])

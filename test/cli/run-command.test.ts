@@ -217,7 +217,7 @@ describe('muster run', () => {
     [0, 123],
     [7, 7],
   ])(
-    'given a command that exits with %i, itself exits with %i if a health check fails afterwards',
+    'exits with $1 if the user’s command exits with $0 and a health check of the machine then fails',
     async (exitCode, expected) => {
       await giving()
       const { daemon } = lab()
@@ -273,19 +273,16 @@ describe('muster run', () => {
   })
 
   it.each([
-    [['--timeout', '2s'], ['true'], 'out of range'],
-    [[], ['x'.repeat(5_000)], 'more than 4096 characters'],
-    [[], [''], 'the command is empty'],
-  ])(
-    'with --all rejects an invalid command or timeout with the error "$2"',
-    async (options, words, message) => {
-      await lab().start()
-      const { code, stderr } = await lockRun(words, {}, '--all', ...options)
-      expect(code).toBe(2)
-      expect(stderr).toContain(message)
-      expect(lab().daemon.orders).toEqual([])
-    },
-  )
+    ['the timeout is only 2 s', ['--timeout', '2s'], ['true'], 'out of range'],
+    ['the command exceeds 4096 characters', [], ['x'.repeat(5_000)], 'more than 4096 characters'],
+    ['the command is empty', [], [''], 'the command is empty'],
+  ])('with --all exits with 2 and starts no rollout if %s', async (_, options, words, message) => {
+    await lab().start()
+    const { code, stderr } = await lockRun(words, {}, '--all', ...options)
+    expect(code).toBe(2)
+    expect(stderr).toContain(message)
+    expect(lab().daemon.orders).toEqual([])
+  })
 })
 
 describe('muster lock list', () => {

@@ -24,11 +24,11 @@ it('`node demote` exits with 1 and the reason if the cluster is still busy at th
   expect([code, stderr]).toEqual([1, 'muster: another server is leaving\n  hint: wait\n'])
 })
 
-it.each([NO_LEADER, LEADER_TIMEOUT])(
-  '`node demote` is not retried after the error "$message"',
-  async (answer) => {
-    lab().daemon.answer = answer
-    expect((await run(at('demote', 'rack-1'))).code).toBe(1)
-    expect(lab().daemon.orders).toHaveLength(1)
-  },
-)
+it.each([
+  ['the cluster has no leader', NO_LEADER],
+  ['the leader did not answer in time', LEADER_TIMEOUT],
+])('`node demote` exits with 1 without retrying if the daemon reports that %s', async (_, answer) => {
+  lab().daemon.answer = answer
+  expect((await run(at('demote', 'rack-1'))).code).toBe(1)
+  expect(lab().daemon.orders).toHaveLength(1)
+})

@@ -180,7 +180,7 @@ describe('muster config set', () => {
 })
 
 describe('muster config add, remove and unset', () => {
-  it('accept a k3s argument verbatim', async () => {
+  it('treat a k3s argument such as --disable=traefik as a list item, not as an option of muster', async () => {
     await config(['add', 'distribution.args', '--disable=servicelb', '--yes'])
     expect(ordered()).toMatchObject({
       settings: { k3s: { server: { args: ['--disable=traefik', '--disable=servicelb'] } } },
@@ -412,9 +412,13 @@ describe('the cluster setting failover_after', () => {
     expect(orderedMs()).toBe(30_000)
   })
 
-  it.each([null, 0, 6_000])(
-    'keeps its current value (%s ms) when the k3s environment variables change, or when `config apply` gets a file without it',
-    async (ms) => {
+  it.each([
+    ['unset', null],
+    ['at 0 s', 0],
+    ['at 6 s', 6_000],
+  ])(
+    'stays %s when the k3s environment variables change, or when `config apply` gets a file without it',
+    async (_, ms) => {
       await config(['set', '--yes', 'distribution.env', '{A: b}'], undefined, planned(ms))
       expect(orderedMs()).toBe(ms)
       await config(['apply', '--yes', fileWith('  distribution: {env: {C: d}}\n')], undefined, planned(ms))
@@ -433,13 +437,15 @@ describe('the cluster setting failover_after', () => {
   })
 
   it.each([
-    ['10m', settings, 'from 0s to 5m'],
-    ['6s', { ...settings, distribution: 'etcd', k3s: null }, 'cannot be used when distribution.kind is etcd'],
-  ] as const)(
-    'is rejected with the reason if it exceeds 5m or the cluster runs only etcd (given value: %s)',
-    async (value, cluster, why) => {
-      const { code, stderr } = await config(['set', '--yes', 'failover_after', value], undefined, cluster)
-      expect([code === 0, stderr]).toEqual([false, expect.stringContaining(why)])
-    },
-  )
+    ['to 10m, which exceeds the limit of 5m', '10m', settings, 'from 0s to 5m'],
+    [
+      'in a cluster that runs only etcd',
+      '6s',
+      { ...settings, distribution: 'etcd', k3s: null },
+      'cannot be used when distribution.kind is etcd',
+    ],
+  ] as const)('cannot be set %s, and `config set` says why', async (_, value, cluster, why) => {
+    const { code, stderr } = await config(['set', '--yes', 'failover_after', value], undefined, cluster)
+    expect([code === 0, stderr]).toEqual([false, expect.stringContaining(why)])
+  })
 })

@@ -64,7 +64,7 @@ describe('muster sites', () => {
     expect(readFileSync(contexts, 'utf8')).toContain('seen: 20')
   })
 
-  it('does not call a site unreachable if the site has removed the key', async () => {
+  it('shows "no access" instead of "unreachable" for a cluster that no longer authorizes the user’s operator key', async () => {
     const { type, members } = await knowing(1)
     members[0]?.lets({})
     expect((await type(['sites'])).stdout).toMatch(/site-0 +no access .*not authorized/)
@@ -134,7 +134,7 @@ describe('muster sites', () => {
   })
 
   it.for(['sites', 'context list', 'status'])(
-    '`%s` refuses a MUSTER_CONTEXTS that does not exist',
+    'and other commands that read CLI contexts: `muster %s` exits with 2 if MUSTER_CONTEXTS names a missing file',
     async (line) => {
       const { code, stderr } = await laptop(lab().directory).type(line.split(' '))
       expect([code, stderr]).toEqual([2, expect.stringContaining('which does not exist')])

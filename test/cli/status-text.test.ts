@@ -273,15 +273,12 @@ rack  …ooWBravo            alive
     ['ready', 'is ready'],
     ['blocked', 'is blocked until an operator decides'],
     ['leaving', 'is leaving'],
-  ] as const)(
-    'describes this machine’s state in plain words if its lifecycle stage is "%s"',
-    (stage, words) => {
-      const ready = readyStatus()
-      expect(shown({ ...ready, self: { ...ready.self, stage } }).split('\n')[1]).toMatch(
-        new RegExp(`; this machine rack-1 \\(server, 10\\.86\\.0\\.1\\) ${words}$`),
-      )
-    },
-  )
+  ] as const)('describes the lifecycle stage "%s" with the words "this machine … %s"', (stage, words) => {
+    const ready = readyStatus()
+    expect(shown({ ...ready, self: { ...ready.self, stage } }).split('\n')[1]).toMatch(
+      new RegExp(`; this machine rack-1 \\(server, 10\\.86\\.0\\.1\\) ${words}$`),
+    )
+  })
 
   it('is coloured only on a terminal, and only if colours are not disabled', () => {
     const plainText = shown(degradedStatus())

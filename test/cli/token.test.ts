@@ -124,23 +124,20 @@ version  1
   })
 
   it.each([
-    [['-'], 'hello', 'does not begin with muster1'],
-    [['-'], '', 'is not a network token'],
-    [['-'], 'muster1abc', 'checksum'],
-    [['-'], 'x'.repeat(70_000), 'longer than'],
-    [['hello'], '', 'does not begin with muster1'],
-    [['--file', '/nonexistent'], '', 'does not exist'],
-    [['--file', '/'], '', '/'],
-    [['hello', '--file', '-'], '', 'there are two tokens'],
-    [['--config', '/nonexistent.yaml'], '', '/nonexistent.yaml'],
-  ])(
-    'exits with 2 and an error containing "$2" if the arguments %j do not supply exactly one valid token',
-    async (options, stdin, words) => {
-      const { code, stdout, stderr } = await run(['token', 'inspect', ...options], { stdin })
-      expect([code, stdout]).toEqual([2, ''])
-      expect(stderr).toContain(words)
-    },
-  )
+    ['text on stdin that is not a token', ['-'], 'hello', 'does not begin with muster1'],
+    ['an empty stdin', ['-'], '', 'is not a network token'],
+    ['a token with an invalid checksum', ['-'], 'muster1abc', 'checksum'],
+    ['70,000 characters on stdin', ['-'], 'x'.repeat(70_000), 'longer than'],
+    ['an argument that is not a token', ['hello'], '', 'does not begin with muster1'],
+    ['a token file that does not exist', ['--file', '/nonexistent'], '', 'does not exist'],
+    ['a directory as the token file', ['--file', '/'], '', '/'],
+    ['both a token argument and --file', ['hello', '--file', '-'], '', 'there are two tokens'],
+    ['a configuration file that does not exist', ['--config', '/nonexistent.yaml'], '', '/nonexistent.yaml'],
+  ])('exits with 2 and an error message when given %s', async (_, options, stdin, words) => {
+    const { code, stdout, stderr } = await run(['token', 'inspect', ...options], { stdin })
+    expect([code, stdout]).toEqual([2, ''])
+    expect(stderr).toContain(words)
+  })
 })
 
 describe('muster token pin', () => {

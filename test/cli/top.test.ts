@@ -154,7 +154,7 @@ describe('keyboard input in muster top', () => {
     expect(stateAfter(what, plainRoom(), '/', 'q', 'escape')).toEqual(INITIAL_STATE)
   })
 
-  it.each(['q', 'f10', 'ctrl-c', '? q', '/ ctrl-c'])('quits after the keys "%s"', (keys) => {
+  it.each(['q', 'f10', 'ctrl-c', '? q', '/ ctrl-c'])('quits on the key sequence "%s"', (keys) => {
     expect(stateAfter(seen(), plainRoom(), ...keys.split(' '))).toBeNull()
   })
 

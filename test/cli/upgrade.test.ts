@@ -82,7 +82,7 @@ describe('muster upgrade', () => {
     expect(ordered()).toMatchObject([{ target: { version: 'v7', images: [made] } }])
   })
 
-  it('reports that the cluster cannot be upgraded before it downloads the OS image', async () => {
+  it('downloads no OS image, and says why, if no machine has A/B slots to upgrade', async () => {
     const message = 'no machine in this cluster has A/B slots to upgrade'
     lab().daemon.answer = { ok: false, message, hint: 'see `muster doctor`', later: false }
     expect((await upgrade('docker://r.test/os:latest', '--yes')).stderr).toContain(message)
@@ -261,17 +261,20 @@ describe('muster upgrade in a script', () => {
   )
 
   it.for([
-    ['done', SUM, 0, '"changed": true'],
-    ['halted', 'old', 1, 'is halted: no disk'],
-    ['done', 'another', 1, 'not all machines report this image'],
-  ] as const)(
-    'with --wait succeeds only if the rollout completes with the requested image (rollout: %s, running digest: %s, exit code: %i)',
-    async ([state, digest, code, text]) => {
-      lab().daemon.onOrder = () => report(1, state, digest)
-      expect(await upgrade(IMAGE, '--yes', '--wait', '--json')).toMatchObject({
-        code,
-        stdout: expect.stringContaining(text),
-      })
-    },
-  )
+    ['0 if the rollout completes with the requested OS image', 'done', SUM, 0, '"changed": true'],
+    ['1 if the rollout halts', 'halted', 'old', 1, 'is halted: no disk'],
+    [
+      '1 if the rollout completes but the machines run another OS image',
+      'done',
+      'another',
+      1,
+      'not all machines report this image',
+    ],
+  ] as const)('with --wait exits with %s', async ([_, state, digest, code, text]) => {
+    lab().daemon.onOrder = () => report(1, state, digest)
+    expect(await upgrade(IMAGE, '--yes', '--wait', '--json')).toMatchObject({
+      code,
+      stdout: expect.stringContaining(text),
+    })
+  })
 })

@@ -32,8 +32,8 @@ describe('muster user-data', () => {
   it.each([
     ['only a `muster:` block', BLOCK],
     ['a BOM and CRLF', `\uFEFF#cloud-config\n${BLOCK}`.replaceAll('\n', '\r\n')],
-    ['JSON with tabs', JSON.stringify({ muster: { token: TOKEN } }, null, '\t')],
-    ['JSON', JSON.stringify({ muster: { token: TOKEN } })],
+    ['tab-indented JSON syntax', JSON.stringify({ muster: { token: TOKEN } }, null, '\t')],
+    ['JSON syntax', JSON.stringify({ muster: { token: TOKEN } })],
     ['document markers and an empty list', `#cloud-config\n---\nwrite_files: []\n${BLOCK}---\n`],
   ])('turns input with %s into user data that installs and configures muster', async (_, text) => {
     const { code, stdout, stderr } = await userData(text)
@@ -80,23 +80,31 @@ write_files:
       `#cloud-config\npackages: [\${a}]\n%{ if b ~}\n\${yamlencode({c = "d"})}\n%{ endif ~}\n`,
     ],
     ['an envsubst template', '#cloud-config\nhostname: $NAME\n'],
-  ])('keeps %s, and adds nothing that looks like a placeholder', async (_, own) => {
-    const { stdout } = await userData(own + BLOCK)
-    expect(stdout.slice(0, own.length)).toBe(own)
-    expect(stdout.slice(own.length)).not.toMatch(/[${]/)
-  })
-
-  it.each([
-    ['too large for Amazon EC2 (16384);', `#cloud-config\nfinal_message: ${'é'.repeat(8_000)}\n${BLOCK}`],
-    ['only partly checked', 'muster:\n  token: {{ token }}\n'],
-    ['covers only the installation', `#cloud-config\napt: {proxy: "http://proxy.example"}\n${BLOCK}`],
-    ['no-break spaces', BLOCK.replaceAll(' ', '\u00a0')],
   ])(
-    'generates user data from a usable but risky cloud-config, and prints a warning that contains "%s"',
-    async (warning, text) => {
-      expect(await userData(text)).toMatchObject({ code: 0, stderr: expect.stringContaining(warning) })
+    'copies a cloud-config that is %s to its output unchanged, and appends no $ or { that the template engine could expand',
+    async (_, own) => {
+      const { stdout } = await userData(own + BLOCK)
+      expect(stdout.slice(0, own.length)).toBe(own)
+      expect(stdout.slice(own.length)).not.toMatch(/[${]/)
     },
   )
+
+  it.each([
+    [
+      'exceeds the size limit of Amazon EC2',
+      'too large for Amazon EC2 (16384);',
+      `#cloud-config\nfinal_message: ${'é'.repeat(8_000)}\n${BLOCK}`,
+    ],
+    ['has a template placeholder as its token', 'only partly checked', 'muster:\n  token: {{ token }}\n'],
+    [
+      'sets a proxy only for apt',
+      'covers only the installation',
+      `#cloud-config\napt: {proxy: "http://proxy.example"}\n${BLOCK}`,
+    ],
+    ['contains no-break spaces', 'no-break spaces', BLOCK.replaceAll(' ', '\u00a0')],
+  ])('succeeds with a warning if the cloud-config %s', async (_, warning, text) => {
+    expect(await userData(text)).toMatchObject({ code: 0, stderr: expect.stringContaining(warning) })
+  })
 
   it('quotes the package URL for the shell, and finds the package’s checksum in a checksum list', async () => {
     const url = "https://files.example/it's$(false)/m.deb?a=1&b=$HOME"
@@ -147,7 +155,7 @@ write_files:
     ['Kairos block', `#cloud-config\nk3s: {enabled: true}\n${BLOCK}`, []],
     ['cannot share YAML anchors', `#cloud-config\nx: &t ${TOKEN}\nmuster: {token: *t}\n`, []],
   ])(
-    'exits with 2 and prints no user data for the invalid cloud-config or option that it reports as "%s"',
+    'rejects invalid input with exit code 2, no user data and an error that contains "%s"',
     async (message, text, options) => {
       const { code, stdout, stderr } = await userData(text, ...options)
       expect({ code, stdout }).toEqual({ code: 2, stdout: '' })

@@ -51,7 +51,7 @@ const replicated = (...replicas: string[]): Volume => ({
 })
 
 it.each(['node remove rack-1', 'node replace rack-1 rack-4', 'reset'])(
-  '`muster %s` refuses a reachable machine with a volume’s last good replica, even if the daemon is too old to check',
+  '`muster %s` refuses to take a reachable machine out of the cluster if that machine has a volume’s last good replica, even if the daemon is too old to check',
   async (command) => {
     has(replicated('rack-1', 'long-gone'))
     const { code, stderr } = await run(at(...command.split(' '), '--yes'))

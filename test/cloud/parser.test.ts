@@ -146,7 +146,7 @@ const file = fc
   )
   .map((text) => `#cloud-config\n${text}`)
 
-it('cloud-init reads the same values from the generated user data, also after Jinja has filled it in', async () => {
+it('cloud-init reads the same user settings from the output of `muster user-data`, rendered with Jinja, as from its input', async () => {
   const property = fc.asyncProperty(file, async (text) => {
     const before = await meaning(text, false)
     fc.pre(before !== null)
@@ -155,7 +155,7 @@ it('cloud-init reads the same values from the generated user data, also after Ji
   await fc.assert(property, { numRuns: 500, maxSkipsPerRun: 1, endOnFailure: true })
 })
 
-it('a user-data file with a stray character is refused, or keeps the meaning that cloud-init gives it', async () => {
+it('given a cloud-config with a stray character, `muster user-data` either rejects it or preserves the values that cloud-init reads from it', async () => {
   const property = fc.asyncProperty(
     file,
     fc.nat(),

@@ -49,13 +49,16 @@ it.each<[string, () => object]>([
         `NODE_EXTRA_CA_CERTS=${SHARED_PATH}/ca.pem`,
       ),
   ],
-])('the installer uses the proxy and the CA from %s', async (_, keys) => {
-  const machine = await bootWith(cloud(), { bootcmd, ...keys() }, '--url', HTTPS_URL, '--retry-for', '1s')
-  await expectCloudInitDone(machine)
-  await readyStatus(machine)
-})
+])(
+  'the install script in generated user data downloads muster with the proxy and CA certificate set in %s',
+  async (_, keys) => {
+    const machine = await bootWith(cloud(), { bootcmd, ...keys() }, '--url', HTTPS_URL, '--retry-for', '1s')
+    await expectCloudInitDone(machine)
+    await readyStatus(machine)
+  },
+)
 
-it('the installer names a dead proxy without its password, does not bypass it, and picks up a correction', async () => {
+it('the install script in generated user data logs an unreachable proxy without its password, does not bypass it, and succeeds once the proxy setting is corrected', async () => {
   const machine = await bootWith(
     cloud(),
     file('/etc/default/muster', `HTTP_PROXY=${proxy.replace(/\d+$/, '9')}`),

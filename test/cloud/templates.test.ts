@@ -35,15 +35,15 @@ const INSTALL = {
 }
 
 it.each([
-  ['package', '', 'the example', EXAMPLE],
-  ['package', '', 'the example without runcmd', EXAMPLE.replace(/^runcmd:.*/ms, '')],
-  ['package', 'uninitialized', 'the example', EXAMPLE],
-  ['package', '', 'a top-level block', TOP_LEVEL],
-  ['tarball', 'uninitialized', 'a top-level block', TOP_LEVEL],
+  ['package', '', 'the example cloud-config', EXAMPLE],
+  ['package', '', 'the example cloud-config without runcmd', EXAMPLE.replace(/^runcmd:.*/ms, '')],
+  ['package', 'uninitialized', 'the example cloud-config', EXAMPLE],
+  ['package', '', 'a top-level `muster:` block', TOP_LEVEL],
+  ['tarball', 'uninitialized', 'a top-level `muster:` block', TOP_LEVEL],
   [
     'tarball',
     '',
-    'a compressed template',
+    'a gzipped Jinja template',
     gzipSync(`## template: jinja\n${TOP_LEVEL.replace('none', '{{ "none" }} ')}`),
   ],
 ] as const)(

@@ -71,7 +71,7 @@ describe('an unknown configuration key', () => {
     ['k3s: {version: v1.33.10+k3s1}', 'did you mean muster.distribution?'],
     ['name: rack-1', 'muster uses the machine’s host name: leave this out'],
     ['vpn: {on: true}', 'known keys here: mode, cidr, interface, port, names'],
-  ])('in `%s` is an error that suggests the closest known key', (line, hint) => {
+  ])('in `%s` is rejected with the hint "%s"', (line, hint) => {
     expect(hintIn(muster(line))).toBe(hint)
   })
 

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { printableConfig } from '../../src/config.ts'
 import { errorsOf, read, short, TOKEN, testFiles } from './config-files.ts'
 
-it('an etcd download can use the release’s checksum file, and survives printing and re-reading the configuration', () => {
+it('the configuration reads the checksum of an etcd download from a SHA256SUMS file, and keeps it when printed and parsed again', () => {
   const files = testFiles()
   const [name, sha256] = ['etcd-v3.5.21-linux-amd64.tar.gz', 'a'.repeat(64)]
   files.write('SHA256SUMS', `${sha256}  ${name}\n${'b'.repeat(64)}  etcd-v3.5.21-linux-arm64.tar.gz\n`)

@@ -100,7 +100,7 @@ describe('a cloud-config', () => {
   })
 
   it.each(['# cloud-config', '#Cloud-Config', '#cloud_config'])(
-    'with the misspelt header %s gets a hint',
+    'with the misspelt header "%s" is rejected with a hint to write #cloud-config',
     (line) => {
       const errors = errorsOf([files.write('header.yaml', `${line}\n${block}hostname: x\n`)])
       const hint = /begin with the line #cloud-config, but line 1 is spelled differently$/
@@ -122,32 +122,41 @@ describe('a cloud-config', () => {
   })
 
   it.each([
-    ['oem/a.yaml', block, 'is ignored, as by Kairos: none of its first ten lines is #cloud-config'],
     [
+      'lacks the #cloud-config header',
+      'oem/a.yaml',
+      block,
+      'is ignored, as by Kairos: none of its first ten lines is #cloud-config',
+    ],
+    [
+      'has its token in the obsolete `kairos:` block',
       'oem/a.yaml',
       `#cloud-config\nkairos: {network_token: ${EDGEVPN}}\n`,
       'this token is ignored: Kairos renamed the `kairos:` block to `p2p:`',
     ],
     [
+      'has only a config_url',
       'oem/a.yaml',
       '#cloud-config\nconfig_url: http://192.0.2.1/x\n',
       'this key points to a remote configuration, but kairos-agent has not passed that configuration to muster',
     ],
-    ['etc/muster/muster.yaml.txt', muster(), 'this file is ignored: its name does not end in .yaml'],
-  ])(
-    'at %s that muster cannot use is named, with the reason, in the "no configuration" error',
-    (name, text, message) => {
-      const { machine, root } = inPlaces(name, text)
-      const [none, why] = errorsOf([], root)
-      expect(none?.message).toMatch(/^no configuration/)
-      expect(why).toMatchObject({ file: machine.path(name), message })
-    },
-  )
+    [
+      'has the file extension .txt',
+      'etc/muster/muster.yaml.txt',
+      muster(),
+      'this file is ignored: its name does not end in .yaml',
+    ],
+  ])('that %s is named, with the reason, in the "no configuration" error', (_, name, text, message) => {
+    const { machine, root } = inPlaces(name, text)
+    const [none, why] = errorsOf([], root)
+    expect(none?.message).toMatch(/^no configuration/)
+    expect(why).toMatchObject({ file: machine.path(name), message })
+  })
 
   it.each([
-    [`networktoken: ${EDGEVPN}`, 'this is not a Kairos key: did you mean `p2p.network_token`?'],
-    ['network_token: ""', 'is empty: there is no network token'],
-  ])('that lacks a token because of %s gets an error for that line', (line, message) => {
+    ['misspelt', `networktoken: ${EDGEVPN}`, 'this is not a Kairos key: did you mean `p2p.network_token`?'],
+    ['empty', 'network_token: ""', 'is empty: there is no network token'],
+  ])('whose p2p.network_token key is %s gets an error that points to that line', (_, line, message) => {
     const file = files.write('typo.yaml', `#cloud-config\np2p:\n  minimum_nodes: 3\n  ${line}\n`)
     expect(errorsOf([file])).toEqual([expect.objectContaining({ file, line: 4, message })])
   })
@@ -164,30 +173,34 @@ it('the external datastore’s URL can be read from an environment file', () => 
   expect(read([files.write('db.yaml', text)]).k3s.externalDb?.reveal()).toBe('postgres://k3s:pw@db/k3s')
 })
 
-describe('the hint for a configuration typo', () => {
+describe('the error hint for an invalid configuration file', () => {
   it.each([
     ['a typographic dash', muster('expect: \u20133'), 'a typographic dash (U+2013)'],
     ['typographic quotes', muster('servers: \u201C3\u201D'), 'a typographic quotation mark (U+201C)'],
-  ])('identifies a look-alike character: %s', (_what, text, is) => {
+  ])('names the Unicode character if a line contains %s', (_what, text, is) => {
     expect(errorsOf([files.write('look.yaml', text)])[0]?.hint).toContain(`this line contains ${is}`)
   })
 
   it.each([
-    ['a missing space', 'muster:\n  token:x\n  expect: 3\n', 'a space is missing after the colon'],
+    [
+      'YAML with no space after a colon',
+      'muster:\n  token:x\n  expect: 3\n',
+      'a space is missing after the colon',
+    ],
     ['an INI file', '[muster]\ntoken = "x"\n', 'write a colon and a space instead of ='],
-    ['a leftover shell line', `${muster()}EOF\n`, 'this line belongs to a shell command'],
-    ['a merge conflict', `<<<<<<< ours\n${muster()}`, 'this line marks a merge conflict'],
+    ['YAML with a shell’s leftover EOF line', `${muster()}EOF\n`, 'this line belongs to a shell command'],
+    ['YAML with a merge conflict marker', `<<<<<<< ours\n${muster()}`, 'this line marks a merge conflict'],
     ['an office document', 'PK\u0003\u0004\n', 'an office document'],
     ['a binary office document', Buffer.from('PK\u0003\u0004\u0014\0\u00ff', 'latin1'), 'an office document'],
     [
-      'a line break inside the token',
+      'YAML with a line break inside the token',
       muster().replace(TOKEN, `${TOKEN.slice(0, 40)}\n${TOKEN.slice(40)}`),
       'continues the one above',
     ],
     ['a web page', `<html>${muster()}`, 'the file is a web page'],
     ['an RTF file', `{\\rtf1 ${muster()}}`, 'the file is formatted text'],
-    ['an upper-case key', 'MUSTER: {}', 'did you mean `muster:`?'],
-  ])('identifies a wrong syntax or file format: %s', (_what, text, is) => {
+    ['YAML with an upper-case key', 'MUSTER: {}', 'did you mean `muster:`?'],
+  ])('names the cause if muster is given %s', (_what, text, is) => {
     expect(errorsOf([files.write('stray.yaml', text)])[0]?.hint).toContain(is)
   })
 
@@ -210,8 +223,8 @@ describe('a network token pasted with extra text or formatting', () => {
     ['quotes', `"${TOKEN}"\n`],
     ['a variable assignment', `export TOKEN="${TOKEN}"\n`],
     ['a YAML key', `token: '${TOKEN}'\n`],
-    ['JSON', JSON.stringify({ token: TOKEN, expect: 3 })],
-    ['a prompt', `$ muster token new --expect 3 --network shop-12\n${TOKEN}\n$ \n`],
+    ['surrounding JSON', JSON.stringify({ token: TOKEN, expect: 3 })],
+    ['a copied shell prompt', `$ muster token new --expect 3 --network shop-12\n${TOKEN}\n$ \n`],
     ['line breaks', TOKEN.replace(/.{40}/g, '$&\r\n')],
     ['trailing invisible characters', `${TOKEN}\u00A0\u200B\n`],
     ['PowerShell’s UTF-16 encoding', utf16(`${TOKEN}\r\n`)],
@@ -227,13 +240,13 @@ describe('a network token pasted with extra text or formatting', () => {
     ['base64 line wrapping', wrapped],
     ['quotes', `'${EDGEVPN}'`],
     ['a variable assignment', `EDGEVPNTOKEN=${EDGEVPN}\n`],
-    ['a prompt', `$ kairosctl generate-token\n${wrapped}\n`],
+    ['a copied shell prompt', `$ kairosctl generate-token\n${wrapped}\n`],
     ['the command that generated it', `kairosctl generate-token\n${wrapped}\n`],
     ['spaces from a folded YAML block', wrapped.replaceAll('\n', ' ')],
     ['typographic quotes', `\u201C${EDGEVPN}\u201D`],
     ['zsh’s marker for a missing newline', `${EDGEVPN}%`],
-    ['JSON', JSON.stringify({ network_token: EDGEVPN, minimum_nodes: 3 })],
-    ['a sentence', `The token is <b>${EDGEVPN}</b>.`],
+    ['surrounding JSON', JSON.stringify({ network_token: EDGEVPN, minimum_nodes: 3 })],
+    ['a surrounding sentence', `The token is <b>${EDGEVPN}</b>.`],
     ['e-mail quote markers', wrapped.replace(/^/gm, '> ')],
     ['quoted-printable line breaks', wrapped.replaceAll('\n', '=\n')],
     ['hyphens at its line ends', wrapped.replaceAll('\n', '-\n')],
@@ -241,7 +254,7 @@ describe('a network token pasted with extra text or formatting', () => {
     expect(kept(text)).toBe(foreign)
   })
 
-  it('in MUSTER_TOKEN_FILE is a complete configuration, unless a configuration file was ignored', () => {
+  it('in the file named by MUSTER_TOKEN_FILE is enough to configure muster, but a misnamed muster.yaml.txt then causes an error', () => {
     const machine = testFiles()
     const more = { root: machine.directory, env: { MUSTER_TOKEN_FILE: machine.write('token', TOKEN) } }
     expect(read([], more)).toMatchObject({ settings: { expect: 3 }, sources: [] })
@@ -273,7 +286,7 @@ describe('a network token pasted with extra text or formatting', () => {
     expect(errorsOf([files.write('start.yaml', text)])[0]).toMatchObject({ line: 2, message })
   })
 
-  it('that is truncated gets a warning (EdgeVPN) or fails its checksum (muster)', () => {
+  it('causes a warning if it is a truncated EdgeVPN token, and an error if it is a truncated muster token', () => {
     const text = `#cloud-config\np2p: {network_token: ${EDGEVPN.slice(0, 300)}}\n`
     expect(read([files.write('cut.yaml', text)]).warnings).toContainEqual(
       expect.objectContaining({

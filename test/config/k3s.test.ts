@@ -85,7 +85,7 @@ describe('the k3s configuration', () => {
     })
   })
 
-  it('survives printing and re-reading, except for the hidden password', () => {
+  it('is unchanged after it is printed and parsed again, except that printing hides the database credentials', () => {
     const original = withKeys(
       'version: v1.33.10+k3s1',
       `download: {amd64: {url: "${URL_K3S}", checksum: ${HASH}}}`,
@@ -371,34 +371,41 @@ describe('a download checksum', () => {
 
   it.each([
     [
+      'the checksum is missing',
       `{url: "${URL_K3S}"}`,
       '5 muster.distribution.download.amd64.url: this download has no checksum, which muster needs to verify the file',
     ],
     [
+      'the checksum list has no line for the file',
       `{url: "https://get.example/other", checksum: "${HASH}  k3s"}`,
       '5 muster.distribution.download.amd64.checksum: has no line for "other"',
     ],
     [
+      'the checksum file does not exist',
       `{url: "${URL_K3S}", checksum: missing.txt}`,
       expect.stringMatching(/^5 muster.distribution.download.amd64.checksum: .*missing.txt does not exist$/),
     ],
     [
+      'the checksum has only 60 digits',
       `{url: "${URL_K3S}", checksum: ${HASH.slice(4)}}`,
       '5 muster.distribution.download.amd64.checksum: has 60 digits, but a SHA-256 hash has 64: copy it again',
     ],
     [
+      'the checksum is itself a URL',
       `{url: "${URL_K3S}", checksum: "https://get.example/sha256sum-amd64.txt"}`,
       '5 muster.distribution.download.amd64.checksum: must be the hash itself, or a file on this machine, not a URL',
     ],
     [
+      'the URL contains a password',
       `{url: "https://me:${PASSWORD}@get.example/k3s", checksum: ${HASH}}`,
       '5 muster.distribution.download.amd64.url: must not contain a user name or password',
     ],
     [
+      'the URL uses FTP',
       `{url: "ftp://get.example/k3s", checksum: ${HASH}}`,
       '5 muster.distribution.download.amd64.url: must begin with https:// or http://',
     ],
-  ])('or URL that is missing or invalid causes a configuration error, as in %s', (amd64, error) => {
+  ])('or URL for the k3s binary causes a configuration error if %s', (_, amd64, error) => {
     expect(errorsIn('version: v1.33.10+k3s1', `download: {amd64: ${amd64}}`)).toEqual([error])
   })
 
@@ -462,11 +469,12 @@ describe('the URL of an external datastore', () => {
 
   it.each([
     [
+      'both external_db and external_db_file are set',
       ['external_db: postgres://a', 'external_db_file: b'],
       /^5 .*external_db_file: this key names a file with the database URL, but a URL is also set in/,
     ],
-    [['external_db_file: missing'], /missing does not exist$/],
-  ])('is rejected if it is set twice or its file is missing, as in %j', (lines, error) => {
+    ['external_db_file names a missing file', ['external_db_file: missing'], /missing does not exist$/],
+  ])('is rejected if %s', (_, lines, error) => {
     expect(errorsIn(...lines)).toEqual([expect.stringMatching(error)])
   })
 
