@@ -22,7 +22,7 @@ export class FakeSite {
   readonly key = generateKeyPairSync('ed25519').privateKey
   readonly id = peerIdOf(this.key) as NodeId
   readonly commands: Command[] = []
-  readonly unblocked: string[] = []
+  readonly unblocked: { name: string; keepCurrent: boolean | undefined }[] = []
   readonly #apps = new Map<string, AppReport>()
   readonly #texts = new Map<string, string>()
   statusRequests = 0
@@ -113,8 +113,8 @@ export class FakeSite {
           },
           {
             apps: () => ({ apiVersion, apps: [...this.#apps.values()] }),
-            finishRollback: ({ name }) => {
-              this.unblocked.push(name)
+            finishRollback: ({ name, keepCurrent }) => {
+              this.unblocked.push({ name, keepCurrent })
               return { isRestarted: false, pods: [`${name}-0`] }
             },
             appImages: () => ({ archives: [], machines: [] }),

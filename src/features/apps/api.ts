@@ -80,6 +80,8 @@ export const readinessSchema = appStateSchema.pick({ name: true, sha256: true })
   restarts: z.number(),
   /** True if readiness cannot be determined, because the app has custom resources but no pods of its own. */
   isUnknown: z.boolean(),
+  /** True if the app's Helm release could not be read. This also sets `isUnknown`, but a retry may succeed. */
+  isUnreadable: z.boolean().optional(),
   /** The time since a pod of the app became ready or restarted, or the plan changed. Releases up to 0.4.0 omit it. */
   steadyMs: z.number().optional(),
 })
@@ -113,6 +115,8 @@ export const WORKLOAD_ROUTES = {
       namespace: objectName,
       name: objectName,
       images: z.array(boundedText(384)).max(4_096),
+      /** Spares the pods of the StatefulSet's `currentRevision`, for a caller that may not be rolling back. */
+      keepCurrent: z.boolean().optional(),
     }),
     answer: z.object({ isRestarted: z.boolean(), pods: z.array(z.string()) }),
     needsServer: true,

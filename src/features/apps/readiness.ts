@@ -127,9 +127,12 @@ async function undeployedCharts(api: Requests, all: readonly LiveObject[]): Prom
   return found
 }
 
-/** Finds the chart apps whose release has custom resources, but no workload. */
-async function uncheckableCharts(api: Requests, all: readonly LiveObject[]): Promise<Set<string>> {
-  const found = new Set<string>()
+/** Finds the chart apps without a workload whose release has custom resources or cannot be read. */
+async function uncheckableCharts(
+  api: Requests,
+  all: readonly LiveObject[],
+): Promise<Map<string, 'custom' | 'unreadable'>> {
+  const found = new Map<string, 'custom' | 'unreadable'>()
   for (const { kind, key, metadata, spec } of all) {
     if (kind !== 'HelmChart' || !(CHART_DIGEST in metadata.annotations)) continue
     const own = objectsOf([{ ...metadata, kind, group: 'helm.cattle.io' }], all)
@@ -137,7 +140,8 @@ async function uncheckableCharts(api: Requests, all: readonly LiveObject[]): Pro
     const release = { name: metadata.name, namespace: spec.targetNamespace || metadata.namespace }
     // A release that cannot be read must not hide the readiness of the other apps.
     const objects = await releaseObjects(api, release).catch(() => null)
-    if (objects?.some(isCustomResource) ?? true) found.add(key)
+    if (objects === null) found.set(key, 'unreadable')
+    else if (objects.some(isCustomResource)) found.set(key, 'custom')
   }
   return found
 }
@@ -181,6 +185,7 @@ export function readinessOf(
     isUnknown:
       (pods.length === 0 && manifest.some(isCustomResource)) ||
       own.some(({ key }) => cluster.uncheckable.has(key)),
+    isUnreadable: own.some(({ key }) => cluster.uncheckable.get(key) === 'unreadable'),
     blockers: [...missing, ...blockers],
     steadyMs: Math.min(
       planAgeMs,

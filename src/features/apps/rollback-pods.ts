@@ -20,14 +20,19 @@ const count = z.number().default(0)
 const statefulSetSchema = z.object({
   metadata: section({ generation: count }),
   spec: section({ updateStrategy: section({ type: text, rollingUpdate: section({ partition: count }) }) }),
-  status: section({ observedGeneration: count, updateRevision: text }),
+  status: section({ observedGeneration: count, updateRevision: text, currentRevision: text }),
 })
 
 /**
  * Deletes a StatefulSet's outdated pods that are not ready, and returns their names. Kubernetes would wait for them to
- * become ready before it replaces them.
+ * become ready before it replaces them. `keepCurrent` spares the last revision whose pods were all ready.
  */
-export async function replaceStuckPods(api: Requests, clock: Clock, owner: ObjectName): Promise<string[]> {
+export async function replaceStuckPods(
+  api: Requests,
+  clock: Clock,
+  owner: ObjectName,
+  keepCurrent = false,
+): Promise<string[]> {
   const read = () => readObject(api, pathOf('/apis/apps/v1', 'statefulsets', owner), statefulSetSchema)
   let set = await read()
   for (let polls = 0; set !== null && set.status.observedGeneration < set.metadata.generation; polls++) {
@@ -42,7 +47,8 @@ export async function replaceStuckPods(api: Requests, clock: Clock, owner: Objec
     set.spec.updateStrategy.rollingUpdate.partition > 0
   )
     return []
-  const labelSelector = `controller-revision-hash!=${set.status.updateRevision}`
+  const kept = [set.status.updateRevision, ...(keepCurrent ? [set.status.currentRevision] : [])]
+  const labelSelector = kept.map((hash) => `controller-revision-hash!=${hash}`).join()
   const stuck = (await listPods(api, { namespace: owner.namespace, labelSelector })).filter(
     ({ controller, isReady, isTerminating }) =>
       controller?.kind === 'StatefulSet' && controller.name === owner.name && !isReady && !isTerminating,

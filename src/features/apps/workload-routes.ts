@@ -101,10 +101,13 @@ export function workloadRoutes(
         )
         return { lines: context.withoutSecrets(log).match(/.+/g) ?? [] }
       },
-      finishRollback: ({ images, ...workload }) =>
+      finishRollback: ({ images, keepCurrent, ...workload }) =>
         withApi(async (api) => ({
           isRestarted: await restartIfUsing(api, context.clock, workload, images),
-          pods: workload.kind === 'StatefulSet' ? await replaceStuckPods(api, context.clock, workload) : [],
+          pods:
+            workload.kind === 'StatefulSet'
+              ? await replaceStuckPods(api, context.clock, workload, keepCurrent)
+              : [],
         })),
       async createNamespace(metadata) {
         const body = { apiVersion: 'v1', kind: 'Namespace', metadata }

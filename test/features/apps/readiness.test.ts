@@ -79,18 +79,27 @@ describe('the readiness check of an app', () => {
   it.for([
     ['v1', false],
     ['postgresql.cnpg.io/v1', true],
-  ] as const)('of a chart with only an object of %s is unknown: %s', async ([apiVersion, isUnknown]) => {
-    const manifest = JSON.stringify({ apiVersion, kind: 'Cluster', metadata: { name: 'db' } })
-    const release = btoa(gzipSync(JSON.stringify({ manifest })).toString('base64'))
-    const metadata = { ...named('till'), annotations: { 'muster.dev/chart-digest': 'a' } }
-    const lists = apiOf({ helmcharts: [{ metadata }], secrets: [{ metadata, data: { release } }] })
-    const request: typeof lists.request = async (method, path) =>
-      path.endsWith('/v1') ? '{"resources": []}' : lists.request(method, path)
-    const chart = { group: 'helm.cattle.io', kind: 'HelmChart', namespace: 'shop', name: 'till' }
-    expect(readinessOf([chart], await readCluster({ request }, readyStatus(), 0))).toMatchObject({
-      isUnknown,
-    })
-  })
+  ] as const)(
+    'of a chart with only an object of %s is unknown: %s, and reports a failed read of the release',
+    async ([apiVersion, isUnknown]) => {
+      const manifest = JSON.stringify({ apiVersion, kind: 'Cluster', metadata: { name: 'db' } })
+      const release = btoa(gzipSync(JSON.stringify({ manifest })).toString('base64'))
+      const metadata = { ...named('till'), annotations: { 'muster.dev/chart-digest': 'a' } }
+      const lists = apiOf({ helmcharts: [{ metadata }], secrets: [{ metadata, data: { release } }] })
+      const request: typeof lists.request = async (method, path) =>
+        path.endsWith('/v1') ? '{"resources": []}' : lists.request(method, path)
+      const chart = { group: 'helm.cattle.io', kind: 'HelmChart', namespace: 'shop', name: 'till' }
+      expect(readinessOf([chart], await readCluster({ request }, readyStatus(), 0))).toMatchObject({
+        isUnknown,
+        isUnreadable: false,
+      })
+      const failing: typeof request = (method, path) =>
+        path.includes('/secrets') ? Promise.reject(new Error('timed out')) : request(method, path)
+      expect(
+        readinessOf([chart], await readCluster({ request: failing }, readyStatus(), 0)).isUnreadable,
+      ).toBe(true)
+    },
+  )
 
   it('includes the workloads of its Helm release', async () => {
     const annotations = { 'meta.helm.sh/release-name': 'till', 'meta.helm.sh/release-namespace': 'shop' }

@@ -113,12 +113,28 @@ it('`fleet apply` does not deploy a version to later sites if the first group of
   expect([await apply(), verbs(c)]).toEqual([exits(1, 'a: no longer matches the folder'), ''])
 })
 
+it.for<[string, object, number, string]>([
+  ['continues if it is unready once', { blockers: [{ reason: 'down' }] }, 1, ''],
+  ['halts if its readiness stays unknown', { sha256: V2 }, 99, 'a: timed out'],
+  ['halts if a Job has failed', { blockers: [{ reason: 'Job x', isFinal: true }] }, 1, 'Job x'],
+])('`sites apply` checks the first wave again before the third, and %s', async ([, state, times, error]) => {
+  const { a, b, c, write, apply } = await setUp()
+  write('fleet.yaml', FLEET.replace('soak:', '  - {name: last, sites: [c]}\nsoak:'))
+  write('till.yaml', `${APP}data: {}\n`)
+  let polls = 0
+  a.readiness = () => (verbs(b) !== '' && polls++ < times ? state : {})
+  expect([await apply('--yes --timeout 2s'), verbs(c)]).toEqual(
+    error ? [exits(1, error), ''] : [exits(0), 'manifest'],
+  )
+})
+
 it('`fleet apply` replaces the stuck pod of a StatefulSet whose revert to an earlier version was interrupted', async () => {
   const { a, apply } = await setUp()
   a.readiness = () => ({
-    blockers: a.unblocked.includes('db') ? [] : [{ reason: 'StatefulSet shop/db: it crashes' }],
+    blockers: a.unblocked.length > 0 ? [] : [{ reason: 'StatefulSet shop/db: it crashes' }],
   })
   expect(await apply()).toEqual(exits(0, 'replacing the outdated pod db-0'))
+  expect(a.unblocked).toEqual([{ name: 'db', keepCurrent: true }])
 })
 
 it('`fleet apply` retries a failed OS image only with --retry, and replaces the failed rollout once the fleet file is reverted', async () => {

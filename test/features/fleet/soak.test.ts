@@ -44,6 +44,7 @@ it.for<[string, Observation[], string, boolean?]>([
     false,
   ],
   ['does not count time with unknown readiness', [READY, UNKNOWN, UNKNOWN, READY, READY], 'soaking'],
+  ['waits if a Helm release cannot be read', [seen({ isUnknown: true, isUnreadable: true })], 'waiting'],
   ['fails if the readiness stays unknown', Array(6).fill(UNKNOWN), 'failed'],
   [
     'starts over, and then passes, if an app is unready once',

@@ -159,7 +159,10 @@ export async function observe(site: Site): Promise<Observation> {
   }
 }
 
-/** A StatefulSet never replaces an unready pod of its previous version, which would defeat a revert. */
+/**
+ * A StatefulSet never replaces an unready pod of an abandoned version, which would defeat a revert. Pods of the last
+ * complete version stay, because during a release they would return with the new version, which may be broken.
+ */
 async function replaceStuckPods({ context }: Site, blocker: string): Promise<void> {
   const [, namespace, name] = /^StatefulSet ([\w.-]+)\/([\w.-]+):/.exec(blocker) ?? []
   if (namespace === undefined || name === undefined) return
@@ -167,7 +170,7 @@ async function replaceStuckPods({ context }: Site, blocker: string): Promise<voi
   const answer = await context
     .connect({})
     .routes(WORKLOAD_ROUTES)
-    .finishRollback({ kind: 'StatefulSet', namespace, name, images: [] })
+    .finishRollback({ kind: 'StatefulSet', namespace, name, images: [], keepCurrent: true })
     .catch(nullFromOlderDaemon)
   for (const pod of answer?.pods ?? [])
     context.printNote(`replacing the outdated pod ${pod}, which is not ready`)

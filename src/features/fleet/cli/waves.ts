@@ -54,8 +54,7 @@ export class WaveRunner {
       const rules = { soakMs, hasChanges, timeoutMs: this.#timeoutMs }
       const hasFailed = (): boolean => inState(sites, 'failed').length > 0
       const [first = wave] = this.#waves
-      if (index > 1 && index <= lastChanged)
-        await this.#each(inState(first.sites, 'passed'), requireStillGood)
+      if (index > 1 && index <= lastChanged) await this.#recheck(first, rules)
       if (index > 1 && inState(first.sites, 'failed').length > 0) return first
       this.#progress.begin(
         `wave ${index + 1} of ${this.#waves.length} (${name})`,
@@ -79,6 +78,18 @@ export class WaveRunner {
       if (hasFailed() || (index === 0 && inState(sites, 'passed').length === 0)) return wave
     }
     return null
+  }
+
+  /** The first wave has run the release for longest, and is the first that a revert reaches. */
+  async #recheck(first: Wave<SiteRun>, rules: SoakRules): Promise<void> {
+    const sites = inState(first.sites, 'passed')
+    this.#progress.begin(
+      `recheck of wave 1 (${first.name})`,
+      sites.map(({ report }) => report),
+    )
+    await this.#soak(sites, { ...rules, soakMs: 0 })
+    await this.#each(inState(sites, 'passed'), requireCurrent)
+    this.#progress.end()
   }
 
   /** Takes the surveyed sites of a wave to `passed`, unless one of them fails. */
@@ -163,14 +174,6 @@ export class WaveRunner {
 
 const pollMsFor = (sites: readonly SiteRun[], { soakMs }: SoakRules): number =>
   Math.max(Math.min(POLL_MS, soakMs / 4 || POLL_MS), sites.length * POLL_MS_PER_SITE)
-
-/** The first wave has run the release for longest, and is the first that a revert reaches. */
-async function requireStillGood(site: SiteRun): Promise<void> {
-  await requireCurrent(site)
-  const seen = await observe(site)
-  if (seen.kind === 'unready' || seen.kind === 'broken')
-    throw new CliError('MUSTER_E_NOT_REACHED', seen.why, 'see `muster app list`')
-}
 
 /** A soak proves nothing about this folder if another run has replaced the release meanwhile. */
 async function requireCurrent(site: SiteRun): Promise<void> {

@@ -11,6 +11,7 @@ export interface ObservedReadiness extends Pick<ObservedApp, 'name' | 'sha256'> 
   readonly blockers: readonly { readonly reason: string; readonly isFinal?: boolean | undefined }[]
   readonly restarts: number
   readonly isUnknown: boolean
+  readonly isUnreadable?: boolean | undefined
   readonly steadyMs?: number | undefined
 }
 
@@ -34,6 +35,7 @@ export function observationOf(
     const blocker = found.blockers.find(({ isFinal }) => isFinal) ?? found.blockers[0]
     if (blocker !== undefined)
       return { kind: blocker.isFinal ? 'broken' : 'unready', why: `${app} is not ready: ${blocker.reason}` }
+    if (found.isUnreadable) return { kind: 'unknown', why: `the Helm release of ${app} cannot be read` }
     const why = `${app} has custom resources and no pods, so its readiness is unknown: list it under \`unchecked\``
     return found.isUnknown ? { kind: 'broken', why } : []
   })
