@@ -39,7 +39,7 @@ describe('the readiness check of an app', () => {
     expect(await reasons({ deployments: [TILL, workload('other')] })).toBe('')
   })
 
-  it('reports the steady time since the last restart by the kubelet’s clock, but at most since the plan changed', async () => {
+  it('reports how long the app has been ready since its last container restart, by the kubelet’s clock, capped at the time since the plan changed', async () => {
     const at = (second: number): string => `2001-01-01T00:00:${second}Z`
     const status = {
       conditions: [{ type: 'Ready', status: 'True', lastTransitionTime: at(10) }],
@@ -77,11 +77,11 @@ describe('the readiness check of an app', () => {
   })
 
   it.for([
-    ['v1', false],
-    ['postgresql.cnpg.io/v1', true],
+    ['can determine', 'v1', false],
+    ['cannot determine', 'postgresql.cnpg.io/v1', true],
   ] as const)(
-    'of a chart with only an object of %s is unknown: %s, and reports a failed read of the release',
-    async ([apiVersion, isUnknown]) => {
+    '%s the readiness of a Helm chart whose only object has the apiVersion %s, and reports a failed read of the release',
+    async ([, apiVersion, isUnknown]) => {
       const manifest = JSON.stringify({ apiVersion, kind: 'Cluster', metadata: { name: 'db' } })
       const release = btoa(gzipSync(JSON.stringify({ manifest })).toString('base64'))
       const metadata = { ...named('till'), annotations: { 'muster.dev/chart-digest': 'a' } }

@@ -195,18 +195,28 @@ it('`fleet apply` refuses a site that turns out to be a different cluster, and n
 })
 
 it.for([
-  ['soak:', 'saok:', ':4: saok: unknown key'],
-  ['400ms', '5', ':4: soak: must be a duration'],
-  ['[b]', '[a]', ':3: waves.1.sites.0: a is listed twice'],
-  ['[b]', '[012]', ':3: waves.1.sites.0: no context is called 012'],
-  ['till.yaml', 'til.yaml', ':8: apps.till.source: '],
-  ['till.yaml', 'oci://registry.example/till', 'needs a version'],
-  ['till.yaml', 'till.yaml, values: common.yaml', 'only a Helm chart has values'],
-  ['https', 'docker', ':6: image: the digest of this image is unknown'],
-  ['apps:', 'sites: {b: {apps: {til: {}}}}\napps:', ':7: sites.b.apps.til: has no source'],
+  ['a misspelt key', 'soak:', 'saok:', ':4: saok: unknown key'],
+  ['a duration without a unit', '400ms', '5', ':4: soak: must be a duration'],
+  ['a duplicate site', '[b]', '[a]', ':3: waves.1.sites.0: a is listed twice'],
+  ['an unknown site', '[b]', '[012]', ':3: waves.1.sites.0: no context is called 012'],
+  ['a path to a missing manifest', 'till.yaml', 'til.yaml', ':8: apps.till.source: '],
+  ['a chart without a version', 'till.yaml', 'oci://registry.example/till', 'needs a version'],
+  [
+    'Helm values for a manifest',
+    'till.yaml',
+    'till.yaml, values: common.yaml',
+    'only a Helm chart has values',
+  ],
+  ['an OS image without a digest', 'https', 'docker', ':6: image: the digest of this image is unknown'],
+  [
+    'an override for an unknown app',
+    'apps:',
+    'sites: {b: {apps: {til: {}}}}\napps:',
+    ':7: sites.b.apps.til: has no source',
+  ],
 ] as const)(
-  '`fleet apply` exits with 2 before it contacts any site if %j in a valid fleet file is replaced by the mistake %j',
-  async ([right, wrong, message]) => {
+  '`fleet apply` exits with 2 before it contacts any site if the fleet file has %s',
+  async ([, right, wrong, message]) => {
     const { a, write, apply } = await setUp()
     write('fleet.yaml', FLEET.replace(right, wrong))
     expect([await apply(), a.statusRequests]).toEqual([exits(2, message), 0])
