@@ -43,7 +43,7 @@ it('a volume backup includes subvolumes and mounts, and is refused while a disk 
   )
 })
 
-it('a volume backup counts the size of hard-linked files once, restores a sparse file with its holes, and is flagged if restic is too old to restore that file within the disk’s size', async () => {
+it('a volume backup counts the size of hard-linked files once, restores a sparse file with its holes, and reports the problem volume.sparse if restic is too old to restore that file within the disk’s size', async () => {
   await using rig = await createRig({ size: '32M' })
   await rig.sh('yes | head -c 3M >0; for n in $(seq 20); do ln 0 $n; done; truncate -s 33M index', rig.path)
   const { restoresSparse } = await requireRestic(PACE)
