@@ -126,7 +126,7 @@ describe('npm run check', () => {
     expect(lines.join('\n')).toMatch(expected)
   })
 
-  it('knip finds an unused export and an unused package', () => {
+  it('reports an unused export and an unused npm package in its knip step', () => {
     expect(output.get(UNUSED)).toContain('plantedExport')
     expect(output.get(UNUSED)).toContain(UNUSED_PACKAGE)
   })

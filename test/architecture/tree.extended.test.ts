@@ -17,7 +17,7 @@ describe('the source tree', () => {
   const sources = readSources(ROOT, ['src', 'test', 'sim', 'lab', 'scripts'])
   const core = sources.filter(({ path }) => COMPONENTS.core?.files.test(path))
 
-  it('is parsed by the architecture checks, which find files in every component', () => {
+  it('contains files of every component that the architecture checks define, and more than 200 files in total', () => {
     for (const [name, { files }] of Object.entries(COMPONENTS))
       expect(
         sources.some(({ path }) => files.test(path)),
@@ -40,7 +40,7 @@ describe('the source tree', () => {
     expect(core.flatMap(coreLayerErrors)).toEqual([])
   })
 
-  it('has no feature module that bypasses its injected clock and member list', () => {
+  it('has no feature module whose daemon code reads the system clock directly or takes the member list from the status document', () => {
     expect(sources.flatMap(featureErrors)).toEqual([])
   })
 
@@ -70,7 +70,7 @@ describe('the source tree', () => {
     expect(pages.flatMap((page) => pageErrors(known, page))).toEqual([])
   })
 
-  it('locks every package by its checksum and without a URL', () => {
+  it('has a package-lock.json in which every package has a checksum and no registry URL', () => {
     const lock = readFileSync(join(ROOT, 'package-lock.json'), 'utf8')
     expect(lockErrors(lock)).toEqual([])
     expect(lock.match(/"integrity"/g)?.length).toBeGreaterThan(200)

@@ -31,7 +31,7 @@ it('with kernel WireGuard, the mesh carries traffic between the host and a conta
   expect(linesOf('ping').join(), output).toContain('1 packets received')
 })
 
-it('while the mesh runs, AppArmor denies only a key file for wg and the socket of wireguard-go', () => {
+it('while the mesh runs, AppArmor logs denials only for the key file given to `wg` and for the socket of wireguard-go', () => {
   const denied = linesOf('denial').map((line) => / name="(.*?)"/.exec(line)?.[1] ?? line)
   expect(new Set(denied)).toEqual(new Set(['/init', '/run/wireguard/muster0.sock']))
 })

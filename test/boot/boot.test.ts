@@ -98,17 +98,20 @@ it('a machine falls back to its previous OS image, and reports why, if GRUB cann
   expect(status.fallback?.reason).toBe('unreadable')
 })
 
-itIfLong('a trial boot tolerates one power cut, and falls back after a second', async () => {
-  await using on = await machine()
-  await armed(on, v2)
-  await on.cutPower()
-  await on.bootHalfway()
-  const once = await on.boot()
-  expect(once).toMatchObject({ version: 'v2', status: { trial: { triesLeft: 0 } } })
-  await on.cutPower()
-  const twice = await on.boot()
-  expect(twice).toMatchObject({ version: 'v1', status: { fallback: { reason: 'died' } } })
-})
+itIfLong(
+  'a machine retries a trial boot after one power cut, and boots the previous OS image after a second power cut',
+  async () => {
+    await using on = await machine()
+    await armed(on, v2)
+    await on.cutPower()
+    await on.bootHalfway()
+    const once = await on.boot()
+    expect(once).toMatchObject({ version: 'v2', status: { trial: { triesLeft: 0 } } })
+    await on.cutPower()
+    const twice = await on.boot()
+    expect(twice).toMatchObject({ version: 'v1', status: { fallback: { reason: 'died' } } })
+  },
+)
 
 itIfLong('an OS rollback persists across reboots', async () => {
   await using on = await machine()

@@ -75,7 +75,7 @@ it('the built OS image preserves the modes of user files and system directories'
   expect(await debugfs(system, 'stat /')).toMatch(/Mode: +0755/)
 })
 
-it('`image build` makes the sudo user own the image, key and context, and deletes temporary files', () => {
+it('`image build` under sudo makes the invoking user own the disk image, operator key and contexts.yaml, and leaves no temporary files', () => {
   const theirs = ['lab.img', 'lab.pem', 'contexts.yaml'].map((name) => statSync(join(directory, name)))
   expect(theirs.map(({ uid, mode }) => [uid, mode & 0o777])).toEqual(Array(3).fill([NOBODY, 0o600]))
   expect(readdirSync(join(directory, 'work'))).toEqual([])

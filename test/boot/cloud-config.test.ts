@@ -50,7 +50,7 @@ describe('a machine whose network interfaces are listed in the cloud-config', ()
     expect(addresses).not.toMatch(/bond9|till9|\.9\/24/)
   })
 
-  it('shows its addresses, and what it waits for, on its screen', async () => {
+  it('shows its IP addresses and the number of machines still needed for bootstrap on its console', async () => {
     const screen = await shows('waiting for 2 more machines: 1 of 3 are here')
     expect(screen).toMatch(/^lan0 +52:54:00:00:00:03 +192\.0\.2\.3\/24/m)
     expect(screen).toMatch(/169\.254\.\S+ \(no answer from DHCP\)/)
@@ -67,7 +67,7 @@ describe('a machine whose network interfaces are listed in the cloud-config', ()
     expect(await site.captured('vlan 7 and udp port 5353')).toContain('198.51.100.1.5353')
   })
 
-  it('shows a configuration error on its screen', async () => {
+  it('shows the error and a hint on its console if a misspelt configuration key keeps muster from starting', async () => {
     await site.ssh(
       "sed -i 's/^  distribution:/  distrbution:/' /oem/90_custom.yaml; ! systemctl restart muster",
     )

@@ -78,7 +78,7 @@ it('the disk image uses only ext4 features that GRUB 2.06 and e2fsprogs 1.46 sup
   }
 })
 
-it('the disk image records its digest for upgrades, and lets only root read the cloud-config', async () => {
+it('the disk image records the digest of its OS image, and contains a cloud-config that only root can read', async () => {
   const record = recordSchema.parse(JSON.parse(await read('state', 'cat /muster/slots.json')))
   const uuid = uuidOfDigest(made.system.digest)
   expect(record.images).toEqual([{ uuid, digest: made.system.digest, version: '1.2' }])

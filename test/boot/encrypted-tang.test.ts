@@ -53,19 +53,24 @@ step(
   },
 )
 
-step('the recovery system unlocks the disk, and repairs a lost superblock', async () => {
-  await bootOnce('recovery')
-  await a.run(
-    'fsfreeze --freeze /usr/local; dd if=/dev/zero of=/dev/mapper/muster-data bs=4k count=1 oflag=direct,sync',
-  )
-  await a.powerOn()
-  await a.shows('recovery: COS_PERSISTENT is repaired')
-  await site.person.until('recovery', ({ problems }) => problems.some(({ code }) => code === 'boot.recovery'))
-  expect(await site.ssh('anna', 'a', 'id')).toContain('(anna)')
-  await a.powerOn()
-  await a.shows('login:')
-  expect(await a.run(`cat ${VOLUME}`)).toBe('sold')
-})
+step(
+  'the recovery system unlocks an encrypted data partition and repairs its erased superblock, keeping the volume data',
+  async () => {
+    await bootOnce('recovery')
+    await a.run(
+      'fsfreeze --freeze /usr/local; dd if=/dev/zero of=/dev/mapper/muster-data bs=4k count=1 oflag=direct,sync',
+    )
+    await a.powerOn()
+    await a.shows('recovery: COS_PERSISTENT is repaired')
+    await site.person.until('recovery', ({ problems }) =>
+      problems.some(({ code }) => code === 'boot.recovery'),
+    )
+    expect(await site.ssh('anna', 'a', 'id')).toContain('(anna)')
+    await a.powerOn()
+    await a.shows('login:')
+    expect(await a.run(`cat ${VOLUME}`)).toBe('sold')
+  },
+)
 
 step('the recovery system accepts the recovery key if no unlock server is reachable', async () => {
   await endTang()
@@ -77,16 +82,19 @@ step('the recovery system accepts the recovery key if no unlock server is reacha
   endTang = site.startTang()
 })
 
-step('the reset in the boot menu erases the data, and leaves no token in the clear', async () => {
-  await bootOnce('reset')
-  await a.powerOn()
-  await a.shows('Type one of these words')
-  await a.qemu.type('forget\n')
-  await a.shows('disk: erasing and encrypting')
-  await a.shows('login:')
-  await a.until('sleep 20; muster disk check')
-  await a.run(`test ! -e ${VOLUME}`)
-  await a.qemu.cutPower()
-  const [token = ''] = site.read('machines.yaml').match(/muster1[^"]+/) ?? []
-  expect(await a.qemu.readableOf([token, TANG.slice(7)])).toEqual([TANG.slice(7)])
-})
+step(
+  'a factory reset from the boot menu erases an encrypted machine’s volume data, and leaves no readable network token on the disk',
+  async () => {
+    await bootOnce('reset')
+    await a.powerOn()
+    await a.shows('Type one of these words')
+    await a.qemu.type('forget\n')
+    await a.shows('disk: erasing and encrypting')
+    await a.shows('login:')
+    await a.until('sleep 20; muster disk check')
+    await a.run(`test ! -e ${VOLUME}`)
+    await a.qemu.cutPower()
+    const [token = ''] = site.read('machines.yaml').match(/muster1[^"]+/) ?? []
+    expect(await a.qemu.readableOf([token, TANG.slice(7)])).toEqual([TANG.slice(7)])
+  },
+)

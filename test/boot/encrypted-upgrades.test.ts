@@ -61,11 +61,14 @@ step(
   },
 )
 
-step('a new image that reaches no unlock server falls back to the previous image', async () => {
-  await site.person.order('rollout', 'resume', '--yes')
-  await a.shows('disk: no unlock server has unlocked the disk')
-  await a.shows('disk: unlocked')
-  await site.person.until('the fallback', ({ rollout }) => rollout?.state === 'halted')
-  await site.person.order('rollout', 'abort', '--yes')
-  expect(await a.run(`cat ${VOLUME}`)).toBe('sold')
-})
+step(
+  'an encrypted machine falls back to its previous OS image if the new image cannot reach any unlock server',
+  async () => {
+    await site.person.order('rollout', 'resume', '--yes')
+    await a.shows('disk: no unlock server has unlocked the disk')
+    await a.shows('disk: unlocked')
+    await site.person.until('the fallback', ({ rollout }) => rollout?.state === 'halted')
+    await site.person.order('rollout', 'abort', '--yes')
+    expect(await a.run(`cat ${VOLUME}`)).toBe('sold')
+  },
+)

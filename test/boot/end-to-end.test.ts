@@ -127,7 +127,7 @@ step(
   },
 )
 
-step('a rebuilt image upgrades the machine, which keeps its name, keys and files', async () => {
+step('a machine keeps its name, ID and user files after an upgrade to a rebuilt OS image', async () => {
   const [before] = (await status()).nodes
   await laptop.shell(`${SSH} 'echo kept >note'`)
   const [rebuild = '', upgrade = ''] = SCENARIO.upgrade.text.split(' && ')

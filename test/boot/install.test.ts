@@ -79,7 +79,7 @@ const onScreen = (machine: QemuMachine, text: string): Promise<unknown> =>
     describe: () => machine.console.slice(-3_000),
   })
 
-it('the USB installer installs on a blank disk, restarts after a power cut, and then boots the installed system', async () => {
+it('the USB installer starts over if a power cut interrupts the installation on a blank disk, and the installed system then boots', async () => {
   await using machine = await machineWith(await zeros('blank', '2G'), await stickFor('blank'))
   await machine.powerOn()
   await onScreen(machine, ' %')
@@ -225,7 +225,7 @@ it('the network installer prompts for each machine, and only the confirmed disk 
   expect(laptop.text.split('\n').filter((row) => row.split('52:54:').length > 2)).toEqual([])
 })
 
-it('`image serve --dhcp` installs blank machines and those named with --wipe, and lets any other machine boot its existing OS', async () => {
+it('`image serve --dhcp` installs the OS on machines that have a blank disk or are named with --wipe, and lets other machines boot their existing OS', async () => {
   await using lan = await InstallLan.of(directory, 3)
   lan.endDhcp()
   await using laptop = await lan.serve(

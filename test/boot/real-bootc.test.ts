@@ -127,7 +127,7 @@ function runScenario(base: string): void {
     expect(await shell.run('cat /usr/share/shop/version')).toBe(version)
   }
 
-  it('forms a single-node cluster, and reports the running image', async () => {
+  it('forms a single-node cluster at first boot, and reports the version of the running OS image in the status', async () => {
     await machine.powerOn()
     await listener.hear(/slots\.found/)
     formed = await statusWhen(
@@ -149,7 +149,7 @@ function runScenario(base: string): void {
     await expectToRun('v1')
   })
 
-  it('refuses an image in which nothing starts muster, and leaves nothing staged', async () => {
+  it('halts an OS upgrade, and leaves no image staged in bootc, if the new OS image would not start muster', async () => {
     await shell.run(`muster upgrade docker://${REGISTRY}/os/test:idle ${ORDER}`)
     await listener.endOfRolloutStep()
     const { rollout } = await ended()
@@ -167,7 +167,7 @@ function runScenario(base: string): void {
   })
 
   // OSTree puts what is staged in front of a queued rollback, and bootc goes on showing both.
-  it('upgrades from an archive despite a manually queued rollback', async () => {
+  it('upgrades the OS from an image archive even if the user has queued a rollback with `bootc rollback`', async () => {
     await shell.run('bootc rollback')
     await shell.run(`muster upgrade /var/data/v3.tar --named v3 ${ORDER}`)
     await listener.endOfRolloutStep()

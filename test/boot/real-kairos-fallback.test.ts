@@ -16,7 +16,7 @@ function defineTests(base: string): void {
   const machine = useKairosMachine(base)
   let initial: StatusDocument
 
-  it('falls back from an image whose kernel panics, and halts the rollout', async () => {
+  it('returns to the previous OS image and halts the rollout if the kernel of the new OS image panics', async () => {
     await machine.powerOn()
     initial = await machine.untilBooted()
     const status = await machine.upgradeTo('v3')
@@ -27,7 +27,7 @@ function defineTests(base: string): void {
   })
 
   // `muster node reset` refuses the only server of a cluster, so the test gives the same order.
-  it('gets a new identity after a Kairos reset', async () => {
+  it('gets a new node ID after the Kairos boot entry `statereset` has erased the machine’s data', async () => {
     await machine.run(
       `echo ${Buffer.from(KAIROS_ORDER_TEXT).toString('base64')} | base64 -d >/${KAIROS_ORDER}`,
     )

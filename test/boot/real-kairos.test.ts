@@ -15,7 +15,7 @@ function defineTests(base: string): void {
   const machine = useKairosMachine(base)
   let initial: StatusDocument
 
-  it('forms a single-node cluster from a `p2p:` block, and grows /usr/local', async () => {
+  it('forms a single-node cluster from the `p2p:` block of a Kairos cloud-config, with /usr/local grown to fill the disk', async () => {
     await machine.powerOn()
     initial = await machine.untilBooted()
     expect(initial.nodes).toMatchObject([

@@ -103,7 +103,7 @@ it('the watchdog resets the machine when its kernel hangs', async () => {
   await machine.cutPower()
 })
 
-it('the recovery system repairs a lost superblock, and the system restarts with its data and clock', async () => {
+it('the recovery system repairs an erased superblock of the persistent partition, and the machine then boots its active slot with its identity and date intact', async () => {
   const shown = watchConsole()
   await destroy('persistent', 4_096)
   await machine.powerOn()
@@ -117,7 +117,7 @@ it('the recovery system repairs a lost superblock, and the system restarts with 
   expect(await login.run(`systemctl start muster; ${COUNTS}`)).toBe('')
 })
 
-it('a machine whose boot hangs starts the recovery system after a timeout, and keeps its identity there', async () => {
+it('a machine whose boot hangs starts the recovery system after a timeout, and has the same node identity in the recovery system', async () => {
   const shown = watchConsole()
   // Simulate two hung boots, of which the recovery system requested the last.
   const counts = '# GRUB Environment Block\\nmuster_active=2\\nmuster_stood_in=recovery\\n'
@@ -134,7 +134,7 @@ it('a machine whose boot hangs starts the recovery system after a timeout, and k
   expect(await login.run('muster boot restore --yes')).toContain('the active system was reinstalled')
 })
 
-it('the recovery system reports two destroyed partitions, and the cloud-config’s account can log in', async () => {
+it('if the OEM and persistent partitions are destroyed, the recovery system still allows a login and reports both partitions as damaged', async () => {
   const shown = watchConsole()
   const counts = '# GRUB Environment Block\\nmuster_active=3\\nmuster_stood_in=recovery\\n'
   await login.run('mount /dev/disk/by-label/COS_STATE /mnt')

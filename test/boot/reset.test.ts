@@ -141,7 +141,7 @@ async function chooseReset(): Promise<() => string> {
   return shown
 }
 
-it('the status shows a machine in recovery, with the result of its file system check', async () => {
+it('the cluster status reports a machine that has booted the recovery system, with the result of that machine’s file system check', async () => {
   await choose('recovery', 'up')
   const code = `node.recovery.${identities[0]?.name}`
   const { message } = await until(
@@ -157,7 +157,7 @@ it('the status shows a machine in recovery, with the result of its file system c
   await machine.cutPower()
 })
 
-it('`muster node reset` erases a machine despite a power cut, and it rejoins after a token rotation', async () => {
+it('a machine erased by `muster node reset` rejoins as a new node, even if the network token was rotated earlier and a power cut interrupts the erasure', async () => {
   const shown = watchConsole()
   await machine.powerOn()
   const [old = expect.fail('it has joined')] = identities
@@ -175,7 +175,7 @@ it('`muster node reset` erases a machine despite a power cut, and it rejoins aft
   expect((await server.status())?.nodes).toHaveLength(2)
 })
 
-it('the factory reset in the boot menu lists the volumes, and erases nothing without confirmation', async () => {
+it('the factory reset in the boot menu lists the machine’s volumes, and erases nothing if the user types "yes" instead of "erase"', async () => {
   const shown = await chooseReset()
   expect(shown().match(/shop\/\S+/g)).toEqual([`shop/${identities[1]?.name}`])
   expect(shown()).toContain(`muster node remove ${identities[1]?.name}`)

@@ -96,14 +96,14 @@ describe('with `upgrade --with-config`, a machine that 0.2.0 installed', { timeo
     return await start(site, 'installed')
   }, SLOW_MS)
 
-  it('applies accounts, time zone, files and network, and removes an account', async () => {
+  it('applies the new cloud-config’s accounts, time zone, files and network settings, and removes an account that is no longer listed', async () => {
     await done('upgrade', disk('next'), ...UPGRADE, '--health-deadline', '2h')
     await holdsOnAll(
       `${IS_NEXT} && muster config check >/tmp/said && cat /tmp/said && ! grep 'not checked' /tmp/said`,
     )
   })
 
-  it('rolls back to 0.2.0 and its previous cloud-config', async () => {
+  it('returns to muster 0.2.0 and the previous cloud-config after `muster rollout rollback`', async () => {
     await done('rollout', 'rollback', '--accept-downtime')
     await holdsOnAll(
       'muster --version | grep 0.2.0 && test -s /etc/authorized-keys/bob && test ! -e /etc/till',

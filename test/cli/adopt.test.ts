@@ -5,7 +5,7 @@ import { documentOf, run } from './run.ts'
 const lab = useDaemon()
 const adopt = (...options: string[]): string[] => ['adopt', '--socket', lab().socket, ...options]
 
-it('`muster adopt` sends the request to the daemon and prints the result', async () => {
+it('`muster adopt` asks the daemon to accept the state on the disk as this machine’s own, and prints the daemon’s response', async () => {
   await lab().start()
   lab().daemon.answer = { ok: true, message: 'this disk is of this machine now', hint: null, later: false }
   expect(await run(adopt())).toEqual({ code: 0, stdout: 'this disk is of this machine now\n', stderr: '' })
@@ -29,7 +29,7 @@ it('`muster adopt` exits with 1 if the state on the disk already belongs to this
   expect(stderr).toMatch(/^muster: the disk is of this machine already\n {2}hint: /)
 })
 
-it('`muster adopt` exits with 3 without a daemon, and with 2 for an unknown option', async () => {
+it('`muster adopt` exits with 3 if no daemon is running, and with 2 if given an unknown option', async () => {
   expect((await run(adopt())).code).toBe(3)
   expect((await run(adopt('--force'))).code).toBe(2)
 })

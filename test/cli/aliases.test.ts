@@ -32,12 +32,12 @@ describe.each([
   })
 })
 
-it('command alias resolution does not treat a cluster name or an argument as an alias', () => {
+it('the CLI does not rewrite a cluster name or a command argument that is spelt like a command alias', () => {
   for (const line of ['--cluster page status', 'logs act', 'run -- act run'])
     expect(resolveAlias(line.split(' ')).join(' ')).toBe(line)
 })
 
-it('a command alias works against a remote cluster, whose name appears in the hints', async () => {
+it('the alias `act` of the `lock` command works with --cluster NAME, and the commands suggested in its hints include --cluster NAME', async () => {
   const { newKey, type } = laptop(lab().directory)
   const key = await newKey('me.pem')
   const member = await startMember()

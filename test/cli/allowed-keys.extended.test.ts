@@ -97,7 +97,7 @@ describe('a remote operator', () => {
     expect(lab().daemon.orders).toEqual([])
   })
 
-  it('cannot remove the last operator key, which is possible only locally on a server', async () => {
+  it('cannot remove the last operator key, although the same command succeeds when run locally on a server', async () => {
     const { type, member, admin, guest } = await withOperators()
     const words = ['operator', 'remove', admin.id, '--yes']
     expect((await type(['--cluster', 'boss', ...words])).stderr).toMatch(/the last operator’s key/)
@@ -110,7 +110,7 @@ describe('a remote operator', () => {
     ])
   })
 
-  it('cannot overwrite a key list that somebody else changed in the meantime', async () => {
+  it('is warned and asked for confirmation by `operator add` if another operator changes the authorized keys while the command runs', async () => {
     const { member, admin, guest, type } = await withOperators()
     const planned = [member.daemon.planSettings]
     member.lets({ operators: [admin.id] })
@@ -131,7 +131,7 @@ describe('a remote operator', () => {
     expect((await newKey('new/place/me.pem')).id).toMatch(/^12D3KooW/)
   })
 
-  it('cannot refer to files on the remote machine', async () => {
+  it('gets exit code 1 when passing a path on a cluster member to `upgrade` or `snapshot restore`', async () => {
     const { type, member } = await withOperators()
     const ran = await type(['--cluster', 'boss', 'upgrade', 'dir:/etc', '--yes'])
     expect([ran.code, ran.stderr]).toEqual([1, expect.stringMatching(/a file on a cluster member/)])
@@ -149,7 +149,7 @@ describe('a remote operator', () => {
 })
 
 describe('removing an authorized key', () => {
-  it('closes its open connections', async () => {
+  it('makes a running `logs --follow` that uses the removed key exit with an error', async () => {
     const { type, member, admin } = await withOperators()
     let isFollowed = false
     member.daemon.answers.set('rack-1', async function* (_, signal) {

@@ -55,7 +55,7 @@ describe('the CLI with an unknown command', () => {
   })
 })
 
-describe('a misplaced or missing CLI option', () => {
+describe('the CLI, when given a misplaced or missing option,', () => {
   it.each([
     [['--json', 'status'], '--json must come after the command name', '`muster status --json`'],
     [
@@ -69,7 +69,7 @@ describe('a misplaced or missing CLI option', () => {
       '`muster node list --socket <path>`',
     ],
   ])(
-    'in the arguments %j makes muster exit with 2 and show the correct argument order',
+    'exits with 2 and shows the correct argument order for the arguments %j',
     async (argv, message, hint) => {
       const { code, stderr } = await run(argv)
       expect(code).toBe(2)
@@ -78,18 +78,18 @@ describe('a misplaced or missing CLI option', () => {
     },
   )
 
-  it('in `muster run` gets a hint to put -- before the command', async () => {
+  it('suggests putting -- before the user’s command if `muster run` mistakes an option of that command for its own', async () => {
     const { code, stderr } = await run(['act', 'run', '--all', 'sh', '-c', 'true'])
     expect([code, stderr]).toEqual([2, expect.stringContaining("unknown option '-c'")])
     expect(stderr).toContain('write -- before the command: `muster run [options] -- <command...>`')
   })
 
-  it('in `muster up FILE` gets a hint to use --config', async () => {
+  it('suggests --config FILE if the user runs `muster up FILE`', async () => {
     const { code, stderr } = await run(['up', 'shop-12.yaml'])
     expect([code, stderr]).toEqual([2, expect.stringContaining('write --config shop-12.yaml')])
   })
 
-  it('is reported as unknown if no command has it', async () => {
+  it('reports "unknown option" if an option before the command name belongs to no command', async () => {
     expect((await run(['--jsn', 'status'])).stderr).toContain("unknown option '--jsn'")
   })
 })
@@ -126,7 +126,7 @@ describe('the CLI’s help text', () => {
     }
   })
 
-  it('of `muster help COMMAND` matches --help, including for subcommands', async () => {
+  it('is the same for `muster help COMMAND` and `muster COMMAND --help`, including for subcommands', async () => {
     for (const command of [['status'], ['node', 'promote'], ['token', 'new']])
       expect((await run(['help', ...command])).stdout).toBe((await run([...command, '--help'])).stdout)
     expect((await run(['help', 'node'])).stdout).toContain('Usage: muster node')
@@ -143,7 +143,7 @@ describe('the CLI’s help text', () => {
     expect((await run(['node', '--help'])).stdout).toMatch(/^ {2}list .*^ {2}reset /ms)
   })
 
-  it('names the ports to open, and the installation guide', async () => {
+  it('lists the network ports that muster needs, and refers to the installation guide', async () => {
     const { stdout } = await run(['--help'])
     for (const wanted of ['7946/tcp', '51871/udp', '5353/udp', 'muster0', 'docs/installing.md'])
       expect(stdout).toContain(wanted)

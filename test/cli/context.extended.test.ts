@@ -43,8 +43,8 @@ const contextOf = (key: string, addresses: readonly string[], members: readonly 
   return stringify({ contexts: { shop: { addresses, key, members: Object.fromEntries(known) } } })
 }
 
-describe('the CLI with a remote cluster', () => {
-  it('saves a context in a file that only the user can read, and then shows the same status as on a member', async () => {
+describe('the CLI, when managing a remote cluster,', () => {
+  it('saves the context with file mode 0600 in `context add`, and then prints the remote member’s status for `status --cluster NAME`', async () => {
     const { type, added, member, contexts } = await met()
     expect(added.stdout).toContain(member.id)
     expect(added.stdout).toContain('Network shop-12')
@@ -65,7 +65,7 @@ describe('the CLI with a remote cluster', () => {
     ])
   })
 
-  it('refuses a server that presents an unknown key', async () => {
+  it('exits with 1 and sends no command if the server at the saved address presents a key that the context does not list', async () => {
     const { type, member, key } = await met()
     await member.stop()
     const other = await startMember(Number(member.address.split(':')[1]))
@@ -112,7 +112,7 @@ describe('the CLI with a remote cluster', () => {
     late.lets({ operators: [key.id] })
   })
 
-  it('does not switch members in the middle of a multi-step command', async () => {
+  it('exits with 3 instead of switching to another member if the connected member stops between two requests of `recover`', async () => {
     const { type, member, key, contexts } = await met()
     const other = await startMember()
     other.lets({ operators: [key.id] })
@@ -132,7 +132,7 @@ describe('the CLI with a remote cluster', () => {
     expect([ran.code, other.daemon.recoveries]).toEqual([3, []])
   })
 
-  it('runs a multi-step command on a member that knows the key, if the first does not', async () => {
+  it('runs `recover` on the second member in the context if the first member does not know the operator key', async () => {
     const { contexts, type, key, member } = await met()
     const late = await startMember()
     member.daemon.surveyAnswer = drafted
@@ -141,7 +141,7 @@ describe('the CLI with a remote cluster', () => {
     expect(member.daemon.recoveries).toHaveLength(1)
   })
 
-  it('keeps a multi-step command on one member behind a load balancer, or explains why it cannot', async () => {
+  it('sends all requests of `recover` to the same member behind a load balancer, and fails if that member cannot be reached again', async () => {
     const { contexts, type, key, member } = await met()
     const other = await startMember()
     other.lets({ operators: [key.id] })
@@ -210,7 +210,7 @@ describe('the shared address of a remote cluster', () => {
     }
   }
 
-  it('is saved in the CLI context, and reaches whichever member holds it', async () => {
+  it('is saved by `context add`, and is used by the CLI if the member at the user-entered address is down', async () => {
     const { type, key, member, contexts } = await met()
     expect(addressesIn(contexts)).toEqual([member.address])
     const holder = await startMember(portOf(member), SHARED)
@@ -230,7 +230,7 @@ describe('the shared address of a remote cluster', () => {
     expect(readFileSync(contexts, 'utf8')).toContain(`reached: ${holder.address}`)
   })
 
-  it('is kept up to date in the context, without changing addresses that the user entered', async () => {
+  it('is updated in the CLI context when the cluster reports a change, while user-entered addresses stay unchanged', async () => {
     const { type, member, contexts } = await met()
     const learned = async (address: string | null): Promise<string[]> => {
       formCluster([member], address)
@@ -244,7 +244,7 @@ describe('the shared address of a remote cluster', () => {
     expect(await learned('127.0.0.1')).toEqual([member.address])
   })
 
-  it('is saved immediately when this CLI changes it, because the old address may stop working', async () => {
+  it('is saved in the CLI context as soon as the user changes the address with `config set address`', async () => {
     const { type, member, contexts } = await met()
     // TEST-NET-2. The order is the last request, so nothing is sent there.
     const change = ['--cluster', 'shop', 'config', 'set', 'address', '198.51.100.10', '--yes']
@@ -252,7 +252,7 @@ describe('the shared address of a remote cluster', () => {
     expect(addressesIn(contexts)[1]).toContain(`198.51.100.10:${portOf(member)}`)
   })
 
-  it('counts as unreachable, not as an impersonation, if another cluster responds there', async () => {
+  it('is treated by the CLI as unreachable (exit code 3) if a machine of another cluster responds at that address', async () => {
     const { type, member } = await met()
     formCluster([member], SHARED)
     await type(['--cluster', 'shop', 'status'])
@@ -264,7 +264,7 @@ describe('the shared address of a remote cluster', () => {
 })
 
 describe('the remote cluster that the CLI uses by default', () => {
-  it('is set and cleared by `context use`, and overridden by --socket', async () => {
+  it('is selected by `context use NAME`, deselected by `context use` without a name, and ignored if --socket is given', async () => {
     const { type } = await met()
     await lab().start()
     lab().daemon.current = {
@@ -284,7 +284,7 @@ describe('the remote cluster that the CLI uses by default', () => {
     )
   })
 
-  it('is refused by commands that apply only to the local machine', async () => {
+  it('receives no request from local-only commands such as `reset`, which fail with an explanation', async () => {
     const { type, member } = await met()
     for (const words of [['reset', '--yes'], ['adopt'], ['act', 'run', '--', 'true'], ['doctor'], ['up']]) {
       const ran = await type(['--cluster', 'shop', ...words])
@@ -296,14 +296,14 @@ describe('the remote cluster that the CLI uses by default', () => {
     expect([member.daemon.commands, member.daemon.orders]).toEqual([[], []])
   })
 
-  it('appears as --cluster in the commands that hints suggest', async () => {
+  it('is named with --cluster NAME in the commands that the CLI’s error hints suggest', async () => {
     const { type, member } = await met()
     member.daemon.answer = { ok: false, message: 'no', hint: 'see `muster status`', later: false }
     const ran = await type(['--cluster', 'shop', 'node', 'remove', 'rack-1', '--yes'])
     expect(ran.stderr).toContain('see `muster --cluster shop status`')
   })
 
-  it('is deselected and deleted by `context remove`', async () => {
+  it('is no longer shown by `context list` after `context remove` deletes its context', async () => {
     const { type } = await met()
     await type(['context', 'use', 'shop'])
     expect((await type(['context', 'remove', 'shop'])).code).toBe(0)
@@ -350,7 +350,7 @@ describe('the CLI’s contexts.yaml', () => {
     },
   )
 
-  it('stays usable if one context is invalid, and keeps that context’s lines', async () => {
+  it('can still be read and updated by the CLI if one context is invalid, and the invalid context stays in the file', async () => {
     const { type, contexts } = await met()
     writeFileSync(
       contexts,
@@ -367,7 +367,7 @@ describe('the CLI’s contexts.yaml', () => {
     expect((await type(['context', 'remove', 'till'])).code).toBe(0)
   })
 
-  it('may be hand-written, with an empty list or numeric names', async () => {
+  it('is accepted if hand-edited to have an empty `contexts:` key or an unquoted numeric context name', async () => {
     const { type, contexts, key, member } = await met()
     writeFileSync(contexts, 'contexts:\n')
     const add = ['context', 'add', '012', member.address, '--key', key.file, '--yes']
@@ -384,7 +384,7 @@ describe('the CLI’s contexts.yaml', () => {
     expect(readFileSync(contexts, 'utf8')).toContain('# mine')
   })
 
-  it('may define a context as a YAML alias, which survives updates and removal of the original', async () => {
+  it('may define a context as a YAML alias, and that context still works after the context with the YAML anchor is removed', async () => {
     const { type, contexts } = await met()
     const text = readFileSync(contexts, 'utf8').replace('shop:', 'shop: &shop')
     writeFileSync(contexts, `${text.replace(/ {4}(reached|seen): .*\n/g, '')}  same: *shop\n`)
@@ -397,7 +397,7 @@ describe('the CLI’s contexts.yaml', () => {
     expect(readFileSync(contexts, 'utf8')).toMatch(/same:\n +addresses:/)
   })
 
-  it('may share a key between clusters, which stays with the others when one is removed', async () => {
+  it('may share a key path between contexts through a YAML anchor, and the other contexts still work after the context with the anchor is removed', async () => {
     const { type, contexts, key, member } = await met()
     const entry = (word: string) =>
       `{addresses: [${member.address}], key: ${word}, members: {${member.id}: {name: x, server: true}}}`

@@ -87,7 +87,7 @@ describe('untrusted text from peers', () => {
     )
   })
 
-  it('adds no escape sequences to muster’s own colour codes', async () => {
+  it('has its escape sequences removed, so that `muster status` prints only muster’s own colour codes', async () => {
     await lab().start()
     lab().daemon.current = statusOf('\x1b[5mblink\x1b[0m')
     const { stdout } = await run(['status', '--socket', lab().socket], { stdout: new Screen(true) })

@@ -112,7 +112,7 @@ describe('muster doctor', () => {
     expect(stdout.match(/^ {6}hint: /gm)).toHaveLength(2)
   })
 
-  it('shows a running daemon’s problems, and skips the ports that the daemon itself uses', async () => {
+  it('prints the problems that a running daemon reports, and does not report the daemon’s own ports as in use', async () => {
     await lab().start()
     const problem = {
       code: 'clock.skew',

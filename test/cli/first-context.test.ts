@@ -34,7 +34,7 @@ async function adviceAfter(...members: readonly ConnectedMember[]): Promise<stri
 
 const site = () => readContexts(contexts).all.get('shop-12')
 
-it('`image serve` makes the CLI context trust the machines that it installed, but not other machines that have the network token', async () => {
+it('`image serve` saves the machines that it installed as trusted members in the CLI context, and omits other machines that have the network token', async () => {
   await changeContexts(contexts, () => ({
     sites: new Map([['shop-12', { addresses: ['192.0.2.10:7948'], key }]]),
   }))
@@ -80,7 +80,7 @@ it('when the first machine has joined, `image serve` warns if the OS image allow
   expect(await adviceAfter(member(1))).toContain('lacks `remote` or `operators`')
 })
 
-it('`image serve` saves the rendezvous and all servers in the CLI context of a site without an open port', async () => {
+it('`image serve` saves the rendezvous address and all server IDs in the CLI context if the cluster opens no port for remote access', async () => {
   cluster = { ...cluster, port: 0, rendezvous: ['192.0.2.7:4002'] }
   const servers = [1, 2, 3, 4, 5].map((number) => member(number))
   expect(await adviceAfter(...servers)).toContain('muster --cluster shop-12 status')
@@ -88,7 +88,7 @@ it('`image serve` saves the rendezvous and all servers in the CLI context of a s
   expect(Object.keys(site()?.members ?? {})).toEqual(servers.map(({ id }) => id))
 })
 
-it('a new CLI context stops trusting unknown token holders once all machines of a single-server cluster have joined', async () => {
+it('a CLI context created by `image serve` trusts only its saved members once all machines of a single-server cluster have joined', async () => {
   cluster = { ...cluster, port: 0, rendezvous: ['192.0.2.7:4002'] }
   await adviceAfter(member(1), { ...member(2), role: 'agent' }, { ...member(3), role: 'agent' })
   expect(site()?.seen).toEqual(expect.any(String))

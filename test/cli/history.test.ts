@@ -17,7 +17,7 @@ it('`muster history` lists the plan changes, oldest first', async () => {
 `)
 })
 
-it('`muster history --json` prints the API’s document', async () => {
+it('`muster history --json` prints the daemon’s history entries and the API version as one JSON document', async () => {
   await lab().start()
   expect(documentOf(await run(history('--json')))).toEqual({
     apiVersion: 'muster/v1',
@@ -25,13 +25,13 @@ it('`muster history --json` prints the API’s document', async () => {
   })
 })
 
-it('`muster history` says so if there is no cluster yet', async () => {
+it('`muster history` prints "no cluster yet" if the daemon has no history entries', async () => {
   await lab().start()
   lab().daemon.history = () => []
   expect((await run(history())).stdout).toBe('no cluster yet\n')
 })
 
-it('`muster history` exits with 3 without a daemon, and with 2 for an unknown option', async () => {
+it('`muster history` exits with 3 if no daemon is running, and with 2 if given an unknown option', async () => {
   expect((await run(history())).code).toBe(3)
   expect((await run(history('--since', '1h'))).code).toBe(2)
 })

@@ -57,7 +57,7 @@ describe('`muster image build`', () => {
     expect(found.text.endsWith(rest)).toBe(true)
   })
 
-  it('creates a key and a context with the shared address, and reports both files', async () => {
+  it('creates an operator key and a CLI context that contains the shared address, and prints the paths of both files', async () => {
     const { keyFile, warnings } = await admitted(`${MUSTER}  address: 192.0.2.10\n`)
     expect(readContexts(person.contexts).all.get('shop-12')).toMatchObject({
       addresses: ['192.0.2.10:7948'],
@@ -73,13 +73,13 @@ describe('`muster image build`', () => {
     expect(ran.stderr).toContain(`muster context add shop-12 192.0.2.10:7948 --key ${keyFile}`)
   })
 
-  it('reuses the operator key in later builds, with or without a context', async () => {
+  it('reuses the first build’s operator key in later builds, whether or not a CLI context exists', async () => {
     const first = await admitted(MUSTER)
     expect((await admitted(`${MUSTER}  address: 192.0.2.10\n`)).operator).toBe(first.operator)
     expect((await admitted(`${MUSTER}  address: 192.0.2.10\n`)).operator).toBe(first.operator)
   })
 
-  it('keeps an existing context and its key, and fails if that key is missing', async () => {
+  it('uses the operator key of an existing CLI context without changing the context, and fails if the key file is missing', async () => {
     const key = join(directory, 'me.pem')
     const { operator } = makeOperatorKey(key)
     const contexts = `contexts:\n  shop-12: {addresses: [192.0.2.11], key: ${key}}\n`

@@ -18,7 +18,7 @@ const read = (top: string, muster = '') => readDiskConfig(saved(top, muster), fa
 const ON = 'disk_encryption: true\n'
 const bucket = (file: string) => `backups: {s3: "https://s3.example.org/shop", s3_credentials_file: ${file}}`
 
-describe('the disk recovery key in an image build', () => {
+describe('the recovery key for encrypted disks, which `image build` generates,', () => {
   /** Runs the key prompt. Each answer is computed from the displayed key. Null means that there is no terminal. */
   async function build(answers: ((shown: string) => string)[] | null, file?: string) {
     const stderr = new Screen()
@@ -37,7 +37,7 @@ describe('the disk recovery key in an image build', () => {
     return { publicHalf, key: shown(), output: stderr.text }
   }
 
-  it('must be confirmed by typing it back, is not stored, and is not requested again in the next build', async () => {
+  it('must be retyped by the user in the first build only, and only its public key is saved', async () => {
     const mistype = (key: string) => `${key.startsWith('c') ? 'b' : 'c'}${key.slice(1)}`
     const { publicHalf, key, output } = await build([
       () => '',
@@ -54,12 +54,12 @@ describe('the disk recovery key in an image build', () => {
     expect(await build(null)).toMatchObject({ publicHalf })
   })
 
-  it('aborts the build if nobody confirms it', async () => {
+  it('must be confirmed by the user on a terminal, or else the build fails', async () => {
     await expect(build([])).rejects.toThrow('nothing was built')
     await expect(build(null)).rejects.toThrow('no terminal')
   })
 
-  it('is written to a new file or read from one saved on Windows, and never overwrites another file', async () => {
+  it('is written to the given key file if that file does not exist, and is otherwise read from the file, which may be UTF-16 but must contain a valid key', async () => {
     const { publicHalf } = await build(null, files.path('key'))
     expect(recoveryPair(readFileSync(files.path('key'), 'utf8'))).toMatchObject({ publicHalf })
     expect(statSync(files.path('key')).mode & 0o777).toBe(0o600)
@@ -110,7 +110,7 @@ describe('the image setting disk_encryption', () => {
     },
   )
 
-  it('is rejected for third-party OS images, and is required for --recovery-key', async () => {
+  it('is rejected by `image make` for an OS image that muster did not build, and must be enabled to use `image build --recovery-key`', async () => {
     expect((await run(['image', 'make', 'os.tar', saved(ON)])).stderr).toContain(
       'only in images that muster builds itself',
     )

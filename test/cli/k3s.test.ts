@@ -56,7 +56,7 @@ describe('muster k3s upgrade', () => {
     expect(minor.stderr).not.toContain(back)
   })
 
-  it('offers no rollback for a minor upgrade from the preinstalled binary', async () => {
+  it('does not suggest a rollback command when upgrading the preinstalled k3s binary to a newer minor version', async () => {
     const status = readyStatus()
     const distribution = { ...status.distribution, kind: 'k3s', version: 'v1.35.4+k3s1' }
     lab().daemon.status = () => ({ ...status, distribution })
@@ -86,7 +86,7 @@ describe('muster k3s upgrade', () => {
     expect([changes, lab().daemon.filesTaken]).toEqual([[], []])
   })
 
-  it('prints the path of the new binary, and records the version in the history', async () => {
+  it('prints where the machines store the new k3s binary, and records the new version in the reason for the change', async () => {
     const { stderr } = await muster('k3s', 'upgrade', file('k3s', program('v1.36.3+k3s1')), '--yes')
     expect(stderr).toMatch(/\/var\/lib\/muster\/k3s\/bin\/k3s.* \/usr\/local\/bin\/k3s, is left unchanged/)
     expect(lab().daemon.orders[0]?.by.why).toContain('changed: distribution.version to v1.36.3+k3s1')
@@ -145,7 +145,7 @@ describe('muster k3s upgrade', () => {
     expect(stderr).toContain(`the cluster has machines with ${other}`)
   })
 
-  it('accepts a version without a file, and says where the machines download it', async () => {
+  it('accepts a version number instead of a file, and says that the machines download k3s from the official release', async () => {
     const { code, stderr } = await muster('k3s', 'upgrade', 'v1.36.3+k3s1', '--yes')
     expect([code, stderr]).toEqual([0, expect.stringContaining('from the official release')])
     expect(lab().daemon.orders[0]?.command).toMatchObject({
@@ -153,14 +153,14 @@ describe('muster k3s upgrade', () => {
     })
   })
 
-  it('for k0s rejects a version without a known download URL', async () => {
+  it('has a counterpart, `muster k0s upgrade`, that exits with 2 and asks for a binary if given only a version number', async () => {
     lab().daemon.planSettings = { index: 4, settings: { ...settings, distribution: 'k0s' } }
     const { code, stderr } = await muster('k0s', 'upgrade', 'v1.36.3+k0s.0', '--yes')
     expect([code, stderr]).toEqual([2, expect.stringContaining('muster k0s upgrade ./k0s')])
     expect(lab().daemon.orders).toEqual([])
   })
 
-  it('is suggested when `muster k0s upgrade` is run on a k3s cluster', async () => {
+  it('is suggested in the error message if the user runs `muster k0s upgrade` on a k3s cluster', async () => {
     expect((await muster('k0s', 'upgrade', './k0s', '--yes')).stderr).toContain('`muster k3s upgrade`')
   })
 })
@@ -184,7 +184,7 @@ describe('muster rollout rollback', () => {
     },
   )
 
-  it('returns to an older k3s version without requiring --allow-downgrade, and does not offer to undo the rollback', async () => {
+  it('restores settings that have an older k3s version without requiring --allow-downgrade', async () => {
     const k3s = { ...before, version: 'v1.36.4+k3s1' }
     lab().daemon.planSettings = { index: 4, settings: { ...settings, k3s }, before }
     const order = lab().daemon.order.bind(lab().daemon)
@@ -197,13 +197,13 @@ describe('muster rollout rollback', () => {
     ])
   })
 
-  it('suggests another server if this one does not have the previous settings', async () => {
+  it('exits with 1 and suggests trying another server if the connected server does not have the previous settings', async () => {
     lab().daemon.current = { ...readyStatus(), rollout: rollout('distribution', 'done') }
     const { code, stderr } = await muster('rollout', 'rollback', '--yes')
     expect([code, stderr]).toEqual([1, expect.stringContaining('run the command on another server')])
   })
 
-  it('rolls back the OS if that was the last rollout, unless --settings is given', async () => {
+  it('rolls back the OS image if the last rollout was an OS upgrade, but rolls back the settings if --settings is given', async () => {
     lab().daemon.current = { ...readyStatus(), rollout: rollout('os', 'halted') }
     lab().daemon.planSettings = { index: 4, settings, before }
     await muster('rollout', 'rollback')

@@ -28,7 +28,7 @@ it.each([
   },
 )
 
-it('`muster kubeconfig` exits with 1 and a hint if the daemon refuses, and with 3 without a daemon', async () => {
+it('`muster kubeconfig` exits with 1 and a hint if the daemon refuses the request, and with 3 if no daemon is running', async () => {
   const argv = ['kubeconfig', '--socket', lab().socket]
   expect((await run(argv)).code).toBe(3)
   await lab().start()

@@ -4,7 +4,7 @@ import { changeContexts, readContexts } from '../../src/cli/sites/contexts-file.
 import { saveLearnt } from '../../src/cli/sites/remote-cluster.ts'
 import { testDirectory } from '../directories.ts'
 
-it('a CLI context update that waits for the lock on contexts.yaml saves the newest cluster data', async () => {
+it('if the CLI learns newer cluster data while waiting for the file lock on contexts.yaml, the CLI saves the newer data', async () => {
   const directory = testDirectory()
   const path = join(directory, 'contexts.yaml')
   const context = { addresses: ['192.0.2.10:7948'], key: join(directory, 'shop.pem') }

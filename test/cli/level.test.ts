@@ -44,7 +44,7 @@ it('`level raise` lists the OS slots whose muster would be too old for the new f
   expect(carriedOut()).toEqual([{ verb: 'raise', level: 16 }])
 })
 
-it('`level raise` does not prompt if the leader would refuse or the level is already current', async () => {
+it('`level raise` does not ask for confirmation if the leader would refuse the change or the cluster already has the newest format level', async () => {
   lab().daemon.answer = no('muster on rack-3 is too old', 'update it')
   expect(await muster('level raise', 'y\n')).toMatchObject({
     code: 1,

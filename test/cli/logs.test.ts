@@ -34,7 +34,7 @@ it('`muster logs` prints the local daemon’s last log entries, one per line', a
   ])
 })
 
-it('`muster logs NODE --all` queries that machine, and labels each line with its source', async () => {
+it('`muster logs NODE --all` prints the named machine’s logs, and labels each line as coming from muster or k3s', async () => {
   await lab().start()
   lab().daemon.answers.set('rack-3', lines)
   const { stdout } = await run(logs('rack-3', '--all', '--since', '1h'))
@@ -47,7 +47,7 @@ it('`muster logs NODE --all` queries that machine, and labels each line with its
   ])
 })
 
-it('`muster logs --json` prints one document, or one per line with --follow', async () => {
+it('`muster logs --json` prints all log entries as one JSON document, but prints one JSON object per entry with --follow', async () => {
   await lab().start()
   lab().daemon.answers.set('rack-1', lines)
   expect(documentOf(await run(logs('--json')))).toEqual({ apiVersion: 'muster/v1', lines: LINES })
@@ -77,7 +77,7 @@ it('`muster logs --follow` runs until it is interrupted', async () => {
   await eventually(() => expect(isLeft).toBe(true))
 })
 
-it('`muster logs` reports an unreachable machine and invalid options with distinct exit codes', async () => {
+it('`muster logs` exits with 1 if the named machine is unreachable, with 2 if an option is invalid, and with 3 if no daemon is running', async () => {
   expect((await run(logs())).code).toBe(3)
   await lab().start()
   const unreachable = await run(logs('rack-2'))

@@ -25,7 +25,7 @@ async function shop() {
   return { ...here, ...member, own, other, muster, saved }
 }
 
-it('removing or demoting one’s own operator key needs --remove-own-key', async () => {
+it('the CLI refuses to remove the operator key in use, or to make that key read-only, unless --remove-own-key is given', async () => {
   const { muster, own, other, daemon } = await shop()
   for (const line of [
     `operator remove ${own.id}`,
@@ -43,7 +43,7 @@ it('removing or demoting one’s own operator key needs --remove-own-key', async
   }
 })
 
-it('`operator remove` succeeds for a key that is not authorized, but fails if the key resembles an authorized key or the cluster has no leader', async () => {
+it('`operator remove` exits with 0 for a key that is not authorized, unless the key looks like a mistyped authorized key or the cluster has no leader', async () => {
   const { muster, other, daemon } = await shop()
   const absent = `operator remove 12D3KooW${'a'.repeat(44)} --yes`
   expect(await muster(absent)).toMatchObject({
@@ -58,7 +58,7 @@ it('`operator remove` succeeds for a key that is not authorized, but fails if th
   expect(await muster(absent)).toMatchObject({ code: 1 })
 })
 
-it('an existing CLI context can be pointed at another cluster only with --replace, and a command that is still running does not undo that', async () => {
+it('`context add` points an existing context at another cluster only with --replace, and a command started earlier does not write the old members back', async () => {
   const { muster, own, saved, contexts } = await shop()
   const before = saved()
   const depot = await startMember()
@@ -77,7 +77,7 @@ it('`config set address --dry-run` does not save the new shared address in the C
   expect(readFileSync(contexts, 'utf8')).not.toContain('192.0.2.77')
 })
 
-it('for `config apply`, a configuration file without a token or a distribution is valid, and applies to a cluster without Kubernetes', async () => {
+it('`config check` and `config apply --keep` accept a configuration file that sets neither a network token nor a distribution', async () => {
   const { muster, daemon } = await shop()
   const file = join(lab().directory, 'common.yaml')
   writeFileSync(file, 'muster: {replace_after: 15m}\n')
@@ -91,7 +91,7 @@ it('for `config apply`, a configuration file without a token or a distribution i
   ])
 })
 
-it('a settings edit keeps a concurrent change of another setting, and is refused if both change the same setting', async () => {
+it('the CLI merges two concurrent edits of different cluster settings, but rejects conflicting edits of the same setting', async () => {
   const base = (await startMember()).daemon.planSettings?.settings ?? expect.unreachable()
   const ours = { ...base, maxNodes: 20 }
   expect(mergeSettings(base, ours, { ...base, servers: 5 })).toEqual({ ...ours, servers: 5 })
@@ -115,7 +115,7 @@ it('confirmation prompts and status hints name the remote cluster that the CLI u
     expect((await muster(line)).stdout).toContain('`muster --cluster shop rollout rollback`')
 })
 
-it('commands suggested in hints include --cluster if and only if they work remotely', async () => {
+it('in hints about a remote cluster, the CLI adds --cluster to exactly those suggested commands that can run remotely', async () => {
   const local = /^(up|doctor|adopt|reset|run|bundle|screen|disk|config print|exec-credential|api-proxy)\b/
   const wrong = (await allSubcommands()).filter(({ name, command }) => {
     const isRemote = command.options.some(({ long }) => long === '--socket') && !local.test(name)

@@ -56,7 +56,7 @@ describe('the CLI for managing machines and rollouts', () => {
     },
   )
 
-  it('exits with 1 and prints the hint if the daemon refuses', async () => {
+  it('exits with 1 and prints the daemon’s error and hint if the daemon refuses `node promote`', async () => {
     lab().daemon.answer = {
       ok: false,
       message: 'rack-9 is not known',
@@ -81,7 +81,7 @@ describe('the CLI for managing machines and rollouts', () => {
     },
   )
 
-  it('reports an unknown machine before it prompts', async () => {
+  it('exits with 1 without asking for confirmation if no machine has the given name', async () => {
     for (const words of [
       ['demote', 'nuc-x'],
       ['replace', 'rack-1', 'nuc-x'],
@@ -130,7 +130,7 @@ describe('the CLI for managing machines and rollouts', () => {
     expect(lab().daemon.orders).toEqual([])
   })
 
-  it('exits with 3 without a daemon', async () => {
+  it('exits with 3 for `node promote` and `node remove` if no daemon is running', async () => {
     await lab().stop()
     expect((await run(at('node', 'promote', 'rack-4'))).code).toBe(3)
     expect((await run(at('node', 'remove', 'rack-4', '--yes'))).code).toBe(3)
@@ -152,7 +152,7 @@ it('`muster node list` shows members and pending machines', async () => {
 describe('muster lock', () => {
   const act = { kind: 'join', node: 'rack-2', attempt: 5, ageMs: 65_000, by: null }
 
-  it('lists the held disruption lock, and breaks it by number', async () => {
+  it('shows a held disruption lock and its number in `lock list`, and sends that number to the daemon in `lock break`', async () => {
     lab().daemon.become({ ...readyStatus(), act })
     expect((await run(at('act', 'list'))).stdout).toMatch(/^5: join on rack-2, for /)
     expect((await run(at('act', 'break', '--yes'))).code).toBe(0)
@@ -177,7 +177,7 @@ describe('muster lock', () => {
     expect(lab().daemon.orders[0]?.command).toEqual({ verb: 'act-break', attempt: 7 })
   })
 
-  it('reports that no disruption lock is held', async () => {
+  it('prints a message for `lock list`, and exits with 1 for `lock break`, if no disruption lock is held', async () => {
     expect((await run(at('act', 'list'))).stdout).toMatch(/^no disruption lock is held.*\n$/)
     expect((await run(at('act', 'break', '--yes'))).code).toBe(1)
   })
@@ -232,7 +232,7 @@ describe('muster config apply', () => {
     expect(lab().daemon.orders).toMatchObject([{ command: { settings: { admission: 'approve' } } }])
   })
 
-  it('keeps the operator keys unless the file sets them', async () => {
+  it('leaves the cluster’s operator keys unchanged unless the configuration file sets `operators`', async () => {
     const keys = [nodeId('12D3KooWSUVJDGZoXiYxRE4TbNL2Q5mi6S1mSK2Yc4KHd22gQnMe')]
     lab().daemon.planSettings = { index: 4, settings: { ...settings, operators: keys } }
     const changes = async (more: string) =>
@@ -241,7 +241,7 @@ describe('muster config apply', () => {
     expect(await changes('  operators: []\n')).toMatchObject({ changes: [{ key: 'operators', to: [] }] })
   })
 
-  it('previews the changes with --dry-run, and then applies exactly those', async () => {
+  it('only prints a changed setting with --dry-run, and sends the same change to the daemon with --yes', async () => {
     lab().daemon.planSettings = { index: 4, settings }
     const path = file('  admission: approve\n')
     expect((await run(at('config', 'apply', '--dry-run', path))).stdout).toBe('  admission: open → approve\n')
@@ -276,7 +276,7 @@ describe('muster config apply', () => {
     expect((await run(at('config', 'apply', own, saved))).stdout).toMatch(/nothing to change/)
   })
 
-  it('sends no command if the cluster already has these settings', async () => {
+  it('prints "nothing to change" and requests no change if the configuration file matches the cluster’s settings', async () => {
     lab().daemon.planSettings = { index: 4, settings }
     expect((await run(at('config', 'apply', file('')))).stdout).toMatch(/nothing to change/)
     expect(
@@ -286,7 +286,7 @@ describe('muster config apply', () => {
     ).toEqual([])
   })
 
-  it('does not require local copies of files that only the machines need', async () => {
+  it('accepts a configuration that refers to a webhook key file that does not exist on the computer running the CLI', async () => {
     lab().daemon.planSettings = { index: 4, settings }
     const events = '  events: {webhook: "https://alerts.example.org/x", key_file: /etc/muster/webhook-key}\n'
     const path = file(`  admission: approve\n${events}`)
@@ -300,7 +300,7 @@ describe('muster config apply', () => {
     expect(stderr).toContain('admission')
   })
 
-  it('exits with 1 before the cluster has formed', async () => {
+  it('exits with 1 if the cluster has not formed yet', async () => {
     expect((await run(at('config', 'apply', '--yes', file('')))).code).toBe(1)
   })
 })

@@ -47,7 +47,7 @@ describe('an operator key', () => {
     expect(readFileSync(path, 'utf8')).toBe(before)
   })
 
-  it('is refused if it is readable by others or invalid, without printing its content', async () => {
+  it('is rejected by `operator public` if the key file is group-readable or invalid, and the error does not reveal the file’s content', async () => {
     const { path } = await newKey()
     chmodSync(path, 0o640)
     const ran = await run(['operator', 'public', path])
@@ -92,7 +92,7 @@ describe('the CLI option --key, which names an operator key file,', () => {
     expect(lab().daemon.orders[0]?.command).toEqual({ verb: 'remove', node: '12D3KooWCharlie' })
   })
 
-  it('is refused before the cluster has formed', async () => {
+  it('makes `node promote` fail with MUSTER_E_NOT_FOUNDED if the cluster has not formed yet', async () => {
     await lab().start()
     lab().daemon.become(formingStatus())
     const { path } = await newKey()
@@ -101,7 +101,7 @@ describe('the CLI option --key, which names an operator key file,', () => {
     expect(lab().daemon.orders).toEqual([])
   })
 
-  it('sends no command if the key file cannot be read', async () => {
+  it('makes the CLI exit with 1 without sending the command if the key file does not exist', async () => {
     await lab().start()
     const { code } = await run(['node', 'promote', 'rack-2', '--key', file('none'), '--socket', lab().socket])
     expect([code, lab().daemon.orders]).toEqual([1, []])

@@ -110,7 +110,7 @@ describe('muster recover', () => {
     )
   })
 
-  it('requires --yes when it cannot prompt, and exits with 3 without a daemon', async () => {
+  it('exits with 2 if run non-interactively without --yes, and with 3 if no daemon is running', async () => {
     await lab().start()
     const { code, stderr } = await run(at())
     expect([code, stderr.includes('add --yes')]).toEqual([2, true])

@@ -17,8 +17,8 @@ beforeEach(() => {
 
 const isUntouched = (): boolean => existsSync(join(state, 'identity'))
 
-describe('muster reset with a daemon', () => {
-  it('sends the request to the daemon and prints the result', async () => {
+describe('`muster reset`, when sent to a running daemon,', () => {
+  it('asks the daemon to reset the machine, and prints the daemon’s response', async () => {
     await lab().start()
     lab().daemon.answer = {
       ok: true,
@@ -31,7 +31,7 @@ describe('muster reset with a daemon', () => {
     expect(lab().daemon.commands).toEqual(['reset'])
   })
 
-  it('prompts first, and names the machine', async () => {
+  it('asks for confirmation with a prompt that names the machine to be reset', async () => {
     await lab().start()
     const argv = ['reset', '--socket', lab().socket]
     const { code, stderr } = await run(argv, { stdin: 'yes\n', isInteractive: true })
@@ -61,7 +61,7 @@ describe('muster reset with a daemon', () => {
     expect(lab().daemon.commands).toEqual([])
   })
 
-  it('exits with 1 and the reason if the daemon refuses', async () => {
+  it('exits with 1 and prints the daemon’s error if the daemon refuses the reset', async () => {
     await lab().start()
     lab().daemon.answer = { ok: false, message: 'the disk is full', hint: null, later: false }
     const ran = await run(['reset', '--yes', '--socket', lab().socket, '--json'])
@@ -78,8 +78,8 @@ describe('muster reset with a daemon', () => {
   })
 })
 
-describe('muster reset without a daemon', () => {
-  it('moves the state directory’s contents aside, and prints the new location', async () => {
+describe('`muster reset`, when acting directly on the state directory,', () => {
+  it('moves the state directory’s contents into a timestamped subdirectory, and prints that subdirectory’s path', async () => {
     const { code, stdout } = await run(['reset', '--yes', '--state', state])
     expect(code).toBe(0)
     const aside = join(state, 'aside-2026-01-02T03-05-00.000Z')
@@ -113,7 +113,7 @@ describe('muster reset without a daemon', () => {
     expect(isUntouched()).toBe(false)
   })
 
-  it('reports that there is no state to reset', async () => {
+  it('exits with 0 and prints "there is no state to reset" if the state directory does not exist', async () => {
     const { code, stdout } = await run(['reset', '--yes', '--state', join(lab().directory, 'none')])
     expect([code, stdout]).toEqual([0, expect.stringContaining('there is no state to reset')])
   })

@@ -37,8 +37,8 @@ const withRollout = (changes: Partial<StatusRollout>): StatusDocument => ({
 const shown = (document: StatusDocument): string =>
   `\n${rolloutText(document, terminalOf(new Screen(), {}))}\n`
 
-describe('the rollout status text', () => {
-  it('shows each machine’s progress, what it waits for, and the current step’s duration', () => {
+describe('the output of `muster rollout status`', () => {
+  it('shows what each machine is doing or waiting for, and how long the current reboot has taken', () => {
     const act = { kind: 'reboot', node: 'rack-2', attempt: 4, ageMs: 12_000, by: null }
     expect(shown({ ...withRollout({}), act })).toBe(`
 rollout 3 to the image v2: running, 1 of 4 done
@@ -64,11 +64,11 @@ rack-2  agent   skipped  has no A/B slots that muster knows
 `)
   })
 
-  it('names an image without a version by its digest', () => {
+  it('identifies the target OS image by its digest if the image has no version', () => {
     expect(shown(withRollout({ target: 'image cd55' }))).toContain('rollout 3 to the image cd55: running')
   })
 
-  it('shows the reason for a halt, with a hint', () => {
+  it('shows the halt reason and a troubleshooting hint if the rollout has halted', () => {
     const problem = { code: 'os.halted', severity: 'error', since: '2026-01-02T03:04:05Z' } as const
     const problems = [{ ...problem, message: 'it is halted', hint: 'fix that node' }]
     const text = shown({ ...withRollout({ state: 'halted', reason: 'rack-2: died' }), problems })
@@ -95,7 +95,7 @@ describe('muster rollout status --os', () => {
 describe('muster rollout limit', () => {
   const limit = (...words: string[]) => run(['rollout', 'limit', ...words, '--socket', lab().socket])
 
-  it('changes only the given limits', async () => {
+  it('sends the daemon only the rollout limits that are given on the command line', async () => {
     const { code, stderr } = await limit('--no-window', '--max-unavailable', '3', '--health-deadline', '5m')
     expect(stderr).toBe('')
     expect(code).toBe(0)
@@ -129,7 +129,7 @@ describe('muster rollout status --watch', () => {
 
   const act = { kind: 'reboot', node: 'rack-2', attempt: 4, ageMs: 12_000, by: null }
 
-  it('exits with 1 when the rollout halts, even while a lost machine holds the disruption lock', async () => {
+  it('exits with 1 if the rollout has halted, even while an unreachable machine still holds the disruption lock', async () => {
     lab().daemon.current = { ...withRollout({ state: 'halted', reason: 'rack-2: silent' }), act }
     const { code, stdout, stderr } = await run(status('--watch'))
     expect(code).toBe(1)

@@ -55,7 +55,7 @@ describe('muster run', () => {
     ])
   })
 
-  it('with --drain starts the command after the drain, and not at all if the drain fails', async () => {
+  it('waits for the node to be drained before starting the user’s command if --drain is given, and exits with 125 if the drain fails', async () => {
     await giving()
     const { daemon } = lab()
     daemon.drainAnswers.push(LATER('this machine is being drained'))
@@ -77,7 +77,7 @@ describe('muster run', () => {
     expect(daemon.errands).toEqual([{ cancelled: 7 }])
   })
 
-  it('does not start the command before the daemon permits it', async () => {
+  it('waits to start the user’s command until the daemon reports that a majority of the servers permits the start', async () => {
     await giving()
     const { daemon } = lab()
     daemon.guardedCommandAnswers.push(LATER('a majority of the servers must permit it'))
@@ -93,7 +93,7 @@ describe('muster run', () => {
     expect(stderr).toContain('waiting: a majority of the servers must permit it')
   })
 
-  it('tells the daemon to expect a reboot for known reboot commands, and when the user declares one', async () => {
+  it('tells the daemon to expect a reboot if --reboots is given or the user’s command is a known reboot command such as `systemctl reboot`', async () => {
     for (const [words, options, reboots] of [
       [['systemctl', 'reboot'], [], true],
       [['/usr/sbin/shutdown', '-r', 'now'], [], true],
@@ -114,7 +114,7 @@ describe('muster run', () => {
     }
   })
 
-  it('reports the current lock holder once while it waits, and times out without running the command', async () => {
+  it('names the lock holder once, and does not run the user’s command, if another machine holds the disruption lock until --timeout expires', async () => {
     await lab().start()
     const { daemon } = lab()
     daemon.answer = LATER('rack-2 holds act 7 (run)')
@@ -139,7 +139,7 @@ describe('muster run', () => {
     expect(daemon.errands).toEqual([])
   })
 
-  it('releases the disruption lock if it times out before the command starts', async () => {
+  it('releases the disruption lock and exits with 125 if the timeout expires before the user’s command may start', async () => {
     await giving()
     const { daemon } = lab()
     daemon.guardedCommandAnswers = Array(60).fill(LATER('not yet'))
@@ -193,7 +193,7 @@ describe('muster run', () => {
     expect((await ended).code).toBe(143)
   })
 
-  it('prints the reason for a permanent refusal, and does not run the command', async () => {
+  it('exits with 125 without running the user’s command if the daemon refuses the disruption lock with a non-retryable error', async () => {
     await lab().start()
     const { daemon } = lab()
     daemon.answer = { ok: false, message: 'with 1 server no quorum', hint: '--accept-downtime', later: false }
@@ -232,7 +232,7 @@ describe('muster run', () => {
     },
   )
 
-  it('times out and reports the held lock if the node stays unhealthy after the command', async () => {
+  it('reports that the machine still holds the disruption lock if the user’s command has finished but the lock is not released before the timeout', async () => {
     await giving()
     const { daemon } = lab()
     const timeout = new AbortController()
@@ -245,7 +245,7 @@ describe('muster run', () => {
     expect(ran.stderr).toContain('still holds lock 7')
   })
 
-  it('fails without a command, without a daemon or with an invalid timeout', async () => {
+  it('exits with 2 if no command is given or --timeout is invalid, and with 3 if no daemon is running', async () => {
     expect((await run(['act', 'run', '--socket', lab().socket])).code).toBe(2)
     expect((await lockRun(['true'])).code).toBe(3)
     writeFileSync(join(directory, 'key'), 'no key')
@@ -286,7 +286,7 @@ describe('muster run', () => {
 })
 
 describe('muster lock list', () => {
-  it('shows who requested the lock, and that its holder is unreachable', async () => {
+  it('shows who requested the disruption lock and, if the lock holder is unreachable, for how long', async () => {
     await lab().start()
     const { daemon } = lab()
     const held = holding('rack-2', { who: 'root@rack-2', why: 'kernel' })

@@ -19,7 +19,7 @@ function ranOn(machine: string, files: Readonly<Record<string, string>>): void {
 }
 
 describe('muster rollout output', () => {
-  it('shows each machine’s sanitised output, and names unreachable machines', async () => {
+  it('prints the output of each machine’s last guarded command without secrets or escape sequences, and names the machines that do not respond', async () => {
     await lab().start()
     const log = 'Size  Used\n 28G  \x1b[31m3G\x07\n10 %\r100 %\r\nhunter2\n'
     ranOn('rack-1', { command: 'df -h', code: '0\n', log })
@@ -38,7 +38,7 @@ describe('muster rollout output', () => {
     expect(code).toBe(1)
   })
 
-  it('shows only the end of a long output, and says so', async () => {
+  it('returns only the last 1,000 lines of a 50,000-line command output, and marks the output as truncated', async () => {
     await lab().start()
     ranOn('rack-1', { log: Array.from({ length: 50_000 }, (_, i) => `line ${i}\n`).join('') })
     const { machines } = documentOf(await output('rack-1', '--json')) as { machines: { lines: string[] }[] }
@@ -46,7 +46,7 @@ describe('muster rollout output', () => {
     expect([machines[0]?.lines.length, machines[0]?.lines.at(-1)]).toEqual([1_000, 'line 49999'])
   })
 
-  it('is refused to a read-only key', async () => {
+  it('fails with an error if the user connects with a reader key', async () => {
     const member = await startMember()
     const { type, newKey } = laptop(lab().directory)
     const key = await newKey('guest.pem')

@@ -28,7 +28,7 @@ function withProblems(...given: readonly Partial<StatusProblem>[]): Partial<Scre
 }
 
 describe('the status screen on a machine’s console', () => {
-  it('shows the host name, the network interfaces, and what the cluster waits for', () => {
+  it('shows the host name, the physical network interfaces, and how many more machines are needed for bootstrap', () => {
     const links = [
       nic('enp4s0', [], { isConnected: false }),
       nic('enp3s0', ['169.254.7.7/16']),
@@ -50,7 +50,7 @@ describe('the status screen on a machine’s console', () => {
     `)
   })
 
-  it('shows the worst problem with its hint, and counts the others', () => {
+  it('shows only the most severe problem and its hint, followed by the number of other problems', () => {
     const text = shown(
       withProblems({ severity: 'warning', message: 'slight' }, { message: 'grave', hint: 'mend it' }),
     )

@@ -112,7 +112,7 @@ describe('muster config set', () => {
     expect(ordered()).toBeUndefined()
   })
 
-  it('fails a dry run that the leader would refuse, also with --json', async () => {
+  it('exits with 1 and prints the reason in a dry run if the leader would refuse the change, with or without --json', async () => {
     lab().daemon.answer = {
       ok: false,
       message: 'too few servers',
@@ -159,14 +159,14 @@ describe('muster config set', () => {
     },
   )
 
-  it('accepts a value that looks like an option, but rejects an unknown option', async () => {
+  it('accepts --verbose as the value of a setting, but rejects the unknown option --dryrun after a value', async () => {
     await config(['set', 'distribution.env.FLAGS', '--verbose', '--yes'])
     expect(ordered()).toMatchObject({ settings: { k3s: { server: { env: { FLAGS: '--verbose' } } } } })
     const { code, stderr } = await config(['set', 'servers', '3', '--dryrun', '--yes'])
     expect([code, stderr]).toEqual([2, expect.stringContaining("unknown option '--dryrun'")])
   })
 
-  it('detects that somebody else changed the settings during the prompt', async () => {
+  it('tells the user if another operator changed the cluster settings while the confirmation prompt was open', async () => {
     class Slow extends Screen {
       override write(text: string): boolean {
         lab().daemon.planSettings = { index: 5, settings: { ...settings, maxNodes: 9 } }
@@ -202,7 +202,7 @@ describe('muster config add, remove and unset', () => {
     expect(ordered()).toMatchObject({ settings: { k3s: { version: null, artefacts: [] } } })
   })
 
-  it('put a key back to its default', async () => {
+  it('reset a setting to its default value if the setting is named in `config unset`', async () => {
     await config(['unset', '--yes', 'admission'], {}, { ...settings, admission: 'approve' })
     expect(ordered()).toMatchObject({ settings: { admission: 'open' } })
   })
@@ -224,7 +224,7 @@ describe('muster config edit', () => {
     expect((await config(['edit', '--yes'], editor('x', 'x'))).stdout).toContain('nothing to change')
   })
 
-  it('reports the line of an error, and keeps the edited file', async () => {
+  it('exits with 2, prints the line number, and keeps the edited file if the user saves an invalid value', async () => {
     const { code, stderr } = await config(['edit', '--yes'], editor('admission: open', 'admission: aprove'))
     expect([code, stderr]).toEqual([
       2,
@@ -241,7 +241,7 @@ describe('muster config set distribution.version', () => {
     k3s: { ...k3s, artefacts: [{ arch: 'amd64', url, sha256: SUM }] },
   })
 
-  it('updates the download URL and checksum for the new version', async () => {
+  it('updates the download URL and checksum of the k3s binary to match the requested version', async () => {
     const server = createServer((request, response) => {
       const isThere = request.url === '/v1.36.3%2Bk3s1/sha256sum-amd64.txt'
       response.writeHead(isThere ? 200 : 404).end(isThere ? `${SUM}  k3s-images.txt\n${OTHER}  k3s\n` : '')
@@ -267,7 +267,7 @@ describe('muster config set distribution.version', () => {
     }
   })
 
-  it('lets the machines download the release if the previous binary was uploaded', async () => {
+  it('makes the machines download the requested k3s release if the current k3s binary was uploaded by an operator', async () => {
     const { code, stderr } = await config(['set', '--yes', 'distribution.version', 'v1.36.3+k3s1'])
     expect(code, stderr).toBe(0)
     expect(ordered()).toMatchObject({ settings: { k3s: { version: 'v1.36.3+k3s1', artefacts: [] } } })
@@ -286,7 +286,7 @@ describe('muster config apply', () => {
   const asked = (answer: string): Promise<CommandResult> =>
     config(['apply', file(', registry: true')], { isInteractive: true, stdin: `${answer}\n` })
 
-  it('lists the settings that would be reset because the file omits them, and asks about them separately', async () => {
+  it('lists the settings that the configuration file omits, and asks the user whether to reset or keep those settings', async () => {
     const { stderr } = await asked('n')
     expect(stderr).toContain(
       'For all machines:\n  distribution.registry: false → true\nThe file does not set these keys',
@@ -299,7 +299,7 @@ describe('muster config apply', () => {
     expect(ordered()).toMatchObject({ settings: { k3s: { ...PROGRAM_ALONE, registry: true } } })
   })
 
-  it('rejects a blank --why before it asks about resetting keys', async () => {
+  it('exits with 2 before showing any prompt if the reason in --why is blank', async () => {
     const { code, stderr } = await config(['apply', file(''), '--why', ' '], {
       isInteractive: true,
       stdin: 'y\n',
@@ -309,14 +309,14 @@ describe('muster config apply', () => {
     expect(ordered()).toBeUndefined()
   })
 
-  it('can keep the k3s environment when the file sets only arguments', async () => {
+  it('keeps the k3s environment variables if the configuration file sets only k3s arguments and the user chooses to keep omitted settings', async () => {
     const words = ['apply', file(', args: [--disable=servicelb]')]
     await config(words, { isInteractive: true, stdin: 'k\n' })
     const server = { ...k3s.server, args: ['--disable=servicelb'] }
     expect(ordered()).toMatchObject({ settings: { k3s: { ...k3s, server } } })
   })
 
-  it('with --yes resets and lists all settings that the file omits, except the k3s version', async () => {
+  it('resets the settings that the configuration file omits, except the k3s version, if --yes is given', async () => {
     const { code, stderr } = await config(['apply', '--yes', file('')])
     expect([code, stderr]).toEqual([
       0,
@@ -331,7 +331,7 @@ describe('muster config apply', () => {
     expect(ordered()).toMatchObject({ settings: { k3s: plainKubernetes() } })
   })
 
-  it('keeps the download settings if the file names the current version', async () => {
+  it('keeps the download source of the k3s binary if the configuration file names the k3s version that the cluster already runs', async () => {
     await config(['apply', '--yes', file(', version: v1.35.1+k3s1')])
     expect(ordered()).toMatchObject({ settings: { k3s: PROGRAM_ALONE } })
   })
@@ -341,7 +341,7 @@ describe('muster config apply', () => {
     expect([code, stderr, ordered()]).toEqual([1, expect.stringContaining('--allow-downgrade'), undefined])
   })
 
-  it('keeps manifests that the file omits, and warns that k0s deletes the objects of a renamed manifest', async () => {
+  it('keeps the cluster’s manifests if the configuration file lists none, and warns that k0s deletes a manifest’s objects if the file renames the manifest', async () => {
     const manifests = [{ name: 'shop-1-4', url: null, sha256: SUM }]
     await config(['apply', '--yes', file('')], {}, { ...settings, k3s: { ...k3s, manifests } })
     expect(ordered()).toMatchObject({ settings: { k3s: { manifests } } })
@@ -353,7 +353,7 @@ describe('muster config apply', () => {
     expect(stderr).not.toContain('restarts')
   })
 
-  it('keeps what the file leaves out with --keep', async () => {
+  it('leaves the settings that the configuration file omits unchanged if --keep is given', async () => {
     await config(
       ['apply', '--yes', '--keep', file(', registry: true')],
       {},
@@ -375,7 +375,7 @@ describe('muster config apply', () => {
     expect(stderr).toContain('If they are reset: k3s restarts on the servers')
   })
 
-  it('keeps settings that were fixed at bootstrap if the file omits them', async () => {
+  it('does not reset the mesh CIDR, which is fixed at bootstrap, if the configuration file omits that setting', async () => {
     await config(['apply', '--yes', file('')], {}, { ...settings, vpnCidr: '10.99.0.0/24', maxNodes: 250 })
     expect(ordered()).toMatchObject({ settings: { k3s: PROGRAM_ALONE } })
     expect(ordered()).not.toHaveProperty('settings.vpnCidr')

@@ -70,7 +70,7 @@ describe('muster sites', () => {
     expect((await type(['sites'])).stdout).toMatch(/site-0 +no access .*not authorized/)
   })
 
-  it('warns if it cannot save the members of a cluster that it reached for the first time', async () => {
+  it('warns that the CLI keeps trusting any holder of the network token if a newly reached cluster’s members cannot be saved in contexts.yaml', async () => {
     const { type, members, contexts } = await knowing(1)
     writeFileSync(contexts, `    site: ${members[0]?.id}\n`, { flag: 'a' })
     // A directory in place of a stale lock file prevents writing, even for root.
@@ -96,7 +96,7 @@ describe('muster sites', () => {
     unreachable.close()
   })
 
-  it('queries another member if the first is partitioned from its cluster', async () => {
+  it('shows the status from a cluster’s second saved address if the member at the first address reports no leader', async () => {
     const { type, members, contexts } = await knowing(2)
     const [isolated, other] = members
     if (isolated === undefined || other === undefined) throw new Error('too few')
@@ -123,7 +123,7 @@ describe('muster sites', () => {
     expect(stdout.text).toContain('Ctrl-C to quit')
   })
 
-  it('takes the key from MUSTER_KEY_FILE, and then does not rewrite the contexts file', async () => {
+  it('uses the operator key in MUSTER_KEY_FILE instead of the context’s key, and leaves contexts.yaml unchanged', async () => {
     const { type, contexts } = await knowing(1)
     const text = readFileSync(contexts, 'utf8').replace('me.pem', 'absent.pem')
     writeFileSync(contexts, text)
@@ -148,7 +148,7 @@ describe('muster sites', () => {
   })
 })
 
-it('`muster sites` lists a site first if its app is down, or another server reports an overdue backup', async () => {
+it('`muster sites` lists clusters that have an unavailable app or an overdue backup before healthy clusters', async () => {
   const { type, members } = await knowing(3)
   const apps = [
     { kind: 'Deployment', namespace: 'shop', name: 'till', ready: 0, wanted: 1, why: null },

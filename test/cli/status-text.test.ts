@@ -61,7 +61,7 @@ const degradedStatus = (): StatusDocument => {
 }
 
 describe('the output of `muster status`', () => {
-  it('shows the discovered and missing machines before bootstrap', () => {
+  it('lists the discovered machines, and says how many more are needed, if the cluster has not formed yet', () => {
     const status = {
       ...formingStatus(),
       waitingFor: [`1 more machine: 2 of 3 are here (since ${ago(40)})`],
@@ -78,7 +78,7 @@ waiting for  1 more machine: 2 of 3 are here, for 40 s
 `)
   })
 
-  it('shows an existing datastore as not reachable yet on a machine that has just started', () => {
+  it('describes etcd as "not reachable from this machine yet" if the cluster has formed but the daemon lists no etcd members', () => {
     const status = readyStatus()
     const distribution = { ...status.distribution, healthy: false, members: [] }
     expect(shown({ ...status, distribution })).toContain(
@@ -155,7 +155,7 @@ at risk            rack-2 alone runs shop/stock`)
     expect(textWith('etcd')).not.toContain('apps up')
   })
 
-  it('does not call a remote machine "this machine"', () => {
+  it('says "connected to NAME" instead of "this machine" if the status comes from a remote member', () => {
     const text = statusText(readyStatus(), NOW, terminalOf(new Screen(), {}), {
       health: null,
       isElsewhere: true,
@@ -198,7 +198,7 @@ at risk            rack-2 alone runs shop/stock`)
     expect(shown({ ...readyStatus(), rollout: { ...rollout, state: 'done' } })).not.toContain('rollout')
   })
 
-  it('of a degraded cluster shows unreachable machines, current operations and problems, worst first', () => {
+  it('shows the unreachable machines, the operation in progress and the problems in order of severity if the cluster is degraded', () => {
     expect(shown(degradedStatus())).toBe(`
 shop-12: degraded, 2 of 4 machines, 1 more not admitted yet, no leader; this machine rack-1 (server, 10.86.0.1) is ready
 
@@ -224,7 +224,7 @@ info: this machine has no ID of its own: a copied disk cannot be told from the o
 `)
   })
 
-  it('shows the discovered and expected machine counts, even if there are too many machines', () => {
+  it('shows the numbers of discovered and expected machines, even if more machines were discovered than expected', () => {
     const forming = formingStatus()
     const firstLine = (expectedMachines: number, state: 'discovering' | 'conflict'): string =>
       shown({ ...forming, cluster: { ...forming.cluster, expect: expectedMachines, state } }).split(';')[0] ??
@@ -235,7 +235,7 @@ info: this machine has no ID of its own: a copied disk cannot be told from the o
     )
   })
 
-  it('counts discovered machines while a joining node has no plan yet', () => {
+  it('shows the number of discovered machines and "plan none yet" while the local machine waits to be admitted to a cluster', () => {
     const forming = formingStatus()
     const status: StatusDocument = {
       ...forming,
@@ -258,7 +258,7 @@ rack  …ooWBravo            alive
 `)
   })
 
-  it('shows the leader’s ID if its name is unknown', () => {
+  it('shows the leader’s abbreviated node ID if the leader is not in the list of known machines', () => {
     const ready = readyStatus()
     const status = { ...ready, cluster: { ...ready.cluster, leader: '12D3KooWSomebodyElse' } }
     expect(shown(status)).toContain('leader …bodyElse;')

@@ -116,7 +116,7 @@ describe('muster status --wait', () => {
     },
   )
 
-  it('does not count the node as ready during a restore, and names the pending machines', async () => {
+  it('times out waiting for "ready" during a datastore restore, and names the machines that have not loaded the snapshot yet', async () => {
     lab().daemon.current = { ...readyStatus(), restore: { waitsFor: ['rack-2', 'rack-3'] } }
     const { code, stderr } = await waitInVain(['--wait', 'ready'])
     expect(code).toBe(1)
@@ -137,7 +137,7 @@ describe('muster status --wait', () => {
     expect(stdout).toContain('is ready')
   })
 
-  it('prints the pending conditions and problems on timeout', async () => {
+  it('prints what the node is still waiting for, and the node’s warnings, if --timeout expires', async () => {
     const problem: StatusProblem = {
       code: 'mesh.unreachable',
       severity: 'warning',
@@ -270,7 +270,7 @@ it.for(['', '--wait=ready', '--watch'])(
   },
 )
 
-describe('muster status with invalid options', () => {
+describe('the option validation of `muster status`', () => {
   it.each([
     [['--wait', 'redy'], 'did you mean ready?'],
     [['--wait', 'happy'], 'the stages are discovering, founding'],
@@ -284,7 +284,7 @@ describe('muster status with invalid options', () => {
     [['--watch', '--json'], 'muster status --json'],
     [['--jsno'], 'Did you mean --json?'],
     [['extra'], 'too many arguments'],
-  ])('such as %j exits with 2 and explains the mistake', async (options, words) => {
+  ])('rejects the arguments %j with exit code 2 and an explanation', async (options, words) => {
     const { code, stderr } = await run(status(...options))
     expect(code).toBe(2)
     expect(stderr).toContain(words)

@@ -49,7 +49,7 @@ it('`muster support` archives the files of all reachable machines, and lists the
   expect([again.code, again.stderr]).toEqual([1, expect.stringContaining('it already exists')])
 })
 
-it('`muster support` rejects a file name with path traversal from a machine', async () => {
+it('`muster support` leaves a machine out of the support archive if the machine sends a file named ../../etc/passwd', async () => {
   await lab().start()
   const [one] = lab().daemon.current.nodes
   lab().daemon.answers.set(one?.id ?? '', async function* () {

@@ -22,7 +22,7 @@ const configured = (token: string): CliRunOptions => ({
 })
 
 describe('muster token new', () => {
-  it('prints one token and nothing else on stdout, reminders on stderr', async () => {
+  it('prints only the new network token on stdout, and a reminder that the token is secret on stderr', async () => {
     const { code, stdout, stderr } = await run(['token', 'new', '--expect', '3', '--network', 'shop-12'])
     expect(code).toBe(0)
     expect(stdout).toMatch(/^muster1[1-9A-HJ-NP-Za-km-z]+\n$/)
@@ -153,7 +153,7 @@ describe('muster token pin', () => {
     expect(ran.stderr).not.toContain(ran.stdout.trim())
   })
 
-  it('needs no daemon if --genesis gives the cluster ID, and leaves an already pinned token unchanged', async () => {
+  it('pins a token to the cluster ID in --genesis without a running daemon, and leaves a token that is already pinned to that ID unchanged', async () => {
     const stdin = await newToken()
     const argv = ['token', 'pin', '--token-file', '-', '--genesis', OTHER]
     const { stdout } = await run(argv, { stdin })
@@ -176,7 +176,7 @@ describe('muster token pin', () => {
     expect(ran.stderr).toContain('pinned to another cluster')
   })
 
-  it('refuses a token of another network, and a cluster that has not formed', async () => {
+  it('exits with 1 if the token belongs to a different network than the daemon, or if the cluster has not formed yet', async () => {
     await lab().start()
     const argv = ['token', 'pin', '--token-file', '-', '--socket', lab().socket]
     const other = await run(argv, { stdin: await newToken('another') })
@@ -188,7 +188,7 @@ describe('muster token pin', () => {
     expect(early.stderr).toContain('no cluster yet')
   })
 
-  it('exits with 3 without a daemon, and with 2 for an invalid cluster ID', async () => {
+  it('exits with 3 if no daemon is running, and with 2 if --genesis is not a valid cluster ID', async () => {
     const stdin = await newToken()
     const argv = ['token', 'pin', '--token-file', '-', '--socket', lab().socket]
     expect((await run(argv, { stdin })).code).toBe(3)
@@ -201,7 +201,7 @@ describe('muster token pin', () => {
 describe('muster token rotate', () => {
   const at = (...words: string[]): string[] => ['token', 'rotate', ...words, '--socket', lab().socket]
 
-  it('prints the new token last, with a reminder to update the configuration', async () => {
+  it('prints the new network token as the last line of stdout, and reminds the user to update the configuration', async () => {
     await lab().start()
     const token = await newToken()
     lab().daemon.onOrder = () => {
@@ -223,14 +223,14 @@ describe('muster token rotate', () => {
     expect(documentOf(await run(at('--yes', '--json')))).toEqual({ ok: true, message: 'done', token })
   })
 
-  it('requires confirmation, and prints no token if the daemon refuses', async () => {
+  it('exits with 2 if run non-interactively without --yes, and exits with 1 without printing a token if the daemon refuses the rotation', async () => {
     await lab().start()
     expect((await run(at())).code).toBe(2)
     lab().daemon.answer = { ok: false, message: 'a rollout is under way', hint: 'wait', later: false }
     expect(await run(at('--yes'))).toMatchObject({ code: 1, stdout: '' })
   })
 
-  it('makes `token pin` use the new token afterwards', async () => {
+  it('makes a later `token pin` use the new network token, even if the configuration still contains the old token', async () => {
     await lab().start()
     const [old, token] = [await newToken(), await newToken()]
     lab().daemon.token = { generation: 1, token }

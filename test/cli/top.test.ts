@@ -68,7 +68,7 @@ describe('the screen of muster top', () => {
     ])
   })
 
-  it('shows rollout progress, the current machine, and every problem with its hint', () => {
+  it('shows a rollout’s progress bar, the machine being changed, and the cluster’s problems with their hints', () => {
     const text = shown(seen(busyStatus()), plainRoom())
     expect(text).toContain('progress     [########......................] 1 of 4, now rack-3')
     expect(text).toMatch(/error: two servers are silent .*\n.*\n {2}hint: switch them on/)
@@ -100,7 +100,7 @@ describe('the screen of muster top', () => {
     expect(text).toMatch(/rack-2[\s\S]*\nno daemon answers$/)
   })
 
-  it('computes traffic rates between two samples, and skips counters that were reset', () => {
+  it('computes each peer’s traffic rate from two byte counter samples, and omits a peer whose counter was reset', () => {
     const peer = (id: string, receivedBytes: number) => ({
       ...{ id: nodeId(id), handshakeS: null, receivedBytes, sentBytes: 0 },
     })
@@ -110,7 +110,7 @@ describe('the screen of muster top', () => {
 })
 
 describe('keyboard input in muster top', () => {
-  it('selects a machine, opens its details and log, and returns with Escape', () => {
+  it('opens the selected machine’s details on Enter and its log on "l", and goes back one view on Escape', () => {
     const log = Array.from({ length: 100 }, (_, at) => `line ${at}`)
     const what = seen(readyStatus(), { log })
     const at = plainRoom(12)
@@ -126,7 +126,7 @@ describe('keyboard input in muster top', () => {
     expect(stateAfter(what, at, 'j', 'l', 'escape', 'escape')).toMatchObject({ view: 'cluster' })
   })
 
-  it('opens the displayed machine when a filter hides others', () => {
+  it('opens the details or log of the machine that matches the search filter, not of a machine that the filter hides', () => {
     const what = seen()
     for (const key of ['return', 'l']) {
       const state = stateAfter(what, plainRoom(), '/', 'a', 'g', 'e', 'n', 't', 'return', key)
@@ -136,7 +136,7 @@ describe('keyboard input in muster top', () => {
     expect(stateAfter(what, plainRoom(), '/', '~', 'return', 'l')?.view).toBe('cluster')
   })
 
-  it('does not move or scroll past the end of a list', () => {
+  it('does not move the selection or scroll position beyond the first or last row of a list', () => {
     const what = seen(crowd(50))
     expect(stateAfter(what, plainRoom(), 'G', 'down', 'pagedown')?.machine).toBe('12D3KooWNode49')
     expect(stateAfter(what, plainRoom(), 'end', 'home', 'up')?.machine).toBe('12D3KooWAlpha')
@@ -158,7 +158,7 @@ describe('keyboard input in muster top', () => {
     expect(stateAfter(seen(), plainRoom(), ...keys.split(' '))).toBeNull()
   })
 
-  it('is described on the help screen', () => {
+  it('opens a help screen that lists the key bindings when the user presses "?"', () => {
     expect(shown(seen(), plainRoom(), '?')).toMatch(/^keys\n\n↑ ↓.*\nEnter/)
   })
 })
@@ -184,7 +184,7 @@ describe('muster top', () => {
     return { terminal, running }
   }
 
-  it('shows the status and can quit while the traffic request hangs', async () => {
+  it('shows the status and quits on "q" even if the daemon never answers the request for traffic statistics', async () => {
     lab().daemon.traffic = () => new Promise(() => undefined)
     const { terminal, running } = await start()
     terminal.press('q')

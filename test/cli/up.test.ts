@@ -3,7 +3,7 @@ import { ConfigError, NOWHERE } from '../../src/config/config-error.ts'
 import type { ConfigInputs } from '../../src/config.ts'
 import { run, VERSION } from './run.ts'
 
-it('`muster up` passes files, environment and flags to the daemon, and returns its exit code', async () => {
+it('`muster up` passes the configuration files, environment variables and flags to the daemon, and exits with the daemon’s exit code', async () => {
   const started: [ConfigInputs, string][] = []
   const runDaemon = (inputs: ConfigInputs, version: string): Promise<number> => {
     started.push([inputs, version])

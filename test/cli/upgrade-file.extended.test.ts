@@ -128,7 +128,7 @@ const targets = () =>
 const written = (name: string, bytes: Uint8Array | string): string => putFile(join(work, name), bytes)
 
 describe('muster --cluster NAME upgrade FILE', () => {
-  it('uploads and rolls out only the OS of a disk image, never its token', async () => {
+  it('uploads and rolls out only the contained OS image, without the network token, if FILE is a disk image', async () => {
     const { code, stderr } = await upgrade(at('shop-12.img'), '--yes')
     expect(stderr).toMatch(/its token and its cloud-config stay here.*sent 0 MiB of .*\(100 %\)/s)
     expect(code).toBe(0)
@@ -140,7 +140,7 @@ describe('muster --cluster NAME upgrade FILE', () => {
     expect(readdirSync(join(work, 'os/uploads'))).toEqual(['boot'])
   })
 
-  it('does not upload an OS image again that a dry run already uploaded, even if it is compressed differently', async () => {
+  it('skips the upload if an earlier dry run uploaded the same OS image, even in a different compression format', async () => {
     expect((await upgrade(written('os.img.gz', gzipSync(system)), '--dry-run')).code).toBe(0)
     expect(targets()).toEqual([])
     offsets = []
@@ -150,7 +150,7 @@ describe('muster --cluster NAME upgrade FILE', () => {
     expect(targets()).toHaveLength(1)
   })
 
-  it('has the member convert a `docker save` archive into an OS image', async () => {
+  it('rolls out an OS image that the connected member builds from FILE if FILE is a `docker save` archive', async () => {
     const archive = writeDockerArchive(
       join(work, 'docker'),
       join(work, 'os.tar'),
@@ -179,7 +179,7 @@ describe('muster --cluster NAME upgrade FILE', () => {
     expect(offsets[0]).toBeGreaterThanOrEqual(UPLOAD_PIECE_BYTES)
   })
 
-  it('waits for a member that lost power, and uploads the lost data again', async () => {
+  it('reconnects and restarts the upload from the beginning if the receiving member reboots during the upload', async () => {
     onPiece = async (offset) => {
       if (offset === 0) return
       onPiece = async () => undefined
@@ -233,7 +233,7 @@ describe('muster --cluster NAME upgrade FILE', () => {
     expect(code).toBe(1)
   })
 
-  it('uploads nothing if the upgrade would be refused or cannot be confirmed', async () => {
+  it('uploads nothing if the daemon would refuse the upgrade, or if the CLI runs non-interactively without --yes', async () => {
     expect((await upgrade(at('system.img'))).stderr).toContain('add --yes')
     member.daemon.answer = { ok: false, message: 'one server', hint: 'add --accept-downtime', later: false }
     expect((await upgrade(at('system.img'), '--yes')).stderr).toContain('add --accept-downtime')
@@ -295,7 +295,7 @@ describe('muster upgrade --with-config', () => {
     )
   }
 
-  it('previews the changes, and uploads the same token-free image that `image extract` produces', async () => {
+  it('lists the cloud-config changes, and uploads the same OS image, without the network token, that `image extract --with-config` writes', async () => {
     const disk = await diskWith('users: [{name: anna, passwd: s3cret}]')
     const { stderr } = await upgrade(disk, '--with-config', '--yes')
     expect(stderr).toMatch(/including local edits.*adds the account anna.*sent 0 MiB/s)

@@ -71,7 +71,7 @@ describe('muster upgrade', () => {
 
   const made = { digest: SUM, arch: 'amd64', size: 7, source: 'docker://r.test/os@sha256:1', signature: null }
 
-  it('has the daemon convert a container image, and rolls out the result', async () => {
+  it('asks the daemon to convert a docker:// container image into an OS image, and starts a rollout of that OS image', async () => {
     lab().daemon.imageAnswer = { ok: true, version: 'v7', images: [made] }
     const words = ['docker://r.test/os:latest', '--arch', 'amd64', 'arm64', '--yes']
     const { code, stderr } = await upgrade(...words)
@@ -100,7 +100,7 @@ describe('muster upgrade', () => {
     },
   )
 
-  it('reports a failed image conversion in a dry run, even for a very long reference', async () => {
+  it('exits with 1 and prints the daemon’s error in a dry run if a container image with a name of over 300 characters does not exist', async () => {
     const { code, stderr } = await upgrade(`docker://r.test/${'os/'.repeat(100)}os:latest`, '--dry-run')
     expect(code).toBe(1)
     expect(stderr).toContain('there is no such image')
@@ -180,7 +180,7 @@ nothing stands in the way of the upgrade
     expect(stderr).toContain(expected)
   })
 
-  it('parses any image URL with a digest, and rejects whitespace', () => {
+  it('accepts any HTTP or HTTPS URL followed by @sha256:DIGEST as an OS image, but rejects the same argument with a trailing space', () => {
     fc.assert(
       fc.property(
         fc.webUrl({ validSchemes: ['https', 'http'] }),
@@ -202,8 +202,8 @@ nothing stands in the way of the upgrade
   })
 })
 
-describe('`muster upgrade` with the same image again', () => {
-  it('changes nothing while the image’s rollout is in progress, and fails if the options differ from that rollout’s', async () => {
+describe('`muster upgrade`, when run a second time with the same OS image,', () => {
+  it('starts no second rollout while the image’s first rollout is in progress, and exits with 1 if given a different --window', async () => {
     const target = { version: 'v2', images: [parseImage(IMAGE, null)] }
     lab().daemon.pastUpgrades = () => ({
       underWay: { target, policy: DEFAULT_POLICY, isPaused: false, isChanging: true },
