@@ -48,7 +48,7 @@ describe('a file that machines download from an origin URL and share with each o
     expect(fetched(all).map(({ fromPeers }) => fromPeers === 0)).toContain(false)
   })
 
-  it('that is a manifest is shared with servers, while an agent must download it from the origin', async () => {
+  it('is available from peers only to servers if the file is a manifest, so an agent downloads from the origin', async () => {
     const nodes = testNodes()
     const text = 'kind: Secret'
     const origin = await nodes.origin(Buffer.from(text))
@@ -61,7 +61,7 @@ describe('a file that machines download from an origin URL and share with each o
     expect(fetched([second, agent]).map(({ fromPeers }) => fromPeers)).toEqual([text.length, 0])
   })
 
-  it('is resumed where a stopped node left off', async () => {
+  it('is downloaded from the saved offset if the daemon restarts during the download', async () => {
     const nodes = testNodes()
     const bytes = noise(12 * MEBIBYTE)
     const origin = await nodes.origin(bytes)
@@ -81,7 +81,7 @@ describe('a file that machines download from an origin URL and share with each o
     expect(fetched([second])[0]?.fromOrigin).toBeLessThan(bytes.length)
   })
 
-  it('is resumed at the byte where the origin’s connection broke', async () => {
+  it('is requested again from the last received byte if the connection to the origin breaks', async () => {
     const nodes = testNodes()
     const bytes = noise(12 * MEBIBYTE)
     const origin = await nodes.origin(bytes)
@@ -158,7 +158,7 @@ describe('a file that machines download from an origin URL and share with each o
     expect(await given).toContain('nobody wants it any more')
   })
 
-  it('with a wrong checksum at its origin is downloaded by one node, and reported by all', async () => {
+  it('is downloaded by only one machine if the origin serves the wrong content, and all machines report the checksum mismatch', async () => {
     disableOriginFallback()
     const nodes = testNodes()
     const wrong = noise(6 * MEBIBYTE)
@@ -228,7 +228,7 @@ describe('a file that machines download from an origin URL and share with each o
     expect(await readdir(directory)).toEqual(['boot'])
   })
 
-  it('that one machine has locally reaches the others, without any URL', async () => {
+  it('needs no origin URL if one machine offers a local copy to its peers', async () => {
     const nodes = testNodes()
     const bytes = noise(3 * MEBIBYTE)
     const artefact = artefactOf(bytes, null)

@@ -17,7 +17,7 @@ const setUp = (...reports: WrongFileReport[]): { record: OriginRecord; reports: 
 })
 
 describe('a peer’s report of a checksum mismatch at a download’s origin URL', () => {
-  it('pauses downloads for a minute, and names the checksum that the origin serves', () => {
+  it('makes the receiving machine avoid the origin for a minute and report the checksum that the peer found', () => {
     const { record } = setUp(ADA)
     expect(record.isReported).toBe(true)
     expect(record.hear(0)?.message).toContain(WRONG)
@@ -26,7 +26,7 @@ describe('a peer’s report of a checksum mismatch at a download’s origin URL'
     expect(record.wrong(0)).toBeNull()
   })
 
-  it('is trusted only once per member, so that one member cannot block the download', () => {
+  it('is ignored if the same peer has already sent an unconfirmed report, so that one peer cannot block the download', () => {
     const { record, reports } = setUp(ADA)
     record.hear(0)
     reports.splice(0, 1, { ...ADA, found: sha256(noise(16)) })
@@ -42,7 +42,7 @@ describe('a peer’s report of a checksum mismatch at a download’s origin URL'
     expect([record.hasFailed(2 * MINUTE_MS - 1), record.hasFailed(2 * MINUTE_MS)]).toEqual([true, false])
   })
 
-  it('is trusted again after this node has confirmed the member’s earlier report', () => {
+  it('is accepted a second time from the same peer if the receiving machine has confirmed the first report at the origin', () => {
     const { record } = setUp(ADA)
     record.hear(0)
     record.failed(checksumMismatch(ARTEFACT, 'there', WRONG), WRONG, true, 0)
@@ -52,11 +52,11 @@ describe('a peer’s report of a checksum mismatch at a download’s origin URL'
     expect([record.hasFailed(4 * MINUTE_MS - 1), record.hasFailed(4 * MINUTE_MS)]).toEqual([true, false])
   })
 
-  it('is ignored if it names the expected checksum', () => {
+  it('is ignored if the reported checksum equals the expected checksum', () => {
     expect(setUp({ ...ADA, found: ARTEFACT.sha256 }).record.isReported).toBe(false)
   })
 
-  it('keeps the node from blaming peers that relayed the wrong file, even if it arrives slightly later', async () => {
+  it('makes the receiving machine attribute a wrong file to the origin, even if the report arrives just after the file', async () => {
     const { record, reports } = setUp()
     const { signal } = new AbortController()
     const asked = record.gave(WRONG, signal)

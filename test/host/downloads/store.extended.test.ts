@@ -56,7 +56,7 @@ describe('a partial download', () => {
 })
 
 describe('the local cache of downloaded files', () => {
-  it('removes corrupt files', async () => {
+  it('deletes a cached file whose content does not match its checksum', async () => {
     await writeFile(join(root, SUM), BYTES.subarray(1))
     const store = await ContentStore.open(root)
     expect(await store.whole(SUM)).toBeNull()

@@ -46,7 +46,7 @@ describe('editing the contents of /etc/hosts', () => {
     expect(withNames(USUAL + written.join(''), 'muster0', [])).toBe(USUAL)
   })
 
-  it('keeps the names from another muster instance on the machine', () => {
+  it('keeps the entries that another muster instance on the same machine wrote', () => {
     const other = '10.87.0.1 till.shop-13.muster # mesh1\n'
     expect(withNames(other + LINES, 'muster0', [])).toBe(other)
   })

@@ -41,7 +41,7 @@ const withArgs = (...args: string[]): KubernetesOrder<'k0s'> => {
 }
 
 describe('the command line of k0s', () => {
-  it('passes a token file except when it initialises the cluster', () => {
+  it('contains --token-file unless k0s is started to initialise the cluster', () => {
     const order = orderOf({ action: 'initialise' })
     expect(k0sArguments(order, paths, true)).not.toContain('--token-file')
     expect(k0sArguments(order, paths, false)).toContain('--token-file')
@@ -63,7 +63,7 @@ describe('the command line of k0s', () => {
     }
   })
 
-  it('causes no restart when only the tokens or the other servers change', () => {
+  it('does not count as changed, so k0s is not restarted, if only the tokens or the list of servers change', () => {
     const text = (order: KubernetesOrder): string => restartFingerprint(order, paths, '/bin')
     const more = { secret: new Uint8Array(32).fill(8), servers: [member('bob', '10.86.0.2')] }
     expect(text(orderOf(more))).toBe(text(orderOf()))
@@ -115,7 +115,7 @@ describe('k0s.yaml', () => {
 })
 
 describe('k0s servers with high latency between them', () => {
-  it('get longer etcd timeouts, which requires a restart', () => {
+  it('are configured with longer etcd timeouts, and this change requires a k0s restart', () => {
     const k3s = { ...plainKubernetes(), etcdHeartbeatMs: 250 }
     const order = orderOf({ settings: k3s })
     expect(k0sClusterConfig(order, { machine: MACHINE, version: null })).toMatchObject({
@@ -151,7 +151,7 @@ describe('the k0s network configuration', () => {
     expect(network({ mtu: null }, null).kuberouter).toMatchObject({ autoMTU: true })
   })
 
-  it('omits settings that an old k0s would reject, and warns about the old release', async () => {
+  it('omits the kube-router settings if k0s is too old to accept them, and muster warns about the old release', async () => {
     const version = 'v1.28.15+k0s.0'
     expect(network({ isTunnel: true }, version)).not.toHaveProperty('kuberouter')
     const warnings = await k0sWarnings(orderOf(), paths, { machine: MACHINE, version })
@@ -174,7 +174,7 @@ describe('the k0s network configuration', () => {
     expect(await k0sWarnings(agent, paths, around, 'x64')).toEqual([])
   })
 
-  it('from an older muster is kept until k0s restarts, with a warning', async () => {
+  it('causes a warning that advises a k0s restart if the k0s.yaml on disk still has an outdated overlay type', async () => {
     const root = testDirectory()
     const config = join(root, 'k0s.yaml')
     const around = { machine: MACHINE, version: 'v1.36.1+k0s.0' }
@@ -208,7 +208,7 @@ describe('k0s join tokens', () => {
     expect(bootstrapToken('server', secret, 1)).toEqual(all[0])
   })
 
-  it('use the encoding of k0s and name their role', () => {
+  it('are gzipped, base64-encoded kubeconfigs whose user and port depend on the node role', () => {
     const token = bootstrapToken('server', secret, 1)
     const unpack = (text: string): unknown => parse(gunzipSync(Buffer.from(text, 'base64')).toString('utf8'))
     expect(unpack(joinToken('server', '10.86.0.1', 'the authority', token))).toMatchObject({
@@ -228,7 +228,7 @@ describe('k0s join tokens', () => {
     })
   })
 
-  it('authorize only their own role', () => {
+  it('do not let an agent’s token join a controller, or a server’s token authenticate a kubelet', () => {
     const token = bootstrapToken('agent', secret, 1)
     expect(Object.keys(bootstrapSecret('agent', token).data)).toContain('usage-bootstrap-authentication')
     expect(Object.keys(bootstrapSecret('agent', token).data).join()).not.toContain('controller')

@@ -49,7 +49,7 @@ const CA = '-----BEGIN CERTIFICATE-----\nof this cluster\n-----END CERTIFICATE--
 const CA_SUM = createHash('sha256').update(CA).digest('hex')
 
 describe('the kubelet keys of k0s', () => {
-  it('can be moved aside from a separate file system, and keep mode 0600', async () => {
+  it('keep their contents and mode 0600 when muster moves them to a backup directory on another file system', async () => {
     const disk = mkdtempSync('/dev/shm/muster-kubelet-')
     onTestFinished(() => rmSync(disk, { recursive: true }))
     mkdirSync(paths.data, { recursive: true })
@@ -64,7 +64,7 @@ describe('the kubelet keys of k0s', () => {
   })
 })
 
-describe('the data of k0s', () => {
+describe('the k0s cluster data on a machine', () => {
   it('counts as present if a CA, an etcd database or a kine database exists', () => {
     expect(readData(paths)).toMatchObject({ isPresent: false, hasLog: false })
     put(join(paths.pki, 'ca.key'))
@@ -169,7 +169,7 @@ describe('preparing the configuration files before k0s starts', () => {
     expect(readFileSync(paths.joinToken, 'utf8')).not.toBe('')
   })
 
-  it('moves the user’s own configuration aside, with a warning', async () => {
+  it('moves a user-written k0s.yaml aside, and reports the move', async () => {
     put(paths.config, 'kind: ClusterConfig\n')
     const distro = k0sDistro({ ...options, content: null })
     await distro.writeFiles(orderOf(), runOptions)

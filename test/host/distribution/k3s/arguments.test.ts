@@ -123,7 +123,7 @@ describe('the k3s config.yaml', () => {
     ).toBe(endpoint)
   })
 
-  it('round-trips any node name through YAML', () => {
+  it('preserves any valid node name when the file is written and parsed again', () => {
     fc.assert(
       fc.property(fc.stringMatching(/^[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?$/), (name) => {
         expect(configFor({ self: { ...node(1), name } })['node-name']).toBe(name)
@@ -181,7 +181,7 @@ describe('k3s tokens', () => {
     expect(caHash(root.crt + other.crt)).toBe(sha256(root.crt + other.crt))
   })
 
-  it('get no CA hash from an invalid certificate', () => {
+  it('contain no CA hash if the CA certificate is empty or invalid', () => {
     expect(caHash('')).toBeNull()
     expect(caHash('-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n')).toBeNull()
   })

@@ -133,7 +133,7 @@ describe('the configuration of k3s', () => {
   })
 })
 
-describe('k3s configuration and token files', () => {
+describe('the k3s configuration and token files that muster writes', () => {
   const write = (order: ReturnType<typeof k3sOrder>): Promise<void> =>
     writeFiles(order, k3sConfig(order, around), paths, around)
   const read = (path: string): string => readFileSync(path, 'utf8').trim()
@@ -147,7 +147,7 @@ describe('k3s configuration and token files', () => {
     expect(parse(read(paths.config))).toMatchObject({ 'node-name': 'ada' })
   })
 
-  it('include the CA hash once it is known, and differ for agents and servers', async () => {
+  it('hold different tokens for agents and servers, and the tokens include the CA hash once that hash is known', async () => {
     await write(k3sOrder())
     const secret = new Uint8Array(32).fill(7)
     const password = serverPassword(secret, 1)
@@ -161,7 +161,7 @@ describe('k3s configuration and token files', () => {
     expect(new Set([agents, password, agentPassword(secret, 1), serverPassword(secret, 2)]).size).toBe(4)
   })
 
-  it('written by the user are moved aside, with a note', async () => {
+  it('replace a user-written config.yaml, which muster renames and reports', async () => {
     putFile(paths.config, 'cluster-init: true\n')
     await write(k3sOrder())
     expect(read(`${paths.config}.before-muster`)).toBe('cluster-init: true')
@@ -171,7 +171,7 @@ describe('k3s configuration and token files', () => {
   })
 })
 
-describe('the check before k3s starts', () => {
+describe('the configuration check before k3s starts', () => {
   const check = (order = k3sOrder(), endpoint: string | null = null): Promise<void> =>
     checkOrder(order, MACHINE, paths, endpoint)
   const plain = plainKubernetes()
@@ -201,7 +201,7 @@ describe('the check before k3s starts', () => {
     })
   })
 
-  it('reports a missing agent secret or datastore endpoint', async () => {
+  it('fails if an agent lacks the secret for joining, or if an external datastore has no endpoint', async () => {
     const agent = k3sOrder({ role: 'agent', secret: null, agentSecret: null })
     await expect(check(agent)).rejects.toMatchObject(code('no-agent-secret'))
     const external = k3sOrder({ settings: { ...plain, external: true } })
@@ -209,7 +209,7 @@ describe('the check before k3s starts', () => {
     await expect(check(external, 'postgres://db')).resolves.toBeUndefined()
   })
 
-  it('rejects CIDRs that are already in use', async () => {
+  it('rejects a pod CIDR that overlaps a network of the host', async () => {
     const server = { ...plain.server, args: ['--cluster-cidr=192.168.0.0/16'] }
     const hint = (text: string): object => ({
       problem: { code: 'k3s.range-overlap', hint: expect.stringContaining(text) },

@@ -27,7 +27,7 @@ describe('updating a Node’s InternalIP', () => {
     expect(api.asked).toEqual([])
   })
 
-  it('patches a wrong address and keeps the host names', async () => {
+  it('replaces a wrong InternalIP and keeps the Hostname entry in the Node’s addresses', async () => {
     const api = apiThat(() => '')
     expect(await setInternalIp(at('10.86.0.3'), '10.86.0.1', api)).toBe(true)
     const annotations = {

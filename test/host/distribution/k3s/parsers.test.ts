@@ -98,12 +98,12 @@ describe('the output of `k3s --version`', () => {
   })
 })
 
-describe('k3s parsers round-trip', () => {
+describe('the parsers for k3s versions and flags', () => {
   const number = fc.nat({ max: 999 })
   const name = fc.stringMatching(/^[a-z][a-z0-9-]{1,20}$/)
   const value = fc.stringMatching(/^[a-z0-9.:/][a-z0-9.,:/=-]{0,20}$/)
 
-  it('any release version', () => {
+  it('extract any release version from the output of `k3s --version`', () => {
     fc.assert(
       fc.property(number, number, number, number, (a, b, c, d) => {
         expect(versionIn(K3S, `k3s version v${a}.${b}.${c}+k3s${d} (0)\n`)).toBe(`v${a}.${b}.${c}+k3s${d}`)
@@ -111,7 +111,7 @@ describe('k3s parsers round-trip', () => {
     )
   })
 
-  it('any flag, written with = or with a space', () => {
+  it('read the same name and value from `--flag=value` and from `--flag value`', () => {
     fc.assert(
       fc.property(name, value, (flag, text) => {
         const read = [{ name: flag, value: text }]
@@ -122,7 +122,7 @@ describe('k3s parsers round-trip', () => {
   })
 })
 
-describe('executable format detection', () => {
+describe('detecting the executable format of a k3s binary', () => {
   const elf = (machine: number, isLittle: boolean): Uint8Array => {
     const bytes = Buffer.alloc(64)
     bytes.write('\x7fELF', 'latin1')
@@ -260,7 +260,7 @@ describe('the search of the k3s log for the reason why k3s exited', () => {
     },
   )
 
-  it('advises keeping files with encryption keys, even if k3s asks for their removal', () => {
+  it('advises keeping encryption-config.json if k3s rejects that file as newer than the datastore', () => {
     const hintOf = (file: string) =>
       kubernetesExitProblem(
         { cause: 'newer-files', text: `/data/server/cred/${file} newer than datastore` },
@@ -301,7 +301,7 @@ describe('the search of the k3s log for the reason why k3s exited', () => {
     })
   })
 
-  it('names an unknown flag despite the usage text that follows', () => {
+  it('names the flag that k3s rejected as unknown, even if usage text follows the error', () => {
     const usage = 'NAME:\n   k3s server - Run management server\n\nOPTIONS:\n   --config value  (config)\n'
     const { cause, text } = k3sExitReason(
       `Incorrect Usage: flag provided but not defined: -nonsense\n\n${usage}`,
@@ -336,7 +336,7 @@ describe('the overlap check for pod and service CIDRs', () => {
     expect(k3sCidrOverlap(args, [{ interface: 'eth0', cidr: '10.42.3.1/24' }], [])).toBeNull()
   })
 
-  it('tolerates a wider host network in an existing cluster', () => {
+  it('accepts a host network that contains the whole pod CIDR only if the cluster already exists', () => {
     const wider = [{ interface: 'eth0', cidr: '10.1.2.3/8' }]
     expect(k3sCidrOverlap([], wider, [])).toMatchObject({ flag: 'cluster-cidr' })
     expect(k3sCidrOverlap([], wider, [], true)).toBeNull()
@@ -393,7 +393,7 @@ describe('the journal of a k3s that systemd restarted', () => {
     expect([ended.how, k3sExitReason(ended.output).text]).toEqual([how, '"leaderelection lost"'])
   })
 
-  it('yields no exit status if it is empty', () => {
+  it('yields no exit status if the journal has no entries', () => {
     expect(endedRunIn('', 'k3s.service').how).toBeNull()
   })
 })

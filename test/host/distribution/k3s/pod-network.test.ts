@@ -4,7 +4,7 @@ import { expect, it } from 'vitest'
 import { PodNetwork, readFlannelBackend } from '../../../../src/host/distribution/k3s/pod-network.ts'
 import { testDirectory } from '../../../directories.ts'
 
-it('flannel’s pod network is reported as broken once its interface has been missing for a while, until k3s restarts', () => {
+it('muster reports the pod network as broken if flannel’s vxlan interface disappears and stays missing, and clears the report when k3s restarts', () => {
   const network = new PodNetwork()
   const isLostAt = (seconds: number, isThere: boolean, through: string | null = 'muster0'): boolean => {
     network.check('vxlan', through, seconds * 1_000, '7', isThere)
@@ -44,7 +44,7 @@ it('a daemon that finds k3s already running waits longer before reporting a miss
   expect(lostAfter('host-gw', 130)).toBe(false)
 })
 
-it('host-gw pod routes count as lost when their interface is recreated, not when the last peer leaves', () => {
+it('missing flannel host-gw routes count as a broken pod network only if the mesh interface has been recreated', () => {
   const network = new PodNetwork()
   network.check('host-gw', 'muster0', 0, '7', true)
   network.check('host-gw', 'muster0', 60_000, '7', false)

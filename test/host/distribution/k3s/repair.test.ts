@@ -59,7 +59,7 @@ describe('when k3s credentials are repaired after a power cut,', () => {
     }),
   )
 
-  it('intact and intentionally empty files are kept', async () => {
+  it('muster keeps the files that are intact or are meant to be empty', async () => {
     expect(await takenAway()).toEqual([])
   })
 
@@ -92,7 +92,7 @@ describe('when k3s credentials are repaired after a power cut,', () => {
   })
 })
 
-it('a machine gets a node password before k3s starts, and a new one only if the file is empty', async () => {
+it('muster generates a node password before k3s starts only if the password file is missing or empty', async () => {
   const { nodePassword } = pathsIn(root)
   const password = (): Promise<string> => takenAway().then(() => readFileSync(nodePassword, 'utf8'))
   expect(await password()).toMatch(/^[0-9a-f]{32}\n$/)
@@ -120,7 +120,7 @@ describe('the directory into which k3s extracts its bundled programs', () => {
     symlinkSync(at(VERSION), at('data/current'))
   })
 
-  it('is kept if it is intact, and is verified only once', async () => {
+  it('is kept if its files are intact, and is not verified again at later starts', async () => {
     expect(await takenAway()).toEqual([])
     put({ [`${BIN}/k3s`]: 'patched' })
     expect(await takenAway()).toEqual([])

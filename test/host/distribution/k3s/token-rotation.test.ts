@@ -38,7 +38,7 @@ describe('token rotation on a k3s server', () => {
     },
   )
 
-  it('reports a problem if k3s is temporarily unavailable', async () => {
+  it('fails with a problem report if k3s answers the rotation request with HTTP 503', async () => {
     await expect(renewedBy(503)).rejects.toMatchObject({ problem: { code: 'k3s.token-not-rotated' } })
   })
 })

@@ -32,7 +32,7 @@ const write = (order = k3sOrder(), version: string | null = NEW): Promise<void> 
 }
 
 describe('the embedded k3s registry', () => {
-  it('mirrors all registries, on agents too, until it is disabled', async () => {
+  it('gets a registries.yaml that mirrors all registries, even on an agent, and disabling the registry deletes the file', async () => {
     await write(k3sOrder({ role: 'agent', settings: SHARING.settings }))
     expect(parse(readFileSync(paths.registries, 'utf8'))).toEqual({ mirrors: { '*': {} } })
     expect(await k3sWarnings(SHARING, paths, NEW)).toEqual([])
@@ -58,7 +58,7 @@ describe('the embedded k3s registry', () => {
     },
   )
 
-  it('checks the registries file that the user passes to k3s', async () => {
+  it('causes a warning if the file that the user passes with --private-registry defines no mirrors', async () => {
     const named = putFile(join(root, 'mine.yaml'), 'configs: {}\n')
     const { settings } = SHARING
     const server = { ...settings.server, args: [`--private-registry=${named}`] }
@@ -68,7 +68,7 @@ describe('the embedded k3s registry', () => {
     ])
   })
 
-  it('is not enabled on a k3s that is too old, with a warning', async () => {
+  it('stays disabled and causes a warning if the k3s release is too old to support the feature', async () => {
     await write(SHARING, OLD)
     expect(existsSync(paths.registries)).toBe(false)
     expect(parse(readFileSync(paths.config, 'utf8'))).not.toHaveProperty('embedded-registry')
@@ -127,7 +127,7 @@ describe('the log scan of a running k3s', () => {
     'time="x" level=info msg="Waiting to retrieve agent configuration; server is not ready: https://127.0.0.1:6444/v1-k3s/config: 401 Unauthorized"'
   const logging = (text: string) => ({ currentReason: async () => k3sExitReason(text) })
 
-  it('reports a rejected token after a delay, until k3s is healthy or restarts', async () => {
+  it('reports a rejected join token only after an initial delay, which starts again when the scan is reset', async () => {
     const errors = new OutputErrors()
     expect(await errors.read(logging(REFUSED), 1_000)).toBeNull()
     const later = 1_000 + LOG_SCAN_DELAY_MS

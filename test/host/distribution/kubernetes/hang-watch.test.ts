@@ -14,7 +14,7 @@ function verdicts(...seen: (Parameters<HangWatch['isHung']>[0] | 'ends')[]): boo
   })
 }
 
-it('a previously ready Kubernetes counts as hung after minutes without any response', () => {
+it('a Kubernetes service that was ready counts as hung once it has answered no health check for several minutes', () => {
   expect(verdicts(READY, NOTHING_OBSERVED, NOTHING_OBSERVED)).toEqual([false, false, true])
   expect(verdicts(READY, NOTHING_OBSERVED, READY, NOTHING_OBSERVED)).not.toContain(true)
 })

@@ -114,7 +114,7 @@ it('a k3s bootstrap that never became healthy starts over after a reboot, even i
   expect(existsSync(join(data, 'server.aside-1-1/db/etcd/member/wal'))).toBe(true)
 })
 
-it('a first server that was healthy once keeps its data instead of bootstrapping again', async () => {
+it('a server that initialised the cluster and became healthy does not get --cluster-init again at its next start', async () => {
   const seen = { memberState: 'voter', hasQuorum: true, apiReady: true, clusterId: 'c4' } as const
   const first = cutOff('finished', false, {
     observe: async () => ({ ...NOTHING_OBSERVED, ...seen }),
@@ -134,7 +134,7 @@ it('a first server that was healthy once keeps its data instead of bootstrapping
   expect(starts()[1]).not.toContain('--cluster-init')
 })
 
-it('a k3s that keeps crashing during bootstrap reports its first error, and does not fill the disk with copies', async () => {
+it('if k3s keeps crashing during bootstrap, muster reports the error of the first crash and keeps the first attempt’s data', async () => {
   const { distribution, data } = cutOff('always')
   rmSync(data, { recursive: true })
   const binary = join(root, 'always/k3s')
@@ -180,7 +180,7 @@ it('the data of an established cluster is never moved aside because of a k3s err
   await distribution.stop()
 })
 
-it('unpinning the k3s version does not downgrade to an older preinstalled minor version', async () => {
+it('removing the k3s version from the cluster settings does not downgrade a machine to an older preinstalled minor version', async () => {
   const { distribution, starts } = cutOff('older')
   const last = { role: 'server', name: 'ada', revision: 1, digest: 'd'.repeat(64), target: null } as const
   mkdirSync(join(root, 'older/state'), { recursive: true })

@@ -52,7 +52,7 @@ it('a new etcd member that does not answer clients yet is recognised as a voter 
   ])
 })
 
-it('a local etcd learner that serves no clients is recognised, so that it can be promoted', async () => {
+it('a server recognises its own etcd member as a learner, even though a learner serves no client requests', async () => {
   const seen = await poll('learner')
   expect(seen).toMatchObject({ memberState: 'learner', hasQuorum: false })
   expect(seen.members.at(-1)).toMatchObject({ node: order.self.name, isLearner: true })

@@ -26,7 +26,7 @@ it('listing pods continues past an empty page, and keeps the label selector', as
   )
 })
 
-it('listing pods treats HTTP 404 as an empty list, unless the list is required', async () => {
+it('listing pods returns an empty list on HTTP 404, or fails if the caller marks the list as required', async () => {
   expect(await listPods(responding(404), {})).toEqual([])
   await expect(listPods(responding(404), { isRequired: true })).rejects.toMatchObject({ status: 404 })
 })
@@ -65,7 +65,7 @@ it('a pod eviction falls back to policy/v1beta1 if the API server does not accep
   ])
 })
 
-it('a pod deletion has a UID precondition by default, and accepts that the pod is gone', async () => {
+it('muster deletes a pod with a UID precondition by default, and treats HTTP 404 as success', async () => {
   const api = responding(404)
   await deletePod(api, POD)
   await deletePod(api, POD, { anyUid: true, gracePeriodSeconds: 0 })

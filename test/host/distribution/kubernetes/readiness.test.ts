@@ -41,7 +41,7 @@ describe('the Kubernetes health check of an agent', () => {
 })
 
 describe('in the Kubernetes health check, a server', () => {
-  it('reports a full datastore first, regardless of readiness and other problems', () => {
+  it('whose datastore is full lists the full datastore as its first problem, whether or not the server is ready', () => {
     const order = k3sOrder({ clusterId: CA_HASH })
     const other = { code: 'k3s.certificates', severity: 'warning', message: '', hint: '' } as const
     for (const observed of [SERVES, VOTES, { ...VOTES, hasQuorum: false }])
@@ -61,7 +61,7 @@ describe('in the Kubernetes health check, a server', () => {
     expect(isHealthy(order, SERVES)).toBe(true)
   })
 
-  it('that joins is healthy as soon as it is an etcd voter, but not as a learner', () => {
+  it('that is joining the cluster counts as healthy as an etcd voter with quorum, but not as an etcd learner', () => {
     const order = k3sOrder({ action: 'join', clusterId: CA_HASH })
     expect(isHealthy(order, VOTES)).toBe(true)
     expect(isHealthy(order, { ...VOTES, memberState: 'learner' })).toBe(false)

@@ -112,7 +112,7 @@ describe('the manifest reconciler', () => {
     return { content, order, seen, downloads }
   }
 
-  test('downloads each manifest once, and cancels the download when the plan drops it', async () => {
+  test('downloads each missing manifest once, and cancels a download if its manifest is removed from the plan', async () => {
     const { content, order, downloads } = started()
     content.find.mockResolvedValueOnce('in the store')
     order([shop, bar, till], ['bar', 'till'])
@@ -128,7 +128,7 @@ describe('the manifest reconciler', () => {
     ])
   })
 
-  test('does not remove a manifest because of an old manifest list if a newer list includes it', async () => {
+  test('keeps a manifest’s file if the manifest is added back to the plan during the reconciliation that would remove the file', async () => {
     const { order, seen, downloads } = started()
     order([])
     // The first pass begins here, and reads the directory.
@@ -145,7 +145,7 @@ describe('the manifest reconciler', () => {
     await expect.poll(downloads).toHaveLength(2)
   })
 
-  test('stops Kubernetes from applying outdated manifests through a watchdog process, even while a reconciliation hangs', async () => {
+  test('has its watchdog process hide outdated manifest files from Kubernetes, even while a reconciliation hangs', async () => {
     const { content, order, seen } = started()
     const stalled = Promise.withResolvers<null>()
     onTestFinished(() => stalled.resolve(null))
@@ -182,7 +182,7 @@ describe.each(['k3s', 'k0s'] as const)('the manifest reconciler for %s', (kind) 
     }
   })
 
-  test('deletes no objects based on a plan that may be stale', async () => {
+  test('keeps the Kubernetes objects of a manifest that is missing from the plan if the local copy of the plan may be outdated', async () => {
     const { order, seen } = await server(kind)
     await order({ shop: ONE })
     await expect.poll(() => seen('shop')).toBe(ONE)
@@ -206,7 +206,7 @@ describe.each(['k3s', 'k0s'] as const)('the manifest reconciler for %s', (kind) 
     await expect.poll(() => [seen('shop'), seen('bar')]).toEqual(['left alone', 'left alone'])
   })
 
-  test('can clear the auto-deploy manifest directory before Kubernetes starts', async () => {
+  test('can delete muster’s manifest files from the auto-deploy directory while Kubernetes is not running', async () => {
     const { directory, write } = disk(kind)
     write('shop', ONE)
     await clearManifests(directory)
@@ -285,7 +285,7 @@ test('no manifest file is written for a manifest change that arrives while the d
   expect(logged).toEqual([])
 })
 
-test('an unwritable manifest directory is reported and retried', async () => {
+test('the manifest reconciler reports a problem while the manifest directory is unwritable, and writes the manifest once the directory is writable', async () => {
   const { reconciler, content, directory, logged } = await server('k3s')
   putFile(directory.path, '')
   const planned = [await content.adoptText('shop', ONE)]

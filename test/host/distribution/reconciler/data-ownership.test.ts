@@ -69,7 +69,7 @@ describe('local etcd data that belongs to another cluster or to a newer instance
     },
   )
 
-  it('is rolled back if it comes from an unfinished restore', async () => {
+  it('is rolled back if an unfinished datastore restore wrote the data', async () => {
     expect(await meets('run', { genesis: OTHERS }, { isHalfRestored: true })).toEqual([
       'end',
       'undo',
@@ -84,7 +84,7 @@ it('local data from a replaced datastore is moved aside before a server creates 
   expect(await meets('run', { epoch: 1 })).toEqual(['end', 'datastore.foreign-data'])
 })
 
-it('the datastore data of a broken bootstrap is moved aside before initialising again', async () => {
+it('a server whose bootstrap failed moves the partial datastore aside before initialising the datastore again', async () => {
   expect(await meets('initialise', {})).toEqual(['epoch 2'])
   expect(await meets('initialise', {}, { isBootstrapBroken: true })).toEqual(['aside', 'epoch 2'])
 })

@@ -102,7 +102,7 @@ describe('the k3s system service', () => {
     expect([unitPath('server'), `${unitPath('server')}.env`].filter(existsSync)).toEqual([])
   })
 
-  it('is taken over by a new daemon while it runs, and a switch between server and agent stops and disables the old role’s unit', async () => {
+  it('has its agent unit stopped and disabled when the machine starts k3s as a server', async () => {
     await service.start({ ...LAUNCH, role: 'agent', args: ['agent'] })
     expect(await service.adopt()).toBe(true)
     await service.start(LAUNCH)
@@ -110,7 +110,7 @@ describe('the k3s system service', () => {
     expect(asked).toContain('disable agent')
   })
 
-  it('gets the unit of a new muster release without a restart', async () => {
+  it('has an outdated unit file rewritten and reloaded without a restart of k3s', async () => {
     await service.start(LAUNCH)
     const current = readFileSync(unitPath('server'), 'utf8')
     writeFileSync(unitPath('server'), current.replace(/^MemoryMin.*/m, ''))

@@ -49,7 +49,7 @@ function watch(repeats = false) {
 }
 
 describe('a WireGuard connection to a peer that has not completed a handshake yet', () => {
-  it('tries the first endpoint at once, then the others, quickly in the first round and slowly later', () => {
+  it('tries the peer’s endpoints in turn, and waits longer at each endpoint after the first round', () => {
     const poll = watch()
     const tries: [number, string][] = []
     let current: string | null = null
@@ -79,7 +79,7 @@ describe('a WireGuard connection to a peer that has not completed a handshake ye
     expect(other(CANDIDATE_UNHEARD_MS, [A, B], seen(A))).toMatchObject({ endpoint: B, isAnew: true })
   })
 
-  it('is restarted by only one side after simultaneous handshakes collide', () => {
+  it('has its handshake restarted by only one of the two machines if both began a handshake at the same time', () => {
     const received = { ...seen(A), receivedBytes: 148 }
     const [one, other] = [watch(true), watch(false)]
     for (const poll of [one, other]) {
@@ -114,7 +114,7 @@ describe('a WireGuard connection to a peer that has not completed a handshake ye
     expect(poll(500, [A], seen(null)).endpoint).toBe(A)
   })
 
-  it('switches to the peer’s new endpoints at once if the peer stops announcing the one being tried', () => {
+  it('switches at once to a newly announced endpoint if the peer withdraws the endpoint that is being tried', () => {
     const poll = watch()
     poll(0, [A], null)
     expect(poll(250, [B, C], seen(A)).endpoint).toBe(B)
@@ -190,7 +190,7 @@ describe('a direct WireGuard connection to a peer', () => {
     expect(poll(101_000, [A, C], seen(B, WALL_S)).endpoint).toBe(C)
   })
 
-  it('is lost when its handshake is too old, and goes on to the next endpoint at once', () => {
+  it('counts as lost once the last handshake is too old, and muster immediately tries the peer’s next endpoint', () => {
     const poll = watch()
     poll(0, [A, B], null)
     for (let now = 250; now < HANDSHAKE_FRESH_MS; now += 10_000) {
@@ -227,7 +227,7 @@ describe('a direct WireGuard connection to a peer', () => {
   })
 })
 
-it('WireGuard endpoint selection tries only announced endpoints, and keeps one that works directly', () => {
+it('WireGuard endpoint selection picks only endpoints that the peer announces, and never leaves an announced endpoint while the direct connection works', () => {
   const endpoints = fc.subarray([A, B, C])
   const poll = fc.record({
     gapMs: fc.integer({ min: 1, max: 60_000 }),

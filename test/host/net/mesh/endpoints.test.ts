@@ -21,7 +21,7 @@ describe('the IP addresses that a machine announces to its peers', () => {
     expect(endpoints).toEqual(['192.0.2.1:51871', '[2001:db8::1]:51871'])
   })
 
-  it('use the first IPv4 address as the LAN address', () => {
+  it('provide the machine’s LAN address, for which IPv4 is preferred to IPv6', () => {
     expect(event('/ip6/2001:db8::1/tcp/1', '/ip4/192.0.2.1/tcp/1').lanAddress).toBe('192.0.2.1')
     expect(event('/ip6/2001:db8::1/tcp/1').lanAddress).toBe('2001:db8::1')
     expect(event().lanAddress).toBeNull()

@@ -11,7 +11,7 @@ it.each([
   expect(await routedDevice(Promise.resolve({ stdout }))).toBe(device)
 })
 
-it('a failed route lookup is read as a `prohibit` route only if the error is "Permission denied"', async () => {
+it('muster attributes a failed `ip` route lookup to a `prohibit` route only if the error is "Permission denied"', async () => {
   const denied = permissionError('ip', 'ip -batch', 'RTNETLINK answers: Permission denied')
   expect(await routedDevice(Promise.reject(denied))).toBe('prohibit')
   for (const error of [toolFailed('ip -batch', 'no answer in 10 s'), toolMissing('ip')])

@@ -21,13 +21,13 @@ import {
 } from './meshes.ts'
 
 describe.concurrent('in the WireGuard mesh,', () => {
-  describe('peers', () => {
-    it('on three hosts all reach each other', async ({ lab }) => {
+  describe('machines in the WireGuard mesh', () => {
+    it('all reach each other if the mesh has three members', async ({ lab }) => {
       const hosts = await meshOf(lab, 3)
       for (const from of hosts) for (const to of hosts) await reaches(from, to.mesh)
     })
 
-    it('reach routed networks behind each other, such as flannel host-gw pod CIDRs', async ({ lab }) => {
+    it('reach subnets that are routed through a peer, such as flannel host-gw pod CIDRs', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       const pods = { of: '10.42.1.0/24', one: '10.42.1.7' }
       const own = '10.42.0.7'
@@ -46,7 +46,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
       )
     })
 
-    it('report no path to a peer that is powered off', async ({ lab }) => {
+    it('report the connection type "none" for a peer that is not running', async ({ lab }) => {
       const a = lab.host(1)
       start(a, [lab.host(2).peer()])
       await vi.waitFor(() => expect(a.facts().up).toBe(true), WAIT)
@@ -109,8 +109,8 @@ describe.concurrent('in the WireGuard mesh,', () => {
     })
   })
 
-  describe('a daemon that is killed', () => {
-    it('together with wireguard-go recreates the mesh on restart', async ({ lab }) => {
+  describe('a muster daemon that restarts after being killed', () => {
+    it('restores mesh connectivity if wireguard-go was killed too', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       await a.kill()
       endUserspace(a, 'SIGKILL')
@@ -120,7 +120,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
       await reaches(b, a.mesh)
     })
 
-    it('replaces a hung wireguard-go on restart', async ({ lab }) => {
+    it('replaces a wireguard-go process that hangs', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       const process = a.userspace()
       await a.kill()
@@ -130,7 +130,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
       expect(a.userspace()).not.toBe(process)
     })
 
-    it('corrects a wrong key and address on restart', async ({ lab }) => {
+    it('corrects a wrong private key and IP address on the mesh interface', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       await a.exec(`wg genkey >/tmp/${a.namespace}; wg set ${a.interfaceName} private-key /tmp/${a.namespace}
         rm /tmp/${a.namespace}; ip address flush dev ${a.interfaceName}
@@ -142,7 +142,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
     })
   })
 
-  describe('the network interface', () => {
+  describe('the WireGuard mesh interface', () => {
     it('is recreated if its wireguard-go dies', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       endUserspace(a, 'SIGKILL')
@@ -150,7 +150,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
       await reaches(a, b.mesh)
     })
 
-    it('gets back a peer that was removed with wg', async ({ lab }) => {
+    it('has a peer restored by muster after a user removes that peer with `wg set`', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       const key = Buffer.from(b.peer().wireguardKey).toString('base64')
       await a.exec(`wg set ${a.interfaceName} peer ${key} remove`)
@@ -167,7 +167,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
     })
   })
 
-  describe('a problem is reported for', () => {
+  describe('setting up the mesh reports a problem for', () => {
     it('a local route that overlaps the mesh CIDR', async ({ lab }) => {
       const a = lab.host(1)
       await a.exec('ip route add 10.86.3.0/24 dev eth0')
@@ -208,7 +208,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
     })
   })
 
-  describe('the programs wg and ip', () => {
+  describe('the `wg` and `ip` commands that configure the mesh', () => {
     it('are run once for ten peers, not once for each', async ({ lab, toolsOf }) => {
       const a = lab.host(1)
       const tools = toolsOf(['ip', 'wg', 'wireguard-go'])

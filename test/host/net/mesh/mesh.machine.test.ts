@@ -18,7 +18,7 @@ import {
 } from './meshes.ts'
 
 describe.concurrent('in the WireGuard mesh,', () => {
-  describe('peers', () => {
+  describe('machines in the WireGuard mesh', () => {
     it('reach each other, with nothing but encrypted packets on the wire', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       await b.exec(`nft 'add table inet lan; add chain inet lan in { type filter hook input priority 0; }'
@@ -29,7 +29,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
       expect(await a.exec('ip route')).toContain(`10.86.0.0/16 dev ${a.interfaceName} `)
     })
 
-    it('lose connectivity when they are removed from the peer list', async ({ lab }) => {
+    it('can no longer reach a machine that removes them from its peer list', async ({ lab }) => {
       const [a, b, c] = await meshOf(lab, 3)
       a.apply([b.peer()])
       await vi.waitFor(() => expect(a.facts().peers.map(({ id }) => id)).toEqual(['node-2']), WAIT)
@@ -54,7 +54,9 @@ describe.concurrent('in the WireGuard mesh,', () => {
       await reaches(a, b.mesh)
     })
 
-    it('with invalid settings are skipped without affecting the others', async ({ lab }) => {
+    it('skip a peer with an invalid key or invalid endpoints, and still connect to valid peers', async ({
+      lab,
+    }) => {
       const [a, b] = [lab.host(1), lab.host(2)]
       const bad = { ...b.peer(), id: nodeId('bad'), wireguardKey: new Uint8Array(31) }
       const strange = {
@@ -73,7 +75,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
   })
 
   describe('a daemon that is killed', () => {
-    it('leaves the interface working, and reuses it after a restart', async ({ lab }) => {
+    it('leaves the mesh interface working, and the next daemon reuses that interface', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       const process = a.userspace()
       await a.kill()
@@ -86,7 +88,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
     })
   })
 
-  describe('the network interface', () => {
+  describe('the WireGuard mesh interface', () => {
     it('is recreated if another program deletes it', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       await a.exec(`ip link delete ${a.interfaceName}`)
@@ -94,7 +96,9 @@ describe.concurrent('in the WireGuard mesh,', () => {
       await reaches(a, b.mesh)
     })
 
-    it('is removed on stop, unless it is kept for the next daemon', async ({ lab }) => {
+    it('is deleted when the daemon stops, unless the daemon is asked to keep the interface', async ({
+      lab,
+    }) => {
       const [a, b] = await meshOf(lab, 2)
       await a.stop(true)
       await reaches(b, a.mesh)
@@ -115,7 +119,9 @@ describe.concurrent('in the WireGuard mesh,', () => {
       await vi.waitFor(() => expect(a.userspace()).toBeNull(), WAIT)
     })
 
-    it('of another type with the same name is reported and not deleted', async ({ lab }) => {
+    it('does not replace a bridge that has the same name, and muster reports the name conflict', async ({
+      lab,
+    }) => {
       const a = lab.host(1)
       await a.exec(`ip link add ${a.interfaceName} type bridge`)
       start(a, [])
@@ -125,8 +131,10 @@ describe.concurrent('in the WireGuard mesh,', () => {
     })
   })
 
-  describe('a problem is reported for', () => {
-    it('a port conflict, and the mesh starts once the port is free', async ({ lab }) => {
+  describe('setting up the mesh reports a problem for', () => {
+    it('a WireGuard port that is already in use, and the mesh starts once the port is free', async ({
+      lab,
+    }) => {
       const a = lab.host(1)
       const release = await takePort(a)
       start(a, [])
@@ -137,8 +145,8 @@ describe.concurrent('in the WireGuard mesh,', () => {
     })
   })
 
-  describe('the programs wg and ip', () => {
-    it('make no changes if the desired state is unchanged', async ({ lab, toolsOf }) => {
+  describe('the `wg` and `ip` commands that configure the mesh', () => {
+    it('change nothing if only the name of a peer or of the network changes', async ({ lab, toolsOf }) => {
       const [a, b] = [lab.host(1), lab.host(2)]
       const tools = toolsOf(['ip', 'wg', 'wireguard-go'])
       start(a, [b.peer()], { path: tools.path })

@@ -55,7 +55,7 @@ describe('the check for routes that overlap the mesh CIDR 10.86.0.0/16', () => {
     expect(overlappingRoute(CIDR, [by('10.86.0.0/16')], 'muster0')).toEqual(by('10.86.0.0/16'))
   })
 
-  it('finds a route exactly when it shares an address with the CIDR', () => {
+  it('reports a route if and only if its destination shares an address with the CIDR being checked', () => {
     const prefix = fc.tuple(fc.integer({ min: 0, max: 255 }), fc.integer({ min: 9, max: 24 }))
     const bits = (second: number, length: number) =>
       [10, second, 0, 0]

@@ -53,7 +53,7 @@ describe('a direct WireGuard connection to a mesh peer', () => {
     for (let i = 0; i < 50; i++) expect(isUnresponsive(peer.look(1_000, i % 2 === 0 ? 0 : 32))).toBe(false)
   })
 
-  it('soon stops triggering hole punching if traffic is one-way and the peer answers only with keepalives', () => {
+  it('triggers hole punching at most three times if the peer answers continuous traffic only with keepalives', () => {
     const peer = watch('direct')
     let searches = 0
     for (let i = 1; i <= 500; i++) {

@@ -52,7 +52,7 @@ function poll(path: PeerPath, now: number, seen: Partial<WireguardPeer> | null, 
   return step.endpoint
 }
 
-it('the connection state of a mesh peer holds the selected WireGuard endpoint, and the reason for each change', () => {
+it('the connection history of a mesh peer records a reason each time the direct WireGuard connection is established or lost', () => {
   const path = make()
   expect(path.facts).toMatchObject({ path: 'none' })
   expect(poll(path, 0, null)).toBe(A)
@@ -83,7 +83,7 @@ it('WireGuard endpoint selection for a peer starts over after the mesh interface
   expect(poll(path, 1_000, null)).toBe(A)
 })
 
-it('the connection history of a mesh peer records each change of route only once', () => {
+it('the connection history of a mesh peer gets no new entry if the same route is recorded twice in a row', () => {
   const path = make()
   for (const route of [DIRECT, DIRECT, RELAYED, { ...RELAYED, obstacle: 'symmetric-nat' } as const])
     path.recordRoute(route)

@@ -61,7 +61,9 @@ describe('two machines with UDP blocked between them', () => {
     await vi.waitFor(async () => expect(await a.pings(b.mesh)).toBe(true), WAIT)
   })
 
-  it('are not relayed once one has left the mesh', async ({ lab }) => {
+  it('lose their relayed connection once one machine removes the other from its peer list', async ({
+    lab,
+  }) => {
     const [a, b] = await pair(lab)
     await blockUdp(a)
     start(a, b)

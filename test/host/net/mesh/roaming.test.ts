@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { Roaming } from '../../../../src/host/net/mesh/roaming.ts'
 
-it('mesh peers get a packet that updates their WireGuard endpoint only when the local address changes or a connection breaks', () => {
+it('a machine sends mesh peers a packet to refresh its WireGuard endpoint only when its own address changes or a peer disconnects', () => {
   let address = '192.168.1.10'
   let connected = ['a', 'b']
   let moves = 0

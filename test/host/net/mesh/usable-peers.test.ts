@@ -26,7 +26,7 @@ const usable = (...peers: MeshPeer[]) =>
   usablePeers(order(...peers), keyText(keyOf(1)), (ip) => ip === '10.42.3.0')
 
 describe('a mesh peer', () => {
-  it('keeps only its usable endpoints, deduplicated and in order', () => {
+  it('is configured without its unusable and duplicate endpoints, and the remaining endpoints keep their order', () => {
     const endpoints = ['192.0.2.9:1', 'localhost:1', '10.42.3.0:1', '192.0.2.8:1', '[::ffff:192.0.2.9]:1']
     expect(usable(peer(2, { endpoints }))).toEqual({
       peers: [

@@ -79,7 +79,7 @@ describe('parsing `wg show dump`', () => {
 })
 
 describe('the generated `wg set` command', () => {
-  it('converges any state to the desired state in one step', () => {
+  it('produces the desired key, port and peers in one run, whatever the previous state of the interface', () => {
     fc.assert(
       fc.property(wanted, dump, (want, before) => {
         const after = applyArguments(before, wgSetArguments(want, before).args, want.publicKey)

@@ -5,7 +5,7 @@ import { nextPauseMs, shouldAnswer } from '../../../../src/host/net/p2p/discover
 import { pauseMs } from '../../../../src/host/net/p2p/relay/relay-dialling.ts'
 
 describe('in a large cluster', () => {
-  it('a machine tries a direct connection to a relayed peer even if it has enough connections, but first dials disconnected peers that it needs', () => {
+  it('a machine that already has enough connections dials only the disconnected peers that it needs, followed by relayed peers', () => {
     const absent = Array.from({ length: 5 }, (_, id) => ({
       id,
       written: null,
@@ -23,7 +23,7 @@ describe('in a large cluster', () => {
     expect(chosen(0, -1)).toEqual([4])
   })
 
-  it('an untried peer is dialled before unresponsive peers', () => {
+  it('a machine dials a peer that it has never tried before it retries peers that did not answer', () => {
     const failure = { kind: 'unreachable', text: 'no answer' } as const
     const wanted = [failure, failure, null].map((each, id) => ({
       id,

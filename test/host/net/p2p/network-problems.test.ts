@@ -21,7 +21,7 @@ it('an unreachable configured peer address causes a warning after 30 s if some e
   expect(problemsOf()).toMatchObject([{ code: 'network.peer-unreachable', severity: 'warning' }])
 })
 
-it('an unreachable peer address is only informational if all machines are connected', () => {
+it('an unreachable configured peer address is reported with severity "info" if all machines of the cluster are connected', () => {
   expect(problemsOf({ isWhole: () => true })).toMatchObject([
     { severity: 'info', message: expect.stringContaining('all machines of the cluster are connected') },
   ])

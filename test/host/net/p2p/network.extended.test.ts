@@ -37,7 +37,7 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
     expect(a.received[0]?.from).toBe(b.id)
   })
 
-  it('a node with a different token cannot connect, and both sides report it', async () => {
+  it('two nodes with different network tokens cannot connect, and both nodes report the failed attempt', async () => {
     const a = await peers.start()
     const other = await peers.start({ token: 8, peers: [a.address] })
     await vi.waitFor(() => expect(a.count('network.stranger')).toBeGreaterThan(0), SOON)
@@ -97,7 +97,7 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
     expect(a.network.dialledAt(b.id)?.toString()).toContain('/ip4/127.0.0.1/tcp/')
   })
 
-  it('a message to a peer that is not connected waits while it is dialled', async () => {
+  it('a message to a disconnected peer is queued, and is delivered once the connection is established', async () => {
     const b = await peers.start()
     const a = await peers.start()
     a.network.send(b.id, bytes('first'))
@@ -106,7 +106,7 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
     await vi.waitFor(() => expect(received(b)).toEqual(['first', 'second']), SOON)
   })
 
-  it('an oversized frame temporarily blocks only its sender', async () => {
+  it('a node blocks a peer that sends an oversized frame, and still receives messages from other peers', async () => {
     const a = await peers.start()
     const friend = await peers.start({ peers: [a.address] })
     const attacker = await peers.stranger()
@@ -238,7 +238,7 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
     expect(connectedTo(a)).toEqual(ids(...others))
   })
 
-  it('stopping cancels operations in progress', async () => {
+  it('stopping a node ends its pending DHT lookup and closes its connections', async () => {
     const a = await peers.start({ dht: true })
     const b = await peers.start({ dht: true, peers: [a.address, '127.0.0.1:9'] })
     await vi.waitFor(() => expect(connectedTo(a)).toEqual(ids(b)), SOON)

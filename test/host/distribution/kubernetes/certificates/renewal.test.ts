@@ -56,7 +56,7 @@ describe('expiring k3s certificates', () => {
     expect(await askedAfter(340)).toContain(' --accept-downtime -- systemctl restart k3s')
   })
 
-  it('cause no second restart if the first did not renew them', async () => {
+  it('cause no second k3s restart if the first restart did not renew the certificates', async () => {
     await start()
     const askedAfter = renewalOf(k3sOrder())
     expect(await askedAfter(330)).toBeDefined()
@@ -71,7 +71,7 @@ describe('expiring k3s certificates', () => {
     expect(await renewalOf(k3sOrder({ role: 'agent' }), 'openrc')(330)).toBe('rc-service k3s-agent restart')
   })
 
-  it('cause no planned restart if they have expired, k3s is stopped, or there is no service manager', async () => {
+  it('cause no scheduled k3s restart if the certificates have already expired, k3s is stopped, or the machine has no service manager', async () => {
     await start()
     expect(await renewalOf(k3sOrder())(400)).toBeUndefined()
     expect(await renewalOf(null)(330)).toBeUndefined()
@@ -111,7 +111,7 @@ describe('certificates invalidated by a clock change', () => {
     expect(await watch.mustRestart(SERVER, inDays(400))).toBe(true)
   })
 
-  it('restart Kubernetes on an agent at most every ten minutes', async () => {
+  it('cause at most one Kubernetes restart every ten minutes on an agent', async () => {
     const agent = { kind: 'k3s', role: 'agent' } as const
     const watch = new InvalidCertificateWatch(data)
     const restarts: boolean[] = []

@@ -14,7 +14,7 @@ const NODE: KubernetesNode = {
 }
 
 describe('the Kubernetes Node of a machine that left the cluster', () => {
-  it('is deleted, patched if it lingers, and finally stripped of the k3s finalizers', async () => {
+  it('is deleted by muster, which patches the Node and finally removes its k3s finalizers if the deletion does not complete', async () => {
     const asked: string[] = []
     const api = {
       deleteNode: async (name: string) => asked.push(`delete ${name}`) > 0,
@@ -82,7 +82,7 @@ describe('an etcd learner', () => {
     expect(await lasts({}, [], null)).toBeNull()
   })
 
-  it('is kept while it responds, even if its previous join was abandoned', async () => {
+  it('is not removed from etcd while healthy, even if its machine’s previous attempt to join was abandoned', async () => {
     for (const unstartedMs of [null, 90_000])
       expect(await lasts({ isHealthy: true }, ['bob'], unstartedMs)).toBeNull()
   })

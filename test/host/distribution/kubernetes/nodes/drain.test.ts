@@ -119,7 +119,7 @@ const drainer = (changes: Partial<DrainOptions> = {}): NodeDrainer =>
   })
 
 describe('draining a Node', () => {
-  test('cordons it first, then waits until its pods are gone', async () => {
+  test('cordons the Node before evicting its pods', async () => {
     cluster.pods = [
       pod('web'),
       pod('log', { controller: { kind: 'DaemonSet', name: 'log' } }),
@@ -133,14 +133,14 @@ describe('draining a Node', () => {
     expect(cluster.open).toBe(0)
   })
 
-  test('retries evictions that a disruption budget blocks, and skips terminating pods', async () => {
+  test('retries an eviction that a PodDisruptionBudget blocks, and does not evict pods that are already terminating', async () => {
     cluster.pods = [pod('web'), pod('old', { isTerminating: true })]
     cluster.kept.set('web', 3)
     await drainer().drain(signal)
     expect(cluster.calls).toEqual(['cordon', 'evict web'])
   })
 
-  test('names the remaining pods and the reason on timeout', async () => {
+  test('fails on timeout with an error that says which pods could not be evicted and why', async () => {
     cluster.pods = [pod('a'), pod('b'), pod('c'), pod('d'), pod('e')]
     for (const { metadata } of cluster.pods) cluster.kept.set(metadata.name, Number.POSITIVE_INFINITY)
     const emptied = drainer({ timeoutMs: 5 }).drain(signal)
@@ -148,7 +148,7 @@ describe('draining a Node', () => {
     await expect(emptied).rejects.toThrow(/default\/d and 1 more could not be evicted .*violate the budget/)
   })
 
-  test('only cordons it if the timeout is zero', async () => {
+  test('cordons the Node but evicts no pods if the drain timeout is zero', async () => {
     cluster.pods = [pod('web')]
     expect(await drainer({ timeoutMs: 0 }).drain(signal)).toBe(true)
     expect(cluster.calls).toEqual(['cordon'])
@@ -179,7 +179,7 @@ describe('draining a Node', () => {
     await expect(emptied).rejects.toThrow()
   })
 
-  test('does nothing without a Node, a kubelet or k3s', async () => {
+  test('is skipped if the machine has no Node object, no kubelet or no running k3s', async () => {
     cluster.node = null
     expect(await drainer().drain(signal)).toBe(false)
     expect(await drainer({ connect: async () => null }).drain(signal)).toBe(false)
@@ -187,7 +187,7 @@ describe('draining a Node', () => {
     await drainer().uncordon()
   })
 
-  test('cannot be undone, and uncordoning throws, while the machine’s own Node is not yet known', async () => {
+  test('fails with an API error at the uncordon step if the name of the machine’s Node cannot be determined', async () => {
     const unknown = drainer({
       name: () => {
         throw silence()
@@ -197,7 +197,7 @@ describe('draining a Node', () => {
   })
 })
 
-describe('a drain', () => {
+describe('the selection of pods to evict in a Node drain', () => {
   const word = fc.string({ minLength: 1, maxLength: 12 })
   const document = fc.record(
     {
@@ -234,7 +234,7 @@ describe('a drain', () => {
     { requiredKeys: ['metadata'] },
   )
 
-  test('evicts exactly the pods that a controller recreates elsewhere, even with optional fields missing', () => {
+  test('includes only unfinished, non-mirror pods that have a controller other than a DaemonSet', () => {
     fc.assert(
       fc.property(fc.array(document), (items) => {
         const pods = podSchema.array().parse(items)

@@ -82,7 +82,7 @@ describe('applying the configured labels and taints to a Node', () => {
     expect(changed).toEqual(['edge-2', 'core-1'])
   })
 
-  it('applies the rules and keeps labels and taints that users set', () => {
+  it('replaces the labels and taints that muster set earlier, and keeps those that users set', () => {
     const node = {
       ...NODE,
       labels: { 'people/own': 'x', 'example.org/old': '1' },

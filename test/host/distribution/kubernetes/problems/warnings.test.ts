@@ -65,7 +65,7 @@ describe('k3s certificates', () => {
     expect(await expiryWarnings('agent', pathsIn(root), join(root, 'none.crt'))).toEqual([])
   })
 
-  it('get a renewal hint if they have expired, and a clock hint if they are not yet valid', () => {
+  it('cause a hint to renew them if they have expired, and a hint to set the clocks if they are not yet valid', () => {
     const output = 'x509: certificate has expired or is not yet valid: current time 2026-01-02T00:00:00Z is'
     expect(clockSkew('k3s', `${output} after 2026-01-01T00:00:00Z`).hint).toContain(
       'To renew the certificates, restart',
@@ -74,8 +74,8 @@ describe('k3s certificates', () => {
   })
 })
 
-describe('a backup made with a different token', () => {
-  it('is rejected if k3s is too old to rotate the token', async () => {
+describe('a datastore backup that was made with a different k3s server token', () => {
+  it('cannot be restored if the installed k3s is too old to support token rotation', async () => {
     await ran('v1.24.9+k3s1')
     const paths = pathsIn(root)
     writeFileSync(paths.serverToken, 'K10ab::server:own\n')
@@ -93,14 +93,14 @@ describe('a backup made with a different token', () => {
   })
 })
 
-describe('k0s backups before a rollout', () => {
+describe('the k0s backups that muster makes before rollouts', () => {
   const MAKES =
     '#!/bin/sh\nwhile [ "$1" != --save-path ]; do shift; done\necho data >"$2/k0s_backup_1.tar.gz"\n'
   const FAILS =
     '#!/bin/sh\nwhile [ "$1" != --save-path ]; do shift; done\necho half >"$2/k0s_backup_0.part"\nexit 1\n'
   const program = (text: string): string => putFile(join(root, 'k0s'), text, 0o755)
 
-  it('are pruned to the last two, and interrupted attempts are removed', async () => {
+  it('are deleted except for the newest two, while backups that a user made are kept', async () => {
     const paths = k0sPlacesOf({
       directory: root,
       runDirectory: root,
@@ -128,7 +128,7 @@ describe('k0s backups before a rollout', () => {
 })
 
 describe('snapshots that k3s makes before rollouts', () => {
-  it('are pruned to two of each kind, while manual snapshots are kept', async () => {
+  it('are pruned to the newest two for OS rollouts and the newest two for Kubernetes rollouts, while other snapshots are kept', async () => {
     const made = ['muster-1', 'muster-2', 'muster-3', 'muster-os-1', 'muster-os-2', 'muster-os-3']
     const files = made.map((name) => `${name}-0123abcd-ada-1767323045`)
     for (const [age, file] of [...files, 'etcd-snapshot-ada-1', 'muster-friday'].entries()) {
@@ -143,14 +143,14 @@ describe('snapshots that k3s makes before rollouts', () => {
 })
 
 describe('the unpacked files of a k3s version', () => {
-  it('are extracted before the first start, but not while another version may be running', async () => {
+  it('are extracted ahead of the k3s start only if the data directory has no unpacked version yet', async () => {
     const program = putFile(join(root, 'k3s'), '#!/bin/sh\necho "$@" >> "$3/asked"; mkdir "$3/data"\n', 0o755)
     const { signal } = new AbortController()
     for (let time = 0; time < 2; time++) await unpackAhead(program, root, signal)
     expect(readFileSync(join(root, 'asked'), 'utf8')).toBe(`ctr --data-dir ${root}\n`)
   })
 
-  it('are deleted once unused, except for the last two versions', async () => {
+  it('are deleted once no process runs from them, unless they belong to the current or the previous version', async () => {
     const unpacked = join(root, 'data')
     const [gone = '', used = '', before = '', last = ''] = ['a', 'b', 'c', 'd'].map((digit) =>
       digit.repeat(64),

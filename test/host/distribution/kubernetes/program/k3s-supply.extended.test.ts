@@ -194,7 +194,7 @@ async function found(first: Machine): Promise<void> {
 
 const PROGRAM = `${TESTED}/${K3S_FILES[ARCH]}`
 
-describe('a new cluster', () => {
+describe('a new cluster that needs a k3s binary', () => {
   it('downloads the default k3s release once, even if only an agent has internet access', async () => {
     await machine('a', { isOffline: true })
     await machine('b', { isOffline: true })
@@ -220,7 +220,7 @@ describe('a new cluster', () => {
     expect(mirror.requests).toEqual([])
   })
 
-  it('waits a limited time for an unreachable server before downloading k3s', async () => {
+  it('delays downloading k3s from the internet for up to 30 s if one of its servers is unreachable', async () => {
     const a = await machine('a')
     ;(await machine('b')).isSilent = true
     expect(await attempt(a)).toMatchObject({ code: 'k3s.on-its-way' })
@@ -229,7 +229,7 @@ describe('a new cluster', () => {
     await gets(a, TESTED)
   })
 
-  it('waits for the user to set a version if only an agent has k3s installed', async () => {
+  it('downloads no k3s until the user sets distribution.version, if k3s is preinstalled only on an agent', async () => {
     const a = await machine('a')
     await machine('b', { role: 'agent', own: OLDER })
     await reports(a, /agent b has v1\.35\.7/, /muster config set distribution\.version v1\.35\.7/)
@@ -248,7 +248,7 @@ describe('a new cluster', () => {
 })
 
 describe('a running cluster', () => {
-  it('makes a joining machine with a newer muster use the cluster’s k3s version, and that machine waits while no server responds', async () => {
+  it('gives its k3s version to a joining machine whose muster defaults to a newer k3s, even if no server responds at first', async () => {
     const [a, b] = [await machine('a', { own: OLDER }), await machine('b', { role: 'agent', tested: LATER })]
     await gets(a, OLDER)
     await found(a)
@@ -302,7 +302,7 @@ describe('a running cluster', () => {
 describe('without internet access, a missing k3s binary', () => {
   const HINTS = /access to the internet .* on one \w+ server as \/usr\/local\/bin\/k3s, or load a bundle/
 
-  it('is reported with a hint, and the problem clears once the binary is installed on one server', async () => {
+  it('is reported as a problem, and all machines obtain the binary once the user installs k3s on one server', async () => {
     const [a, b] = [await machine('a', { isOffline: true }), await machine('b', { isOffline: true })]
     await reports(a, /k3s is not installed .* cannot get k3s v1\.36\.3\+k3s1 from http/, HINTS)
     put(b, binary(OLDER))
@@ -320,7 +320,7 @@ describe('without internet access, a missing k3s binary', () => {
 })
 
 describe('a k3s download', () => {
-  it('reports a nonexistent version, and continues once it is published', async () => {
+  it('reports a problem if the requested release does not exist, and succeeds once that release is published', async () => {
     const a = await machine('a', { own: OLDER })
     const list = `${LATER}/sha256sum-${ARCH}.txt`
     const kept = files.get(list) ?? PORTAL
@@ -366,7 +366,7 @@ describe('a k3s download', () => {
     expect(mirror.requests).toEqual([{ range: null }, { range: 'bytes=30000-' }])
   })
 
-  it('is not attempted if the local binary is broken or the configured binary is missing', async () => {
+  it('is not attempted if the preinstalled k3s is not a valid executable, or if the configured binary path does not exist', async () => {
     const a = await machine('a')
     put(a, PORTAL)
     expect(await attempt(a)).toMatchObject({ code: 'k3s.no-program' })

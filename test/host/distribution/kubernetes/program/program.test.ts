@@ -99,14 +99,14 @@ describe('finding the k3s binary', () => {
     await expect(find(put(join(root, 'named'), text))).rejects.toMatchObject(code(name))
   })
 
-  it('reports the searched path if the binary is missing', async () => {
+  it('fails with an error that names the configured path if no file exists there', async () => {
     const path = join(root, 'nowhere')
     await expect(find(path)).rejects.toMatchObject({
       problem: { code: 'k3s.no-binary', message: expect.stringContaining(path) },
     })
   })
 
-  it('downloads it from a server if the local one is missing or differs, and caches it', async () => {
+  it('downloads and caches a server’s binary if the local binary is missing or has the wrong version', async () => {
     const path = put(join(root, 'named'), script('v1.32.1+k3s1'))
     const file = put(join(root, 'of-the-server'), script(VERSION))
     const given = { version: VERSION, sha256: sha256(script(VERSION)) }
@@ -134,7 +134,7 @@ describe('finding the k3s binary', () => {
     expect(await found(join(root, 'nowhere'), async () => null)).toMatchObject({ path: asked.path })
   })
 
-  it('copies a pinned binary to the state directory only if its checksum matches', async () => {
+  it('copies a local binary to the state directory only if the binary matches the checksum in the cluster settings', async () => {
     const named = put(join(root, 'named'), script(VERSION))
     const program = await find(named, artefact(script(VERSION)))
     expect(dirname(program.path)).toBe(dirname(paths.binary))
@@ -165,7 +165,7 @@ describe('finding the k3s binary', () => {
     )
   })
 
-  it('reports the cause and a fix while the download fails', async () => {
+  it('reports a problem with the cause and a fix for as long as downloading the binary fails', async () => {
     const reported: (HostProblem | null)[] = []
     const ensure: Ensure = async (artefact, { progress } = {}) => {
       const from = { origin: 0, peers: 0 }
@@ -188,7 +188,7 @@ describe('finding the k3s binary', () => {
     expect(reported[2]).toBeNull()
   })
 
-  it('fails if the settings list only another architecture', async () => {
+  it('fails if the cluster settings list a binary only for a different CPU architecture', async () => {
     const settings = artefact('x')
     const other = arch === 'arm64' ? 'amd64' : 'arm64'
     const artefacts = settings.artefacts.map((each) => ({ ...each, arch: other }) as const)
@@ -203,7 +203,7 @@ describe('installing the k3s binary', () => {
     identity: null,
   })
 
-  it('switches it atomically, and removes only files that muster downloaded', async () => {
+  it('points the k3s symlink to the new binary, and deletes only unused binaries that muster downloaded', async () => {
     const [one, two] = [fetched('1'), fetched('2')]
     const uninstaller = put(join(dirname(paths.binary), 'k3s-uninstall.sh'), 'x')
     expect(await install(one, paths, new Set())).toBe(paths.binary)
@@ -266,7 +266,7 @@ describe('container image archives for offline use', () => {
     await place(null)
   })
 
-  it('are renamed if an earlier release gave them the wrong extension', async () => {
+  it('are renamed from .tar to .tar.gz in the k3s import directory if their content is gzipped', async () => {
     const bytes = gzipSync('images')
     put(join(paths.images, 'airgap.tar'), bytes)
     const images = [{ name: 'airgap', url: null, sha256: createHash('sha256').update(bytes).digest('hex') }]

@@ -10,7 +10,7 @@ import { startContent } from '../../../../../src/host/downloads/content.ts'
 
 const AUTHORITY = { sha256: 'a'.repeat(64), path: '/var/lib/k0s/pki/ca.crt' }
 
-test('a file that Kubernetes needs is offered to peers for download only once, and again if it becomes needed after being unused', async () => {
+test('a file that Kubernetes needs is registered for download by peers once, and is registered again only after a period in which Kubernetes did not need the file', async () => {
   const offered: string[] = []
   const library: ArtefactStore = {
     ensure: async () => AUTHORITY.path,

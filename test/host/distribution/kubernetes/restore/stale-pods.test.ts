@@ -47,7 +47,7 @@ it('an agent that was offline during a whole datastore restore still stops the p
   expect(await stops(agent(1), agent(3))).toEqual([false, true])
 })
 
-it('updating muster after a completed datastore restore does not stop any pods', async () => {
+it('updating muster stops no pods if the last datastore restore was completed before the update', async () => {
   expect(await stops(agent(2), k3sOrder({ epoch: 3 }))).toEqual([false, false])
 })
 
@@ -72,7 +72,7 @@ it('a restore stops no pods on a machine where muster never started Kubernetes',
   expect(await stops(k3sOrder({ action: 'join', epoch: 2 }))).toEqual([false])
 })
 
-it('an interrupted clean-up of stale pods after a datastore restore is repeated', async () => {
+it('if stopping the pods from before a datastore restore fails, the agent tries again to stop those pods', async () => {
   await stops(agent(1))
   await expect(
     new StalePods(state).clear(agent(2), () => Promise.reject(new Error('crash'))),

@@ -33,7 +33,7 @@ it('NO_PROXY is not added to the environment of Kubernetes if the user chooses t
   expect(withNoProxy({ HTTPS_PROXY }, k3sOrder({ settings }), machine)).toEqual({ HTTPS_PROXY })
 })
 
-it('servers in different subnets get the same NO_PROXY, so that Helm does not run again after a failover', () => {
+it('servers in different subnets get the same NO_PROXY value, which lists the subnets of all servers', () => {
   const servers = ['192.0.2.7', '10.1.0.9'].map((address) => ({ ...k3sOrder().self, address }))
   for (const { address } of servers) {
     const own = { ...MACHINE, ranges: [{ interface: 'muster0', cidr: `${address}/24` }] }

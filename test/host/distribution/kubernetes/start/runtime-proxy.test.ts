@@ -12,7 +12,7 @@ const plain = plainKubernetes()
 const orderWith = (server: Partial<typeof plain.server>) =>
   k3sOrder({ settings: { ...plain, server: { ...plain.server, ...server } } })
 
-it('only containerd gets the machine’s proxy, and cluster traffic bypasses it', () => {
+it('the machine’s HTTP proxy is passed to k3s only in CONTAINERD_ variables, with cluster CIDRs and domains exempt from the proxy', () => {
   const order = orderWith({ args: ['--service-cidr=10.53.0.0/16'], env: { NO_PROXY: 'b.example' } })
   expect(runtimeVariables({ ...PROXY, CURL_CA_BUNDLE: '/etc/ca.pem' }, order, machine)).toEqual({
     CONTAINERD_HTTPS_PROXY: PROXY.https_proxy,

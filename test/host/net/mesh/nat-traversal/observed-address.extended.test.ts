@@ -33,7 +33,7 @@ async function watch(peer: TestPeer, sees: ReadonlyMap<NodeId, string>) {
   return { watched, endpoints }
 }
 
-it('a machine behind a NAT router announces its public endpoint, and it and its peer learn each other’s NAT type', async () => {
+it('a machine behind NAT announces its public endpoint unless the NAT is symmetric, and peers learn the machine’s NAT type', async () => {
   const first = await peers.start()
   const second = await peers.start({ peers: [first.address] })
   const home = await peers.start({ listen: [], peers: [first.address, second.address] })
@@ -84,7 +84,7 @@ it('a machine announces the public IP and port that a rendezvous sees for it if 
   expect(endpoints()).toEqual(['192.168.1.10:51871', '203.0.113.7:40001'])
 })
 
-it('a machine that moved does not announce its former address, though others still see it there', async () => {
+it('a machine whose IP address changed does not announce its former address, even if peers still report that address', async () => {
   const peer = await peers.start()
   const { watched, endpoints } = await watch(peer, new Map())
   const former = new Map([

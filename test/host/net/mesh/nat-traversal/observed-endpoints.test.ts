@@ -29,7 +29,7 @@ describe('in NAT traversal, a machine', () => {
     })
   })
 
-  it('behind a symmetric NAT announces no port', () => {
+  it('behind a symmetric NAT announces no public endpoint', () => {
     expect(outside(seenAt('203.0.113.7:40001', '203.0.113.7:40002'))).toEqual({
       endpoints: [],
       nat: 'symmetric',
@@ -87,7 +87,7 @@ describe('when a machine asks its peers in turn which public IP and port they se
     expect(outside(observations.all(100))).toEqual({ endpoints: [honest], nat: 'steady' })
   })
 
-  it('a stale report from an offline member soon yields to a fresh report', () => {
+  it('the machine announces a newly reported endpoint, even if another peer reported a different endpoint a minute earlier', () => {
     const observations = new ObservedEndpoints()
     const say = (peer: string, endpoint: string, at: number): void =>
       observations.add(peer as NodeId, { endpoint, dialled: null }, at)
@@ -106,7 +106,7 @@ describe('when a machine asks its peers in turn which public IP and port they se
   })
 })
 
-it('a machine announces its router’s IP with its own WireGuard port until a peer observes its public endpoint', () => {
+it('a machine behind NAT announces the router’s public IP with the local WireGuard port until a peer reports the actual public endpoint', () => {
   expect(publicEndpoints([], own, PORT, '198.51.100.7').endpoints).toEqual([`198.51.100.7:${PORT}`])
   const seen = [{ endpoint: '198.51.100.7:61001', dialled: null }]
   expect(publicEndpoints(seen, own, PORT, '198.51.100.7').endpoints).toEqual(['198.51.100.7:61001'])

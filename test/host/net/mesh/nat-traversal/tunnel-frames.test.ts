@@ -33,7 +33,7 @@ describe('the frame parser of the WireGuard-over-TCP tunnel', () => {
     )
   })
 
-  it('throws on an impossible datagram length', () => {
+  it('throws a RangeError if a frame declares a length of 0 or 65535 bytes', () => {
     expect(() => new FrameReader().read(Uint8Array.of(0, 0))).toThrow(RangeError)
     expect(() => new FrameReader().read(Uint8Array.of(255, 255, 1))).toThrow(RangeError)
   })

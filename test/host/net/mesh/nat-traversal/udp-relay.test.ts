@@ -93,7 +93,7 @@ it('the UDP relay drops and counts datagrams over its rate limit, but still forw
   expect(relay.onward(B, 148, 0)).toEqual(A)
 })
 
-describe('the estimated CPU cost of a relayed datagram', () => {
+describe('the UDP relay’s estimate of CPU time per datagram', () => {
   /**
    * Returns the estimated cost of each datagram at this rate, on a thread whose CPU time the kernel updates every 4
    * ms.
@@ -117,7 +117,7 @@ describe('the estimated CPU cost of a relayed datagram', () => {
     expect(prices.at(-1)).toBeCloseTo(0.03, 3)
   })
 
-  it('does not include a busy daemon’s other work', () => {
+  it('stays bounded if the daemon spends most of its CPU time on work other than relaying', () => {
     expect(Math.max(...pay(500, 0.03, 900))).toBe(0.02)
     expect(Math.max(...pay(2_000, 0.03, 900))).toBeLessThanOrEqual(0.2)
   })

@@ -41,7 +41,7 @@ const inside = (changes: Partial<ClusterSettings>, interfaces: Interfaces = LAN)
   clusterInternalBy({ ...SETTINGS, ...changes }, clusterCidrs, () => interfaces)
 
 describe('the cluster-internal IP ranges, which daemons must not use to reach each other,', () => {
-  it('follow plan changes without a daemon restart', () => {
+  it('include a shared address as soon as the plan adds that address, without a daemon restart', () => {
     const kubevip = {
       eip: '192.168.1.99',
       interface: null,
@@ -86,7 +86,7 @@ describe('the cluster-internal IP ranges, which daemons must not use to reach ea
     expect([moved('192.168.1.99'), moved('192.168.1.98')]).toEqual([true, false])
   })
 
-  it('exclude a LAN that overlaps the pod CIDR, so that machines still find each other', () => {
+  it('omit the pod CIDR if the machine’s LAN overlaps that CIDR, so that machines on the LAN still find each other', () => {
     const taken = inside({}, held('eth0', '10.42.0.7', 24))
     expect([taken('10.42.0.8'), taken('10.42.2.9'), taken('10.43.0.1')]).toEqual([false, false, true])
   })
@@ -116,7 +116,7 @@ describe('the cluster-internal IP ranges, which daemons must not use to reach ea
   })
 })
 
-describe('interface classification', () => {
+describe('the classification of a host’s network interfaces', () => {
   it('recognises CNI interfaces by name, regardless of their addresses', () => {
     const names = [
       'flannel.1',

@@ -68,7 +68,7 @@ it.each<[string, Ways, boolean]>([
   expect(judged(ways)).toBe(areElsewhere)
 })
 
-it('a machine’s judgement of whether the servers are at another site does not change while one of them reboots', () => {
+it('a machine does not change its classification of the servers as local or at another site while one server is disconnected', () => {
   const far = { via: 'x' }
   expect(judged([far, far], [far, null])).toBe(true)
   expect(judged([far, { dialledAt: null }], [far, null])).toBe(false)

@@ -23,7 +23,7 @@ const joined = async () => {
   return { token, network }
 }
 
-it('the network token is the configured one until it is rotated', async () => {
+it('a machine uses the network token from its configuration if the token has never been rotated', async () => {
   const { token, network } = await joined()
   expect(token.newest()).toBe(first)
   expect(token.shown()).toEqual({ generation: 0, token: null })
@@ -52,7 +52,7 @@ it('a machine that knows of a rotation but lacks the new token marks its token a
   expect(network.markTokenOutdated).toHaveBeenCalledOnce()
 })
 
-it('the p2p network starts with the new token if the token was rotated before the start', () => {
+it('the p2p network derives its keys from the new network token if the token was rotated before the network started', () => {
   const token = new TokenHistory(first, networkId, directory)
   token.rotate({ generation: 1, genesis, secret: new Secret(secret) })
   expect(token.keys().mdnsTag).toBe(deriveKeys(second).mdnsTag)

@@ -88,7 +88,7 @@ describe('the check for dead peer connections', () => {
     expect([agent.owed(LATER_ANSWER_MS), leader.dead(LATER_DEAD_MS)]).toEqual([['leader'], ['agent']])
   })
 
-  it('returns to its short timeout when a new request follows a completed request and reply', () => {
+  it('applies the normal request timeout to a new request that follows an answered request', () => {
     const { agent, leader } = afterHeartbeat()
     agent.sent('leader', false, 4_000)
     leader.heard('agent', false, 4_000)

@@ -44,7 +44,7 @@ describe('the yamux multiplexer', () => {
     expect(answers()).toBeLessThanOrEqual(2)
   })
 
-  it('updates the window before it is used up, as long as data comes', async () => {
+  it('keeps sending window updates, so that a 10 MiB transfer completes', async () => {
     const { stream, received, answers } = await connect()
     const piece = new Uint8Array(64 * 1024)
     for (let i = 1; i <= 160; i++) {
@@ -54,7 +54,7 @@ describe('the yamux multiplexer', () => {
     expect(answers()).toBeGreaterThan(30)
   })
 
-  it('accepts a mebibyte at once on a stream with an enlarged window', async () => {
+  it('buffers between 1 and 2 MiB for a paused reader if the stream’s receive window was enlarged', async () => {
     const { stream, far } = await connect()
     stream.send(new Uint8Array(1))
     const other = await until('the other end', () => far(), { everyMs: 1 })
@@ -65,7 +65,7 @@ describe('the yamux multiplexer', () => {
     expect(other.readBufferLength).toBeLessThan(2 * 1024 * 1024)
   })
 
-  it('keeps the window closed if the reader pauses again while it resumes', async () => {
+  it('keeps the receive window at zero if a resumed reader pauses again while buffered data is being delivered', async () => {
     const { stream, received, far } = await connect()
     stream.send(new Uint8Array(1))
     const other = await until('the other end', () => far(), { everyMs: 1 })

@@ -7,7 +7,7 @@ afterEach(() => peers.end())
 
 const SOON = { timeout: 120_000, interval: 20 }
 
-describe('clone detection', () => {
+describe('the detection of cloned machines', () => {
   it('notifies both machines that share an identity key', async () => {
     const privateKey = await newKey()
     const met: string[] = []
@@ -18,7 +18,7 @@ describe('clone detection', () => {
     await vi.waitFor(() => expect([...new Set(met)].sort()).toEqual(['copy', 'original']), SOON)
   })
 
-  it('ignores a machine that reaches itself through another address', async () => {
+  it('reports no clone if a machine connects to itself through another of its addresses', async () => {
     const met: string[] = []
     const port = await freePort()
     const alone = await peers.start({ onCloneDetected: (ip) => met.push(ip), listen: [`0.0.0.0:${port}`] })

@@ -30,7 +30,7 @@ const start = (known: readonly TestPeer[] = [], judge: RecordRules = rules): Pro
 const found = async (peer: TestPeer, key: string = KEY): Promise<string[]> =>
   (await peer.network.lookup(key)).map(text)
 
-describe('the DHT', { timeout: 300_000 }, () => {
+describe('the distributed hash table (DHT) for peer discovery', { timeout: 300_000 }, () => {
   it('lets a new node that knows one peer find a published value', async () => {
     const b = await start()
     const a = await start([b])
@@ -50,7 +50,7 @@ describe('the DHT', { timeout: 300_000 }, () => {
     await vi.waitFor(async () => expect(new Set(await found(b))).toEqual(new Set(['term 2'])), SOON)
   })
 
-  it('collects several answers per lookup, so that one stale answer does not decide', async () => {
+  it('returns at least two answers per lookup if several peers hold the value', async () => {
     const a = await start()
     const others = await Promise.all([1, 2, 3].map(() => start([a])))
     a.network.publish(KEY, bytes('term 4'))
@@ -94,12 +94,12 @@ describe('the DHT', { timeout: 300_000 }, () => {
   })
 })
 
-describe('the DHT store', () => {
+describe('a machine’s local store of DHT records', () => {
   type Key = Parameters<MemoryDatastore['put']>[0]
   const recordKey = (name: string): Key =>
     ({ toString: () => `/dht/record/${base32.baseEncode(bytes(name))}` }) as Key
 
-  it('limits the number of records, but never evicts those that this node uses', () => {
+  it('evicts the oldest records when full, but never a record that the local machine uses', () => {
     const store = new DhtStore()
     const theirs = Array.from({ length: 10 * RECORDS_MAX }, (_, i) => recordKey(`/muster/leader/${i}`))
     store.keep('/muster/leader/ours')
@@ -117,7 +117,7 @@ describe('the DHT store', () => {
     }
   })
 
-  it('limits the number and size of peer entries, but keeps its own entry', async () => {
+  it('limits the number and size of peer entries, but always keeps the entry of the local machine', async () => {
     const store = new DhtStore()
     const self = peerIdFromPrivateKey(await generateKeyPair('Ed25519'))
     const peerKey = (name: string): Key => ({ toString: () => `/peers/${name}` }) as Key

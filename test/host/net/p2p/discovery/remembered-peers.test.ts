@@ -7,7 +7,7 @@ import {
 } from '../../../../../src/host/net/p2p/discovery/remembered-peers.ts'
 import { useEmptyDirectory } from '../../../../directories.ts'
 
-describe('the cached peer addresses', () => {
+describe('the peer addresses that the daemon caches on disk', () => {
   const directory = useEmptyDirectory()
 
   it('are saved when the daemon stops', async () => {
@@ -16,7 +16,7 @@ describe('the cached peer addresses', () => {
     expect(readRememberedPeers(directory)).toEqual(known)
   })
 
-  it('are kept if the next daemon finds no peers', async () => {
+  it('are not erased if a later run of the daemon finds no peers', async () => {
     const known = [{ id: 'peer', addresses: ['/ip4/192.0.2.1/tcp/7946'] }]
     await keepPeersFile(directory, () => known).stop()
     await keepPeersFile(directory, () => []).stop()

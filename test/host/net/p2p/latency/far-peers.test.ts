@@ -64,7 +64,7 @@ describe('in latency measurement, a peer', () => {
     await eventually(() => expect(told).toEqual([being, []]))
   })
 
-  it('behind a relay counts as high-latency only after minutes of slow pings', async () => {
+  it('behind a relay counts as high-latency only after all pings have been slow for about ten minutes', async () => {
     vi.useFakeTimers()
     let pingMs = 180
     const { told, distances } = measured(RELAYED, () => pingMs)
