@@ -48,7 +48,7 @@ describe('when choosing a peer to download a file from, a node', () => {
     expect(choose(0, behind, { bytes: 50, originAt: null }).kind).toBe('none')
   })
 
-  it('picks a peer that is already uploading, unless an idle peer will soon have more of the file than the node', () => {
+  it('picks a peer that already uploads to another node, unless an idle peer will soon have the next part of the file', () => {
     const busy = whole(1, { followers: 1 })
     expect(choose(0, [busy])).toEqual(from(1, 1))
     expect(choose(0, [whole(1, { followers: FOLLOWERS_MAX })]).kind).toBe('none')
@@ -67,7 +67,7 @@ describe('when choosing a peer to download a file from, a node', () => {
     expect(choose(0, [stalled], following)).toEqual({ kind: 'origin' })
   })
 
-  it('leaves a slow source only if another peer is available', () => {
+  it('switches from a slow peer to an idle peer, but not to a peer that already uploads to two nodes', () => {
     const slow = whole(1, { isSlow: true })
     expect(choose(0, [slow, whole(2)], { source: at(1) })).toEqual(from(2))
     expect(choose(0, [slow, whole(2, { followers: 2 })], { source: at(1) })).toEqual(from(1))
@@ -119,7 +119,7 @@ describe('a file that nodes share peer-to-peer is downloaded from its origin URL
     expect(choose(1, [holder(0, { failed: true })])).toEqual({ kind: 'origin' })
   })
 
-  it('only until a peer has more of the file', () => {
+  it('by a node until a peer has more of the file, at which point the node switches to that peer', () => {
     const asking = { source: 'origin', bytes: 10 } as const
     expect(choose(0, [holder(1, { bytes: 10, asks: true })], asking)).toEqual({ kind: 'origin' })
     expect(choose(0, [holder(1, { bytes: 11, asks: true, followers: 1 })], asking)).toEqual(from(1, 1))
@@ -247,7 +247,7 @@ class Model {
   }
 }
 
-it('all machines get a shared file almost as fast as one would, with about one origin download, even if some crash', () => {
+it('peer-to-peer sharing delivers a file to all machines in about the time of one download, and reads the origin URL about once, even if some machines crash', () => {
   const deaths = fc.array(fc.record({ node: fc.nat(9), step: fc.nat(300) }), { maxLength: 3 })
   fc.assert(
     fc.property(fc.integer({ min: 2, max: 10 }), deaths, (count, dying) => {

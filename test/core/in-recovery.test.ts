@@ -66,7 +66,7 @@ describe('for a machine that has booted its recovery OS,', async () => {
     expect(steps.map(announceRecovery)).toEqual([true, false])
   })
 
-  test('peers stop showing it as in recovery once it sends a message from its normal OS, but keep its other problems', () => {
+  test('a peer clears the machine’s recovery state, but not its other problems, on receiving a message from the machine’s normal OS', () => {
     const { state, step } = copyOf(other, world.now)
     const trouble = {
       kind: 'trouble',
@@ -80,7 +80,7 @@ describe('for a machine that has booted its recovery OS,', async () => {
     expect(state.sharedProblems.others.has(machine.id)).toBe(true)
   })
 
-  test('log messages are written, but nothing is published to the DHT', () => {
+  test('muster still writes log messages, but publishes no records to the DHT', () => {
     const effects = ['log', 'publish'].map(
       (kind) => leader.effects.find((each) => each.kind === kind) ?? expect.fail(`no ${kind}`),
     )
@@ -88,7 +88,7 @@ describe('for a machine that has booted its recovery OS,', async () => {
   })
 })
 
-test('a machine in the recovery system is shown as in recovery rather than unreachable, until it is repaired', async () => {
+test('other members show a machine that has booted its recovery OS as in recovery, not as unreachable, until the machine is repaired', async () => {
   const { world, machine, other, repair } = await withStandIn('boot.recovery')
   expect(eventsOn(world, other)).toEqual([`problem.appeared: ${machine.claim.name} says: it fell`])
   for (const member of [leaderOf(world), other]) {
@@ -117,7 +117,7 @@ test('a server that has booted its recovery OS never votes, even if the quorum n
   expect(new Set(machine.outbox.map(({ message }) => message.kind))).toEqual(new Set(['trouble']))
 })
 
-test('a server in the recovery system is replaced like an unreachable server', async () => {
+test('the leader replaces a server with an agent if the server stays in its recovery OS', async () => {
   const { world, machine } = await withStandIn('boot.recovery', 4)
   world.pass(180_000)
   const { voters } = planIn(leaderOf(world)).plan

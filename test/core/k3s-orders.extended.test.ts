@@ -12,7 +12,7 @@ const action = (actor: Actor): string => (actor.order?.kind === 'k3s' ? actor.or
 const K3S = { distribution: 'k3s', k3s: plainKubernetes() } as const
 
 describe('k3s servers', () => {
-  test('do not initialise or join before their binary is downloaded, and do not block other servers meanwhile', async () => {
+  test('stay out of the datastore until they have downloaded the k3s binary, while servers that have the binary proceed', async () => {
     const world = await formed({ count: 3, cluster: K3S })
     work(world, () => ({ prepared: null }))
     world.pass(60_000)
@@ -27,7 +27,7 @@ describe('k3s servers', () => {
     expect(planIn(world.actor(0)).plan.datastore.members).not.toContain(slow?.id)
   })
 
-  test('initialise the datastore once, join one at a time, and record the CA', async () => {
+  test('form a three-member datastore through one initialisation and two joins, and the plan records the datastore’s cluster ID', async () => {
     const world = await running({ count: 5 })
     const { datastore, history } = planIn(world.actor(0)).plan
     expect(datastore.clusterId).toBe(CLUSTER_ID)
@@ -97,7 +97,7 @@ describe('k3s servers', () => {
     })
   })
 
-  test('do not report the datastore as lost during a short etcd election, and name only other servers as unresponsive if it lasts', async () => {
+  test('report the datastore as lost, naming the unresponsive peers, if etcd is unhealthy for 16 seconds but not for 6 seconds', async () => {
     const world = await running({ count: 3 })
     const server = world.actor(0)
     world.pass(5_000)
@@ -145,7 +145,7 @@ describe('k3s servers', () => {
     expect(statusIn(world, found).problems.map(({ code }) => code)).not.toContain('datastore-lost')
   })
 
-  test('are given all server names, their peers’ addresses and the server secret', async () => {
+  test('are each configured by muster with the names of all servers, the other datastore members and the server secret', async () => {
     const world = await running({ count: 5 })
     const names = planIn(world.actor(0))
       .plan.members.filter(({ role }) => role === 'server')
@@ -161,13 +161,13 @@ describe('k3s servers', () => {
     }
   })
 
-  test('all join and run with an external datastore', async () => {
+  test('are all recorded in the plan as datastore members even if the datastore is external', async () => {
     const world = await running({ count: 3 }, { external: true })
     expect(planIn(world.actor(0)).plan.datastore.members).toHaveLength(3)
     for (const server of serversOf(world)) expect(orderOf(server).settings.external).toBe(true)
   })
 
-  test('are ready only when the API server and Node are ready, not just the datastore', async () => {
+  test('are not shown as ready in the status if the datastore is healthy but Kubernetes is not ready', async () => {
     const world = await running({ count: 3 })
     const server = defined(serversOf(world)[0])
     expect(statusIn(world, server).self.stage).toBe('ready')
@@ -177,7 +177,7 @@ describe('k3s servers', () => {
 })
 
 describe('k3s agents', () => {
-  test('start once the datastore is initialised and they have the shared agent secret', async () => {
+  test('are started by muster, with the join secret for agents, only after a server has initialised the datastore', async () => {
     const world = await formed({ count: 5, cluster: K3S })
     world.pass(3_000)
     for (const agent of agentsOf(world)) {
@@ -208,7 +208,7 @@ describe('k3s agents', () => {
     expect(sent(agent, 'secret.ask')).toHaveLength(asked)
   })
 
-  test('get their secret from another server if the first does not respond', async () => {
+  test('get the k3s join secret from another server if one server’s replies are lost', async () => {
     const world = await formed({ count: 4, off: (i) => i === 3, expect: 3, cluster: K3S })
     const unreachable = serversOf(world)[0]
     world.drop = (from, _to, message) => from === unreachable && message.kind === 'secret'
@@ -229,7 +229,7 @@ describe('k3s agents', () => {
     }
   })
 
-  test('reject a secret that comes from a non-server or is encrypted for another node', async () => {
+  test('reject a k3s join secret if the sender is not a server or the secret is encrypted for another node', async () => {
     const world = await formed({ count: 4, cluster: K3S, settings: () => ({}) })
     world.until(() => agentsOf(world).every(({ state }) => state.durable.agentSecret !== null))
     const [agent] = atLeast(1, agentsOf(world))
@@ -249,7 +249,7 @@ describe('k3s agents', () => {
     expect(logged(agent, 'message.refused')).toHaveLength(before + 2)
   })
 
-  test('that take over a removed machine’s name wait until its Kubernetes Node is deleted, and the Node under their own previous name is deleted too', async () => {
+  test('that replace a machine get its name only after its Kubernetes Node is deleted, and the Node with their previous name is then deleted too', async () => {
     const world = await running({ count: 5 })
     const [old, heir] = atLeast(2, agentsOf(world))
     const leader = leaderOf(world)

@@ -18,7 +18,7 @@ const late = world.actors.slice(LARGE_CLUSTER_FROM)
 const agent = world.actors.find(({ id, isOn }) => isOn && !planIn(leader).plan.voters.includes(id)) ?? leader
 
 describe('a large cluster', () => {
-  test('admits new nodes in batches, and sends agents a patch instead of the whole plan', () => {
+  test('admits several new nodes in one plan change, and the leader sends agents a diff instead of the whole plan', () => {
     const { index } = planIn(leader)
     for (const actor of late) {
       world.switchOn(actor)

@@ -61,7 +61,7 @@ describe('a new cluster', () => {
     expect(OLDEST.messageSchema.safeParse({ kind: 'genesis.share', certified }).success).toBe(true)
   })
 
-  test('refuses a machine with an older muster, explains why on both sides, and admits it after an update', async () => {
+  test('refuses a machine whose muster release lacks the cluster’s format level, with a problem in the status of both, until that machine is updated', async () => {
     const world = await formed({
       count: 2,
       expect: 1,
@@ -243,7 +243,7 @@ describe('a cluster formed by muster 0.2.0', () => {
   })
 })
 
-test('the format level cannot be raised during an OS rollout, and an OS rollback to a muster that lacks the cluster’s level is refused', async () => {
+test('muster refuses to raise the format level during an OS rollout, and refuses an OS rollback to an image whose muster release lacks the cluster’s format level', async () => {
   const world = await slotted({ count: 3, core: () => OLDEST })
   install(world, world.actors)
   const tellSlots = (fallback: number): void => {
@@ -308,7 +308,7 @@ describe('the record that a machine was removed for a factory reset', () => {
   })
 })
 
-test('message decoding drops unknown keys, but rejects them inside signed data', async () => {
+test('decoding a peer message drops unknown fields, but fails if an unknown field is inside a signed plan', async () => {
   const world = await formed({ count: 3 })
   world.pass(3_000)
   const [follower = world.actor(0)] = followersOf(world)

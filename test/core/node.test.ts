@@ -24,8 +24,8 @@ function startElsewhere(world: TestWorld, actor: Actor, name: string | null) {
   return start(actor.keys.crypto, world.now, { ...startOf(actor), fingerprint }).state
 }
 
-describe('a node', () => {
-  test('passes through discovery and bootstrap to ready, in that order', async () => {
+describe('a muster node', () => {
+  test('goes through the start-up stages discovery, bootstrap and ready, in that order, when a new cluster forms', async () => {
     const world = await createWorld({ count: 3, off: () => true })
     const seen: string[] = []
     const look = (): void => {
@@ -78,7 +78,7 @@ describe('a node', () => {
     for (const actor of world.actors) expect(statusIn(world, actor).self.stage).toBe('ready')
   })
 
-  test('stops waiting for an unresponsive mesh peer after a timeout, and later reports mesh.unreachable', async () => {
+  test('becomes ready after a start-up timeout even if one peer is unreachable over the mesh, and later reports mesh.unreachable', async () => {
     const world = await formed({ count: 3 })
     const [a, b] = atLeast(2, world.actors)
     world.switchOff(a)
@@ -174,7 +174,7 @@ describe('a disk moved to another machine', () => {
     expect(state.blocked).toBeNull()
   })
 
-  test('goes undetected without a machine ID, and the status warns about that', async () => {
+  test('does not stop muster if that machine has no machine ID, and the status warns that the ID is missing', async () => {
     const world = await formed({ count: 3 })
     const a = world.actor(0)
     a.state = startElsewhere(world, a, null)

@@ -32,7 +32,7 @@ async function setUp(policy: Partial<RolloutPolicy> = {}) {
 }
 
 describe('in an OS rollout,', () => {
-  test('restarting a half-finished upgrade still remembers the Kubernetes version from before the first attempt', async () => {
+  test('the recorded pre-upgrade Kubernetes version stays unchanged if an unfinished upgrade is started again with the same image', async () => {
     const { plan } = await setUp()
     const begin = (on: Plan, digest: string, before: string): Plan => ({
       ...on,
@@ -105,7 +105,7 @@ describe('in an OS rollout,', () => {
     expect(giveBack({}, second)).toBeNull()
   })
 
-  test('a newly joined machine is upgraded without the canary pause if all earlier machines were canaries and are done', async () => {
+  test('a newly joined machine can upgrade without an operator’s resume if all other machines have already upgraded as canaries', async () => {
     const { plan, begun, apply, agent, leader } = await setUp({ canary: 4 })
     const others = plan.members.filter(({ id }) => id !== agent.id)
     let next: Plan = { ...begun, members: others }
@@ -116,7 +116,7 @@ describe('in an OS rollout,', () => {
     ).not.toBeNull()
   })
 
-  test('a server may upgrade first as the single canary, but may not start once an agent is upgrading as the canary', async () => {
+  test('if one canary is configured, a server can start its upgrade only if no agent is already upgrading as the canary', async () => {
     const { begun, apply, first, agent } = await setUp({ canary: 1 })
     expect(apply(begun, { kind: 'reboot', node: first.id })).not.toBeNull()
     const turned = defined(apply(begun, { kind: 'os-turn', node: agent.id }))
@@ -132,7 +132,7 @@ describe('in an OS rollout,', () => {
     }
   })
 
-  test('at most maxUnavailable agents upgrade at once, and a server cannot be upgraded as if it were an agent', async () => {
+  test('at most maxUnavailable agents upgrade at once, and a server cannot start an upgrade without the disruption lock', async () => {
     const { begun, apply, first, agent, other } = await setUp()
     const one = defined(apply(begun, { kind: 'os-turn', node: agent.id }))
     expect(apply(one, { kind: 'os-turn', node: other.id })).toBeNull()
@@ -142,7 +142,7 @@ describe('in an OS rollout,', () => {
     expect(two.apply(both, { kind: 'os-turn', node: two.other.id })).not.toBeNull()
   })
 
-  test('resuming or aborting clears the reason for the halt', async () => {
+  test('the stored reason for a halt is cleared when an operator resumes or aborts the halted rollout', async () => {
     const { begun, apply, agent } = await setUp()
     const { os } = begun
     if (os === null) throw new Error('no rollout')
@@ -181,7 +181,7 @@ describe('in an OS rollout,', () => {
     expect(withoutNode(after, agent.id).os).toEqual({ ...os, failed: [] })
   })
 
-  test('an agent that is about to reboot cannot be promoted', async () => {
+  test('an agent cannot be promoted to server while that agent is being upgraded', async () => {
     const { begun, apply, agent } = await setUp()
     const turned = defined(apply(begun, { kind: 'os-turn', node: agent.id }))
     const sealed = { node: agent.id, sealed: new Uint8Array(8) }

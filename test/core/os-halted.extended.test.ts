@@ -27,7 +27,7 @@ const actorOf = (world: SlotWorld, id: string | undefined): Actor =>
   defined(world.actors.find((one) => one.id === id))
 
 describe('an agent that does not come back from its reboot in an OS rollout', () => {
-  test('halts the rollout, and stops blocking other operations once an operator has cancelled its upgrade', async () => {
+  test('halts the rollout, and blocks rollbacks and guarded commands until an operator runs `muster lock break`', async () => {
     const world = await upgrading({ count: 5 })
     world.workUntil(() => (osIn(world)?.under.length ?? 0) > 0)
     const { node, attempt = 0 } = osIn(world)?.under[0] ?? {}
@@ -54,7 +54,7 @@ describe('an agent that does not come back from its reboot in an OS rollout', ()
 })
 
 describe('a machine that falls back while the OS rollout is paused', () => {
-  test('halts the rollout and reports the reason', async () => {
+  test('changes the rollout from paused to halted, and the status shows why the new image failed', async () => {
     const world = await slotted({ count: 5 })
     world.bad.set('panics-1', 'it died')
     upgrade(world, leaderOf(world), 'panics-1')
@@ -134,7 +134,7 @@ describe.for(['server', 'agent'] as const)('a machine (%s) that is unhealthy in 
 })
 
 describe('a machine that stays unhealthy in a trial boot after an operator cancelled its upgrade', () => {
-  test('is tried again when the rollout resumes, and halts the rollout when that attempt times out', async () => {
+  test('falls back to its previous image after the OS rollout is resumed, and the rollout halts with the failed health check as the reason', async () => {
     const { world, unhealthy, slot } = await endedOnTrial('server')
     expect(steer(world, 'resume')).toBe('ok')
     world.workUntil(() => slot.facts.booted.digest === OLD)
@@ -146,7 +146,7 @@ describe('a machine that stays unhealthy in a trial boot after an operator cance
     ])
   })
 
-  test('falls back and then installs the image of the next upgrade', async () => {
+  test('falls back to its previous image if an operator starts an upgrade to another image, and then installs that other image', async () => {
     const { world, unhealthy, slot } = await endedOnTrial('server')
     expect(upgrade(world, leaderOf(world), 'good-2')).toBe('ok')
     world.workUntil(() => slot.facts.booted.digest === OLD)
@@ -176,7 +176,7 @@ describe('an unhealthy server that never booted the new OS image', () => {
 })
 
 describe('a server that falls back to its previous OS image, where a health check was already failing,', () => {
-  test('halts the rollout promptly, and the reason given is the new image’s failure', async () => {
+  test('halts the rollout promptly with the new image’s failure, not the failing health check, as the reason', async () => {
     const world = await slotted({ count: 5 })
     for (const [actor, slot] of world.slots) {
       slot.facts = { ...slot.facts, failedCheck: 'a check fails' }
@@ -212,7 +212,7 @@ describe.for(['server', 'agent'] as const)(
 )
 
 describe('a canary machine that goes down, halts the OS rollout and then returns healthy', () => {
-  test('lets the other machines upgrade after a single resume', async () => {
+  test('counts as upgraded, and all other machines upgrade after an operator resumes the rollout once', async () => {
     const world = await upgrading({ count: 5 }, { canary: 1 })
     world.workUntil(() => world.boots.length === 1)
     const canary = actorOf(world, world.boots[0]?.id)
@@ -227,7 +227,7 @@ describe('a canary machine that goes down, halts the OS rollout and then returns
 })
 
 describe('the last machine to upgrade in an OS rollout that halted because it went down', () => {
-  test('completes the rollout without a resume when it returns healthy', async () => {
+  test('completes the rollout by coming back healthy, without an operator having to resume the rollout', async () => {
     const world = await upgrading({ count: 5 })
     world.workUntil(() => world.boots.length === 5)
     const last = actorOf(world, osIn(world)?.under[0]?.node)
@@ -241,7 +241,7 @@ describe('the last machine to upgrade in an OS rollout that halted because it we
 })
 
 describe('removing the only machine that a halted OS rollout has left to upgrade', () => {
-  test('completes the rollout', async () => {
+  test('makes the status show the rollout as done, with no problems', async () => {
     const world = await upgrading({ count: 5 })
     world.workUntil(() => world.boots.length === 5)
     const last = actorOf(world, osIn(world)?.under[0]?.node)
@@ -280,7 +280,7 @@ describe('in an OS rollout, a server without A/B slots', () => {
 })
 
 describe('agents that upgrade in parallel', () => {
-  test('let a waiting guarded command run before the next agent starts its upgrade', async () => {
+  test('do not keep a server’s guarded command waiting until the whole OS rollout has finished', async () => {
     const world = await upgrading({ count: 9, cluster: { servers: 3 } }, { maxUnavailable: 2 })
     world.workUntil(() => osIn(world)?.under.length === 2)
     const server = defined(followersOf(world)[0])

@@ -62,7 +62,7 @@ describe.for(['server', 'agent'] as const)(
       expect(world.boots).toHaveLength(5)
     })
 
-    test('cancels the machine’s upgrade even if the machine is already drained', async () => {
+    test('prevents the machine’s reboot even if the machine is already drained', async () => {
       const { world, holder, boots } = await inStep(role, 'drain')
       become(world, false)
       const slot = world.slots.get(holder)
@@ -74,7 +74,7 @@ describe.for(['server', 'agent'] as const)(
       expect(world.boots).toHaveLength(boots)
     })
 
-    test('does not stop a reboot that was already requested, unless the machine fails to go down', async () => {
+    test('cancels an already requested reboot only if the machine is still up after a timeout', async () => {
       const { world, holder } = await inStep(role, 'reboot')
       become(world, false)
       world.pass(5_000)

@@ -179,7 +179,7 @@ describe('a Raft log entry', () => {
     expect(agent.state.durable.voting.accepted).toBeNull()
   })
 
-  test('that promotes an agent makes the agent persist the entry’s term when it signs', async () => {
+  test('that promotes an agent to server makes the agent write the entry’s Raft term to disk when signing the entry', async () => {
     const world = await formed({ count: 4, cluster: { distribution: 'none', servers: 3 } })
     world.pass(2_000)
     const leader = leaderOf(world)
@@ -237,7 +237,7 @@ describe('a Raft log entry', () => {
     expect(planIn(voter).index).toBe(index)
   })
 
-  test('is unaffected by signatures that arrive after its commit, and these are not logged as errors', async () => {
+  test('is not committed by late signatures for an earlier index, term or cluster generation, and the leader logs no error for them', async () => {
     const { world, leader, voter, other, offer } = await intercepted()
     world.hear(voter, leader.id, offer)
     const signed = defined(sent(voter, 'signed').at(-1))
@@ -307,7 +307,7 @@ describe('a change of the Raft voter set', () => {
     expect(sent(voter, 'signed')).toHaveLength(count + 1)
   })
 
-  test('gets its own log entry, so that two queued removals both commit', async () => {
+  test('is committed for each of two server removals that are requested at the same time', async () => {
     const { world, leader, changes } = await five()
     for (const what of changes.flat()) ask(world, leader, what)
     world.pass(5_000)
@@ -351,7 +351,7 @@ describe('the leader’s queue of proposed changes', () => {
 })
 
 describe('a new Raft leader', () => {
-  test('first proposes an inherited uncommitted entry again in its own term (Raft, figure 8)', async () => {
+  test('commits an uncommitted entry of the previous leader by proposing that entry again in the new term', async () => {
     const { world, leader, voter, other } = await three()
     // The entry reaches one voter, and the leader crashes before any other node learns of it.
     world.drop = (_from, to, message) => message.kind === 'offer' && to === other
@@ -380,7 +380,7 @@ describe('a new Raft leader', () => {
     expect(leader.state.durable.voting.accepted).toBeNull()
   })
 
-  test('overwrites an uncommitted entry that it never received', async () => {
+  test('makes the previous leader discard an uncommitted log entry that no other server received', async () => {
     const { world, leader, voter, other } = await three()
     world.isolate(leader)
     proposeInitialise(world, leader, voter)

@@ -68,7 +68,7 @@ function completeAll(world: TestWorld): Actor[] {
 }
 
 describe('the datastore', () => {
-  test('is initialised by one server, and joined by the others one by one', async () => {
+  test('is initialised by one server, and the other servers then join it one at a time', async () => {
     const { world, first } = await begun(5)
     for (const actor of world.actors) if (actor !== first) expect(action(actor)).not.toBe('initialise')
     const order = completeAll(world)
@@ -82,7 +82,7 @@ describe('the datastore', () => {
     }
   })
 
-  test('secret is given only to servers', async () => {
+  test('has a secret that muster gives to servers but not to agents', async () => {
     const { world } = await begun(5)
     completeAll(world)
     for (const actor of world.actors) {
@@ -110,7 +110,7 @@ describe('the server that initialises the datastore', () => {
     if (next !== undefined) expect(planIn(next).plan.datastore.epoch).toBeGreaterThan(1)
   })
 
-  test('has its datastore rejected by the cluster if it goes away and returns after the initialisation timeout', async () => {
+  test('is told to stop its datastore if it reconnects after the initialisation has timed out and passed to another server', async () => {
     const { world, first } = await begun()
     world.isolate(first)
     works(world, first, 'ds-late')
@@ -126,7 +126,7 @@ describe('the server that initialises the datastore', () => {
     expect(planIn(first).plan.datastore.clusterId).toBe('ds-2')
   })
 
-  test('gets twice the normal time to finish as long as it is reachable', async () => {
+  test('keeps the disruption lock for twice the normal initialisation timeout if it stays reachable', async () => {
     const { world, first } = await begun()
     world.pass(INITIALISE_DEADLINE_MS + 5_000)
     expect(holderOf(world)).toBe(first)
@@ -166,7 +166,7 @@ describe('the server that initialises the datastore', () => {
 })
 
 describe('the etcd configuration that muster computes for a server', () => {
-  test('omits a member that is being removed, and joins etcd only while the server holds the disruption lock', async () => {
+  test('omits an etcd member that is being removed, and tells the server to join etcd only while the server holds the disruption lock', async () => {
     const { world } = await begun()
     completeAll(world)
     const [server, other, third] = atLeast(3, world.actors)
@@ -234,7 +234,7 @@ describe('a server that joins the datastore', () => {
     expect(joiner.order?.kind === 'etcd' ? joiner.order.members.map(({ id }) => id) : []).toEqual([first.id])
   })
 
-  test('reports success only if the datastore has the expected cluster ID, and repeats the report after a settings change', async () => {
+  test('reports a successful join only if the datastore has the expected cluster ID, and reports again after a settings change', async () => {
     const { world, joiner } = await joining()
     world.drop = () => true
     const doneCount = (): number => logged(joiner, 'act.done').length
@@ -250,7 +250,7 @@ describe('a server that joins the datastore', () => {
     expect(doneCount()).toBe(2)
   })
 
-  test('gets the full time to join, even if the leader still has a timer from an earlier disruption lock', async () => {
+  test('does not lose the disruption lock because of an expired timer that the leader kept from an earlier lock', async () => {
     const { world, joiner } = await joining()
     const leader = leaderOf(world)
     const at = millis(world.now - 10 * JOIN_DEADLINE_MS)
@@ -259,7 +259,7 @@ describe('a server that joins the datastore', () => {
     expect(planIn(leader).plan.act).toMatchObject({ kind: 'join', node: joiner.id })
   })
 
-  test('loses the disruption lock to the next server if it crashes, and retries after all other waiting servers', async () => {
+  test('loses the disruption lock if it crashes, and retries the join after the next server has joined', async () => {
     const { world, joiner } = await joining()
     world.switchOff(joiner)
     world.pass(JOIN_DEADLINE_MS + 10_000)
@@ -272,7 +272,7 @@ describe('a server that joins the datastore', () => {
     world.until(() => action(joiner) === 'join')
   })
 
-  test('has its join aborted at the deadline if its report of success has an invalid signature', async () => {
+  test('has its join aborted by the leader after the join timeout if its success report has an invalid signature', async () => {
     const { world, joiner } = await joining()
     const { act } = planIn(joiner).plan
     if (act === null) throw new Error('no lock')
@@ -323,7 +323,7 @@ describe('a server that joins the datastore', () => {
     expect(evicted(left.name)).toEqual([])
   })
 
-  test('does not have its etcd learner evicted while it retries the join', async () => {
+  test('is evicted as an etcd learner after an aborted join if another server joins next, but not if it retries the join itself', async () => {
     const { world, first, joiner } = await joining()
     world.until(() => planIn(first).plan.datastore.aborted.includes(joiner.id))
     const { plan } = planIn(first)
@@ -334,7 +334,7 @@ describe('a server that joins the datastore', () => {
     expect(evictedBy(world, first, { act: turnOf(joiner.id) })).toEqual([])
   })
 
-  test('retries before the other servers if etcd already lists it as a member', async () => {
+  test('retries a timed-out join ahead of the other waiting servers if etcd already lists it as a member', async () => {
     const { world, first, joiner } = await joining()
     const name = planIn(first).plan.members.find(({ id }) => id === joiner.id)?.name ?? ''
     const self = planIn(first).plan.members.find(({ id }) => id === first.id)?.name ?? ''

@@ -108,7 +108,7 @@ describe('a server’s lease to apply Kubernetes manifests', async () => {
     },
   )
 
-  test('still covers an existing manifest while a newly added manifest is held back for the other servers to learn of it', () => {
+  test('covers a newly added manifest only after a delay, and keeps covering the existing manifest during that delay', () => {
     const own = server()
     own.plan([shop('1'), { ...shop('1'), name: 'till' }])
     own.state.heartbeats.indexes.clear()

@@ -77,7 +77,7 @@ test('the leader checks for failed machines only every four seconds while all ar
 })
 
 describe('an unreachable machine', () => {
-  test('is marked as failed after the time set in `failover_after`, and the leader requests the failover of its pods twice a second until the machine returns', () => {
+  test('is marked as failed once unreachable for `failover_after`, and the leader then requests pod failover twice a second until the machine returns', () => {
     const own = without(agent)
     own.after(19_900)
     expect(own.effects).toEqual([])
@@ -102,7 +102,7 @@ describe('an unreachable machine', () => {
     expect([own.after(29_000), own.after(2_000)]).toEqual([0, 1])
   })
 
-  test('is no longer failed over by muster after eight minutes, which leaves its pods to Kubernetes’ own eviction', () => {
+  test('is left to Kubernetes’ own pod eviction, instead of muster’s failover, once it has been unreachable for eight minutes', () => {
     const own = without(agent)
     own.failingRequests(agent, FAILOVER_END_MS - 25_000)
     expect([own.after(24_000), own.after(2_000)]).toEqual([1, 0])
@@ -182,7 +182,7 @@ describe('the rule that pods are failed over only while at least half of the mac
     expect(own.after(21_000)).toBe(3)
   })
 
-  test('prevents a second failover of a machine that briefly returns and then fails together with too many others', () => {
+  test('also prevents the failover of a machine that was failed over before, returned, and then went down together with most other machines', () => {
     const own = without(agent)
     expect(own.after(21_000)).toBe(1)
     own.unanswered.clear()

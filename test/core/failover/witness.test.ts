@@ -63,7 +63,7 @@ describe('a machine ignores a request to probe an unreachable peer', () => {
     expect([...asked({ from: 'stranger' as NodeId }).effects, ...asked({ before }).effects]).toEqual([])
   })
 
-  test('if its own mesh went down or its process was paused during the probe, or if the probe belongs to an earlier request', () => {
+  test('if, during the probe, the probing machine loses its mesh, has its process paused or receives a newer request', () => {
     const [meshless, frozen, overtaken] = [asked({}), asked({}), asked({})]
     loseMesh(meshless.state)
     meshless.knocked()

@@ -49,7 +49,7 @@ describe('a different cluster generation that another member advertises', () => 
     expect(isTold()).toBe(false)
   })
 
-  test('makes the node keep requesting the signatures that authorise that generation until they arrive', async () => {
+  test('makes the receiving node request the signatures that authorise that generation repeatedly until the signatures arrive', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     const start = startOf(left, { survivors: [left.id, other.id].sort() })
@@ -66,7 +66,7 @@ describe('a different cluster generation that another member advertises', () => 
     expect(asked()).toBe(2)
   })
 
-  test('is not reported as a conflict for a grace period if it is the generation that this node has just left', async () => {
+  test('is reported as a conflict only after a grace period if the receiving node has just left that generation', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     expect(recover(world, left, proposed(survey(world, left)).id)).toBe(true)
@@ -79,7 +79,7 @@ describe('a different cluster generation that another member advertises', () => 
 })
 
 describe('the signed record that authorises a new cluster generation', () => {
-  test('is sent on request to a node of the preceding generation but not of an unrelated one, and receiving the record twice is not an error', async () => {
+  test('is sent on request only to a node of the preceding generation, and causes no error on a node that already has the record', async () => {
     const { world, left } = await lostQuorum()
     const before = left.state.genesisId
     expect(recover(world, left, proposed(survey(world, left)).id)).toBe(true)
@@ -169,7 +169,7 @@ describe('a server that has confirmed a quorum recovery', () => {
     expect(told()).toEqual(before)
   })
 
-  test('stays out of service during the recovery if its disk was moved to another machine', async () => {
+  test('stays out of service during and after the recovery if its disk was moved to another machine', async () => {
     const { world, left, gone, id, confirm } = await leaving()
     const [other, third] = gone
     world.switchOff(left)
@@ -184,7 +184,7 @@ describe('a server that has confirmed a quorum recovery', () => {
 })
 
 describe('a new cluster generation', () => {
-  test('keeps the secret with which agents join Kubernetes, unless that secret comes from a token rotation that the recovered plan lacks', async () => {
+  test('makes a node discard its Kubernetes join secret for agents only if the secret comes from a token rotation that the recovered plan lacks', async () => {
     for (const generation of [0, 1]) {
       const { world, left } = await lostQuorum()
       const { era } = planIn(left).plan

@@ -51,7 +51,7 @@ describe('the first plan after a quorum recovery', () => {
     expect(first.plan.history.at(-1)).toMatchObject({ cause: 'recovered', by: { who: 'ann' } })
   })
 
-  test('aborts an OS rollback whose datastore restore had not started', async () => {
+  test('marks a running OS rollback as aborted if the rollback had not yet begun to restore the datastore', async () => {
     const { left } = await lostQuorum()
     const base = planIn(left)
     const os: OsRollout = {
@@ -75,7 +75,7 @@ describe('the first plan after a quorum recovery', () => {
     expect(rootOf(left.keys.crypto, startOf(left, { nextAddress: plan.nextAddress - 1 }))).toBeNull()
   })
 
-  test('has a unique generation ID, so that two partitions that both recover differ', async () => {
+  test('gets a different cluster generation ID if the surviving servers or the time of the recovery differ', async () => {
     const { left, gone } = await lostQuorum()
     const [other] = gone
     const ids = [
@@ -97,7 +97,7 @@ describe('the first plan after a quorum recovery', () => {
     expect(holds(['stranger' as NodeId])).toBe(false)
   })
 
-  test('rejects a survivor that was revoked or is being removed', async () => {
+  test('cannot be created if a server listed as surviving was revoked or is being removed', async () => {
     const { left, gone } = await lostQuorum()
     const [{ id: other }] = gone
     const base = planIn(left)
@@ -113,7 +113,7 @@ describe('the first plan after a quorum recovery', () => {
     expect(goesOnWith({ act })).toBe(false)
   })
 
-  test('keeps the agents, and keeps an unfinished datastore initialisation only if its server survived', async () => {
+  test('keeps all agents as members, and continues an unfinished datastore initialisation only if the initialising server survived', async () => {
     const { left, gone } = await lostQuorum()
     const [agent, lost] = gone
     const base = planIn(left)
@@ -130,7 +130,7 @@ describe('the first plan after a quorum recovery', () => {
     expect(planAfter(lost.id).act).toBeNull()
   })
 
-  test('keeps a datastore that still has a quorum, and otherwise rebuilds it from a survivor', async () => {
+  test('keeps the datastore if the datastore still has a quorum, and otherwise orders a rebuild from a surviving server’s data', async () => {
     const { world, left, gone } = await lostQuorum({ cluster: { distribution: 'etcd' } })
     const [b] = gone
     const base = planIn(left)
@@ -242,8 +242,8 @@ describe('a new cluster generation is valid', () => {
   })
 })
 
-describe('a quorum recovery proposal', () => {
-  test('is refused while the cluster has a quorum, and on an agent', async () => {
+describe('a proposal to recover from the loss of quorum', () => {
+  test('is refused by every server and agent while the cluster still has a leader', async () => {
     const world = await settled({ count: 4 })
     const voters = planIn(world.actor(0)).plan.voters
     for (const actor of world.actors) {
@@ -290,8 +290,8 @@ describe('a quorum recovery proposal', () => {
   })
 })
 
-describe('a new cluster generation', () => {
-  test('with one surviving server elects a leader and persists across a restart', async () => {
+describe('a cluster generation created by a quorum recovery', () => {
+  test('makes the only surviving server the leader, and is still in effect after that server reboots', async () => {
     const { world, left } = await lostQuorum()
     const old = generationIn(left)
     expect(recover(world, left, proposed(survey(world, left)).id)).toBe(true)
@@ -307,7 +307,7 @@ describe('a new cluster generation', () => {
     expect(left.state.root?.id).toBe(generationIn(left))
   })
 
-  test('with two survivors needs both confirmations, and a server that confirmed stops voting in the old generation', async () => {
+  test('needs a confirmation from each of two surviving servers, and a server that has confirmed stops voting in the old generation', async () => {
     const world = await settled({ count: 5, cluster: { servers: 5 } })
     const [a, b, ...gone] = atLeast(2, world.actors)
     for (const actor of gone) world.switchOff(actor)
@@ -339,7 +339,7 @@ describe('a new cluster generation', () => {
     expect(a.state.durable.consent).not.toBeNull()
   })
 
-  test('is not adopted by a member on the basis of only another server’s confirmation or the network token', async () => {
+  test('is not adopted by a member that merely receives it from a peer without an operator’s signature', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     world.switchOn(other)
@@ -372,7 +372,7 @@ describe('a new cluster generation', () => {
     expect(statusIn(world, back).problems.map(({ code }) => code)).toContain('node.removed')
   })
 
-  test('signed by an operator is adopted by a returning member, unless that member has a newer plan', async () => {
+  test('is reported as a conflict, and not adopted, by a returning member that has a newer plan, even if an operator signed the generation', async () => {
     const key = (await formed({ count: 3 })).actor(2)
     const { world, left, gone } = await lostQuorum({ cluster: { operators: [key.id] } })
     const [ahead, back] = gone

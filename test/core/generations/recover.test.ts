@@ -104,7 +104,7 @@ describe('when `muster recover` queries the members before a quorum recovery, it
     expect(proposed(found({ blocked: 'node.cloned' })).survivors).toEqual(['host-0'])
   })
 
-  test('takes the next free mesh address from servers’ replies, and ignores non-members', async () => {
+  test('takes the next free mesh address from the servers’ replies, and ignores the address in a non-member’s reply', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     const { nextAddress } = planIn(left).plan
@@ -141,7 +141,7 @@ describe('when `muster recover` queries the members before a quorum recovery, it
     expect(led.refused?.message).toMatch(/nothing to recover.* host-2 is the leader, says host-1$/)
   })
 
-  test('gives the reason if a recovery cannot be started on this node', async () => {
+  test('refuses recovery with a reason if no server has datastore data, the limit on recoveries is reached, or the local node has a clone', async () => {
     const { world, left, datastore, settings } = await etcdWithoutQuorum()
     const why = (): string | undefined => survey(world, left).refused?.message
     expect(why()).toMatch(/^no server .* datastore data/)
@@ -189,7 +189,7 @@ describe('in a quorum recovery, the datastore', () => {
     expect(found().refused?.message).toContain('host-1 is the leader')
   })
 
-  test('is rebuilt from the newest data, or from the server given with --from', async () => {
+  test('is rebuilt from the server with the newest data, unless the operator names another server with --from', async () => {
     const { world, left, gone, datastore } = await etcdWithoutQuorum()
     const [other] = gone
     find(world, left, { healthy: false })
@@ -210,7 +210,7 @@ describe('in a quorum recovery, the datastore', () => {
     expect(survey(world, left, 'host-0').refused?.message).toMatch(/^--from .* the datastore works/)
   })
 
-  test('can be rebuilt from the other servers if the first choice fails, in order of newest data', async () => {
+  test('gets all surviving servers as candidate sources for its rebuild, ordered from newest to oldest data', async () => {
     const { world, left, gone } = await etcdWithoutQuorum()
     const [second, third] = gone
     find(world, left, { healthy: false, logIndex: 9 })
@@ -269,7 +269,7 @@ describe('the preview of a quorum recovery', () => {
     ])
   })
 
-  test('lists only lost servers as dropped, and does not warn about changes known to be committed', async () => {
+  test('lists unreachable servers but no agents as being removed, and gives no warning about a plan change that is known to be committed', async () => {
     const { world, left, gone } = await lostQuorum()
     const [agent, lost] = gone
     const { term, index, plan } = planIn(left)

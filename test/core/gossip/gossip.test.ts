@@ -46,7 +46,7 @@ describe('gossiped node records', () => {
     for (const actor of world.actors) expect(actor.state.gossip.records.size).toBe(5)
   })
 
-  test('are recovered by comparing digests after message loss', async () => {
+  test('that were lost in transit still reach every node within five seconds after message delivery resumes', async () => {
     const world = await createWorld({ count: 4, expect: 9, off: () => true })
     world.drop = (_from, _to, message) => message.kind === 'records'
     for (const actor of world.actors) world.switchOn(actor)
@@ -140,7 +140,7 @@ describe('gossip in a large cluster', () => {
     expect(recordOf(a.state, a.id)?.seq).toBe(before + 2)
   })
 
-  test('lets only one side of a new connection start synchronising the node records', async () => {
+  test('lets only the peer with the lower node ID start synchronising node records over a new connection', async () => {
     const { world, a, b } = await crowded()
     const compared = (actor: Actor): number => sent(actor, 'digest').filter(({ pull }) => pull).length
     const before = [a, b].map(compared)
@@ -174,7 +174,7 @@ describe('gossip in a large cluster', () => {
 })
 
 describe('gossip with many peers', () => {
-  test('does not send a new node the full record set from every peer', async () => {
+  test('sends a new node the full set of node records from at most two of its eleven peers', async () => {
     const world = await createWorld({ count: 12, expect: 20, off: (i) => i === 11 })
     world.pass(5_000)
     const newcomer = world.actor(11)
@@ -208,7 +208,7 @@ describe('the sequence number of a node’s gossip record', () => {
     expect(recordOf(world.actor(1).state, a.id)?.session).toBe(a.state.session)
   })
 
-  test('jumps past a higher number that a peer has from an earlier run', async () => {
+  test('is raised above that of a record from the node’s earlier daemon run if a peer presents such a record', async () => {
     const world = await createWorld({ count: 2, expect: 9 })
     const [a, b] = [world.actor(0), world.actor(1)]
     world.hear(a, b.id, records(alter(a, { seq: 7 * RECORD_SEQ_BLOCK })))
@@ -251,7 +251,7 @@ describe('the detection of two machines with the same node identity', () => {
     expect(a.state.blocked).toBeNull()
   })
 
-  test('blocks a node whose key is seen at another address, until the clone is gone', async () => {
+  test('takes a server out of service while its identity key is in use at another IP address, and returns it to service afterwards', async () => {
     const world = await formed({ count: 3 })
     const server = world.actors.find(({ id, state }) => state.durable.certified?.plan.voters.includes(id))
     if (server === undefined) throw new Error('nobody serves')
@@ -267,7 +267,7 @@ describe('the detection of two machines with the same node identity', () => {
     expect(statusIn(world, server).problems).toEqual([])
   })
 
-  test('lets a third machine report that two daemons alternately use one identity, and notify the affected node', async () => {
+  test('makes a third machine report a clone and notify the cloned node if gossip records from two daemons alternate under one identity', async () => {
     const world = await formed({ count: 3 })
     const [a, b] = [world.actor(0), world.actor(1)]
     const { seq } = recordOf(a.state, a.id) ?? { seq: 0 }

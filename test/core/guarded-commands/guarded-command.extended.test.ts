@@ -81,7 +81,7 @@ async function running(reboots = false): Promise<{ world: TestWorld; leader: Act
 }
 
 describe('a guarded command (`muster run`)', () => {
-  test('starts once a majority of the servers permits it, and releases the disruption lock once its node has stayed healthy afterwards', async () => {
+  test('holds the disruption lock while running, and releases the lock once the command has exited and its machine has stayed healthy', async () => {
     const { world, a } = await running()
     expect(a.effects).toContainEqual({ kind: 'errand', process: '7 7' })
     world.pass(3_600_000)
@@ -111,7 +111,7 @@ describe('a guarded command (`muster run`)', () => {
     expect(causes(world).at(-1)).toBe('ran')
   })
 
-  test('releases the disruption lock if it was expected to reboot but failed', async () => {
+  test('releases the disruption lock if the command was expected to reboot the machine but exits with an error', async () => {
     const { world, a } = await running(true)
     over(world, a, 1)
     world.until(() => lockIn(world) === null)
@@ -124,7 +124,7 @@ describe('a guarded command (`muster run`)', () => {
     expect(lockIn(world)).toMatchObject({ kind: 'run', node: a.id })
   })
 
-  test('is persisted in a form that the next daemon start can parse', async () => {
+  test('is recorded on disk as started, in a form that matches the schema of the state file', async () => {
     const { a } = await running(true)
     expect(a.disk?.errand).toMatchObject({ began: true, process: '7 7' })
     expect(durableSchema.parse(a.disk)).toEqual(a.disk)
@@ -145,7 +145,7 @@ describe('a guarded command (`muster run`)', () => {
     world.until(() => lockIn(world) === null)
   })
 
-  test('does not start until a majority of the servers permits it, and names those that have not', async () => {
+  test('does not start without permission from a majority of the servers, and the client is told which servers have not given permission', async () => {
     const { world, a, b, leader } = await three()
     expect(askFor(world, a).ok).toBe(true)
     world.until(() => planIn(a).plan.act !== null)
@@ -168,7 +168,7 @@ describe('a guarded command (`muster run`)', () => {
     expect(causes(world).at(-1)).toBe('returned')
   })
 
-  test('releases the disruption lock immediately when cancelled, and after a timeout if its client never starts it', async () => {
+  test('releases the disruption lock at once if the command is cancelled, and after a timeout if the client never starts the command', async () => {
     const { world, a } = await three()
     expect(askFor(world, a).ok).toBe(true)
     world.until(() => planIn(a).plan.act !== null)
@@ -184,7 +184,7 @@ describe('a guarded command (`muster run`)', () => {
     expect(begin(world, a)).toMatchObject({ ok: false })
   })
 
-  test('refuses a second request to start it until the first request is cancelled or the disruption lock is lost', async () => {
+  test('cannot be started by a second process while the first process’s start request is still pending', async () => {
     const { world, a, leader } = await three()
     expect(askFor(world, a).ok).toBe(true)
     world.until(() => planIn(a).plan.act !== null)
@@ -212,7 +212,7 @@ describe('a guarded command (`muster run`)', () => {
     )
   })
 
-  test('never starts after releasing its disruption lock, even after a daemon restart', async () => {
+  test('cannot start once it was cancelled, even if the daemon restarts before the leader learns of the cancellation', async () => {
     const { world, a, leader } = await three()
     expect(askFor(world, a).ok).toBe(true)
     world.until(() => planIn(a).plan.act !== null)
@@ -228,7 +228,7 @@ describe('a guarded command (`muster run`)', () => {
     world.until(() => lockIn(world) === null)
   })
 
-  test('queues for the disruption lock in request order, and is told which node holds it', async () => {
+  test('waits in a first-come, first-served queue if another node holds the disruption lock, and the client is told the holder’s name', async () => {
     const { world, a, b, leader } = await running()
     const held = askFor(world, b)
     expect(held).toMatchObject({ ok: false, later: true })
@@ -303,7 +303,7 @@ describe('a guarded command (`muster run`)', () => {
     },
   )
 
-  test('cannot target another node, and needs an operator key on an agent', async () => {
+  test('is refused if one node requests it for another node, or if an agent requests it without an operator key', async () => {
     const { world, a, b } = await three({ count: 5 })
     expect(askFor(world, a, false, b)).toMatchObject({ ok: false, later: false })
     const agent = defined(world.actors.find(({ id }) => !planIn(a).plan.voters.includes(id)))
@@ -347,7 +347,7 @@ describe('a guarded command (`muster run`)', () => {
     expect(errorOf(bare.voters)).toBe('a lost server is being replaced')
   })
 
-  test('gets an answer within a bounded time instead of hanging if no server permits it to start', async () => {
+  test('has its start request answered by the daemon within a timeout even if no server’s permission arrives', async () => {
     const { world, a } = await three()
     expect(askFor(world, a).ok).toBe(true)
     world.until(() => planIn(a).plan.act !== null)
@@ -359,7 +359,7 @@ describe('a guarded command (`muster run`)', () => {
 })
 
 describe('the on-disk record that a guarded command has started', () => {
-  test('is ignored under a later disruption lock, and counts as finished once the machine has rebooted', async () => {
+  test('applies only to the disruption lock under which it was written, and shows the command as finished once the boot ID changes', async () => {
     const { a } = await running(true)
     const { plan } = planIn(a)
     const attempt = plan.act?.attempt ?? 0
@@ -374,7 +374,7 @@ describe('the on-disk record that a guarded command has started', () => {
 })
 
 describe('a machine that holds the disruption lock', () => {
-  test('is reported with a hint to break the lock, only while it is unreachable', async () => {
+  test('appears as a problem in the status, with a hint to run `muster lock break`, only while the machine is unreachable', async () => {
     const { world, a, leader } = await running()
     const codes = (): string[] => statusIn(world, leader).problems.map(({ code }) => code)
     world.pass(HOLDER_UNREACHABLE_MS + 10_000)
@@ -392,7 +392,7 @@ describe('a machine that holds the disruption lock', () => {
 })
 
 describe('a reboot that muster did not coordinate', () => {
-  test('of a server is flagged, unless the server held a disruption lock that allows downtime', async () => {
+  test('is detected by a booting server, unless that server held the disruption lock for a reboot or an upgrade', async () => {
     const { world, a, b } = await three()
     const isTold = (kind: 'join' | 'reset' | 'reboot' | 'upgrade', { id: node }: Actor): boolean => {
       world.drop = () => true
@@ -409,7 +409,7 @@ describe('a reboot that muster did not coordinate', () => {
     expect([isTold('join', a), isTold('reset', a), isTold('reboot', b)]).toEqual([true, true, true])
   })
 
-  test('of a server is recorded once in the history, unlike a daemon restart', async () => {
+  test('adds one entry to the cluster history if the machine is a server, while a daemon restart adds none', async () => {
     const { world, a } = await three()
     world.switchOff(a)
     world.pass(5_000)
@@ -429,7 +429,7 @@ describe('a reboot that muster did not coordinate', () => {
     world.until(() => causes(world).filter((cause) => cause === 'unguarded').length === 2)
   })
 
-  test('of the leader is recorded in the history by the next leader, while that of an agent is not recorded', async () => {
+  test('is recorded in the cluster history if the machine was the leader, but not if it was an agent', async () => {
     const { world, leader } = await three({ count: 5 })
     world.switchOff(leader)
     world.pass(10_000)
@@ -445,7 +445,7 @@ describe('a reboot that muster did not coordinate', () => {
 })
 
 describe('voters’ validation of a guarded command’s result', () => {
-  test('releases the disruption lock only with the holder’s signature for that exact lock', async () => {
+  test('releases the disruption lock only if the lock holder signed the result and the result names the current lock', async () => {
     const { world, a, b } = await running()
     const { plan, index } = planIn(a)
     const attempt = plan.act?.attempt ?? 0

@@ -28,7 +28,7 @@ describe('the table of k3s and k0s features', () => {
   })
 })
 
-describe('the etcd 3.6 upgrade check', () => {
+describe('the check that a Kubernetes upgrade can safely move to etcd 3.6', () => {
   it.each([
     ['v1.33.4+k3s1', 'v1.34.1+k3s1', 'v1.33.10+k3s1'],
     ['v1.33.7+k3s1', 'v1.34.1+k3s1', 'v1.33.10+k3s1'],

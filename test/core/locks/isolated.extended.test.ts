@@ -116,7 +116,7 @@ describe('a server that is cut off from the cluster during the trial boot of a n
     expect(stepOf(server)?.kind).toBe('rollback')
   })
 
-  test('keeps its countdown to falling back running through a brief datastore restart, but resets it after a long one', async () => {
+  test('restarts its countdown to rebooting into the previous image if its datastore stops responding for a long time, but not for a short time', async () => {
     const says = (datastore: Partial<DistributionFacts>): Seen => ({ path: 'direct', datastore })
     const leaderless = says({ healthy: false, leaderless: true })
     const unreachable = says({ healthy: false })
@@ -148,7 +148,7 @@ describe('a server that is cut off from the cluster during the trial boot of a n
     expect(stepOf(server)).toEqual({ kind: 'wait' })
   })
 
-  test('refuses to let other servers restart once it has decided to fall back, until a timeout passes without its own reboot', async () => {
+  test('denies other servers permission to restart after deciding to reboot into its previous image, until that reboot has timed out', async () => {
     const { world, server } = await cutOff()
     world.pass(2 * ISOLATED_MS)
     expect(stepOf(server)?.kind).toBe('rollback')

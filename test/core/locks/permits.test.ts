@@ -66,7 +66,7 @@ describe('a server that holds the disruption lock and asks the other servers for
     expect(orders(holder)).toBe('initialise')
   })
 
-  test('does not add up replies to separate requests to reach a majority', async () => {
+  test('counts permissions towards a majority only if they all answer the same request', async () => {
     const { world, holder, voters } = await asking(5)
     const [first, second] = voters
     const early = defined(permitBy(world, first, holder))
@@ -102,7 +102,7 @@ describe('a server that holds the disruption lock and asks the other servers for
     expect(logged(holder, 'act.permitted')).toEqual([])
   })
 
-  test('asks again immediately when the lock is granted to it anew', async () => {
+  test('sends a new request, and proceeds once permitted, if its lock is replaced by a newly granted lock', async () => {
     const { world, holder, voters } = await asking()
     const [voter] = voters
     const { act } = planIn(holder).plan
@@ -228,7 +228,7 @@ describe('a server that is asked to permit a disruptive operation', () => {
   })
 })
 
-test('a server that fails to reboot needs the other servers’ renewed permission before it tries again', async () => {
+test('if a server’s reboot in an OS rollout does not happen in time, the server tries again only with renewed permission from the other servers', async () => {
   const world = await upgrading({ count: 3 })
   for (const actor of world.actors) world.deaf.add(actor)
   const told = () => world.actors.find((actor) => osOrderOf(actor)?.step.kind === 'reboot')

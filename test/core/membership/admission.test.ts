@@ -37,7 +37,7 @@ describe('a node that joins an existing cluster', () => {
     expect(statusIn(world, newcomer).self).toMatchObject({ role: 'agent', stage: 'ready' })
   })
 
-  test('is redirected to the leader if it asks a follower', async () => {
+  test('is redirected to the leader if it sends its join request to a server that is not the leader', async () => {
     const world = await dayTwo()
     const newcomer = world.actor(3)
     const leader = leaderOf(world)
@@ -192,7 +192,7 @@ describe('a leader whose queue of pending plan changes is full', () => {
 })
 
 describe('a node’s cluster-internal IP address', () => {
-  test('is not reused for a reinstalled machine', async () => {
+  test('is not given to a newly joining machine while the node that has the address is powered off', async () => {
     const world = await dayTwo({}, 2)
     world.switchOn(world.actor(3))
     world.pass(5_000)

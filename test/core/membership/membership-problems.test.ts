@@ -98,7 +98,7 @@ test('a single-server cluster gets a warning until two agents are available for 
   expect(told(world, leader, { members: withSpares(2) })).toEqual([])
 })
 
-test('an agent’s reboot in an OS rollout is reported as overdue based on when that agent began upgrading, and only while it is unreachable', async () => {
+test('in an OS rollout, the status reports an agent’s reboot as overdue only if the agent is unreachable and its own upgrade began too long ago', async () => {
   const world = await formed({ count: 5, cluster: { servers: 3 } })
   world.pass(3_000)
   const leader = leaderOf(world)

@@ -37,7 +37,7 @@ describe('a machine that was removed, reset and joined again', () => {
     expect(lines).toContain('rack-4 was admitted')
   })
 
-  test('can be named in commands by its host name before it gets its old node name back', async () => {
+  test('can be revoked by its host name while its node name still has a temporary suffix', async () => {
     const world = await rack()
     const [old, again] = [world.actor(3), world.actor(4)]
     world.switchOn(old)
@@ -51,7 +51,7 @@ describe('a machine that was removed, reset and joined again', () => {
     expect(planIn(world.actor(0)).plan.departed.at(-1)?.id).toBe(again.id)
   })
 
-  test('can be revoked by its old name, or by the ID suffix shown in the history', async () => {
+  test('can have its former identity revoked by the former node name or by the last six characters of the former node ID', async () => {
     for (const wordOf of [() => 'rack-4', (id: string) => `…${id.slice(-6)}`]) {
       const world = await rack()
       const old = world.actor(3)
@@ -64,7 +64,7 @@ describe('a machine that was removed, reset and joined again', () => {
     }
   })
 
-  test('is not matched by a mistyped name, which gets suggestions instead', async () => {
+  test('is not revoked by a command with an unknown node name, which fails and suggests existing names', async () => {
     const world = await rack()
     const answer = give(world, { verb: 'revoke', node: 'host-9' })
     expect(answer).toMatchObject({ ok: false, message: 'no node is called host-9' })
@@ -72,7 +72,7 @@ describe('a machine that was removed, reset and joined again', () => {
   })
 })
 
-describe('an agent that is reset', () => {
+describe('an agent on which `muster reset` is run', () => {
   test('removes itself from the cluster', async () => {
     const world = await rack()
     const agent = world.actor(3)
@@ -84,7 +84,7 @@ describe('an agent that is reset', () => {
     expect(historyOf(world.actor(0).state).at(-1)?.text).toContain('muster reset on rack-4')
   })
 
-  test('does not remove itself just after starting, because it may be a clone', async () => {
+  test('stays a cluster member if its daemon has only just started, because the agent may be a clone of another member', async () => {
     const world = await rack()
     const agent = world.actor(3)
     world.switchOn(agent)
@@ -96,7 +96,7 @@ describe('an agent that is reset', () => {
 })
 
 describe('a problem that stops one machine', () => {
-  test('appears in every machine’s status until it is resolved', async () => {
+  test('appears in the status of the other machines until the affected machine stops reporting the problem', async () => {
     const world = await rack()
     const [first] = world.actors
     if (first === undefined) throw new Error('nobody')

@@ -51,8 +51,8 @@ async function threeAndTwo(cluster: object = {}): Promise<TestWorld> {
   return world
 }
 
-describe('a dead server', () => {
-  test('is removed after the grace period, and an agent is promoted in its place', async () => {
+describe('a server that has gone down', () => {
+  test('is removed from the cluster once it has been unreachable for `replace_after`, and an agent is promoted in its place', async () => {
     const world = await threeAndTwo()
     const dead = world.actors.find((actor) => actor !== leaderOf(world) && roleOf(world, actor) === 'server')
     if (dead === undefined) throw new Error('no server')
@@ -130,7 +130,7 @@ describe('a dead server', () => {
     })
   })
 
-  test('is not removed if it keeps returning within the grace period', async () => {
+  test('is not removed from the cluster if each of its repeated outages is shorter than `replace_after`', async () => {
     const world = await threeAndTwo()
     const [flapping] = world.actors.filter(
       (actor) => actor !== leaderOf(world) && roleOf(world, actor) === 'server',
@@ -146,7 +146,7 @@ describe('a dead server', () => {
     expect(planIn(leaderOf(world)).plan.departed).toEqual([])
   })
 
-  test('is not removed if the quorum is lost', async () => {
+  test('is not removed from the cluster if the remaining servers have no quorum', async () => {
     const two = await threeAndTwo()
     const gone = two.actors.filter((actor) => actor !== leaderOf(two) && roleOf(two, actor) === 'server')
     const before = planIn(leaderOf(two)).index
@@ -158,7 +158,7 @@ describe('a dead server', () => {
 })
 
 describe('the set of voting servers', () => {
-  test('grows from one to three, one server at a time, and the new voter signs its own promotion', async () => {
+  test('grows from one server to three in separate steps, and the second server signs the Raft entry that promotes it', async () => {
     const world = await formed({
       count: 3,
       expect: 1,
@@ -193,7 +193,7 @@ describe('the set of voting servers', () => {
     world.until(() => serversOf(world).length === 3)
   })
 
-  test('grows from one to two even if the new voter has a higher term from an earlier cluster generation', async () => {
+  test('grows from one server to two even if the promoted agent has a higher Raft term than the leader', async () => {
     const world = await formed({
       count: 2,
       expect: 1,
@@ -231,7 +231,7 @@ describe('the set of voting servers', () => {
     expect(leaderOf(world)).not.toBe(leader)
   })
 
-  test('is not disrupted by a removed server, which catches up when it returns', async () => {
+  test('keeps its leader if a server that was removed while powered off returns, and that server becomes an agent', async () => {
     const world = await threeAndTwo()
     const [sleeper, dead] = world.actors.filter(
       (actor) => actor !== leaderOf(world) && roleOf(world, actor) === 'server',
@@ -249,7 +249,7 @@ describe('the set of voting servers', () => {
     expect(roleOf(world, sleeper)).toBe('agent')
   })
 
-  test('loses a leader that is demoted to agent only after another server has taken over leadership', async () => {
+  test('gets a new leader if an operator demotes the current leader to agent', async () => {
     const world = await threeAndTwo()
     const leader = leaderOf(world)
     expect(givenTo(world, { verb: 'demote', node: leader.id }).ok).toBe(true)
@@ -259,7 +259,7 @@ describe('the set of voting servers', () => {
     expect(planIn(leaderOf(world)).plan.secrets.map(({ node }) => node)).not.toContain(leader.id)
   })
 
-  test('keeps a server whose demotion becomes unsafe because others fail, and the status shows what it waits for', async () => {
+  test('keeps a server that is being demoted if the quorum needs it because other servers fail, and the status names the failed servers', async () => {
     const world = await formed({ count: 5, cluster: { servers: 5 } })
     settle(world)
     const leader = leaderOf(world)
@@ -288,7 +288,7 @@ describe('the set of voting servers', () => {
     world.until(() => roleOf(world, demoted) === 'agent')
   })
 
-  test('keeps a half-joined server that is being removed if etcd becomes unhealthy during the removal', async () => {
+  test('keeps a server that is being removed after an aborted etcd join for as long as etcd is unhealthy', async () => {
     const world = await running({ count: 3, cluster: { servers: 3 } })
     world.until(() => leaderOf(world).state.heartbeats.view.datastore !== null)
     const { state, step } = copyOf(leaderOf(world), world.now)
@@ -311,7 +311,7 @@ describe('the set of voting servers', () => {
     expect(losesVote(true)).toBe(true)
   })
 
-  test('is not reduced by a new leader before enough of the remaining servers have responded', async () => {
+  test('cannot be reduced by a demotion just after an election if only one of the two remaining servers responds', async () => {
     const world = await formed({ count: 3, cluster: { servers: 3 } })
     settle(world)
     const before = leaderOf(world)
@@ -326,7 +326,7 @@ describe('the set of voting servers', () => {
     expect(answer.message).toContain('only 1 of 2 servers answer')
   })
 
-  test('can keep a server by cancelling its demotion, but not by cancelling its revocation or with an outdated cancellation', async () => {
+  test('keeps a server if its current demotion is cancelled, but not if the cancellation targets a revocation or another disruption lock', async () => {
     const world = await formed({ count: 3, cluster: { servers: 3 } })
     const { plan } = planIn(leaderOf(world))
     const node = defined(plan.voters[0])
@@ -358,7 +358,7 @@ describe('the set of voting servers', () => {
     expect(leaveDatastore({ ...dropped, act }, node, 4, next)).toBeNull()
   })
 
-  test('keeps a revoked server’s rollout progress until the server has left the datastore', async () => {
+  test('loses a revoked server without the plan forgetting that server’s rollout progress before the server has left the datastore', async () => {
     const world = await formed({ count: 3, cluster: { servers: 3 } })
     const { plan } = planIn(leaderOf(world))
     const member = defined(plan.members[0])

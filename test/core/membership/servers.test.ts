@@ -104,7 +104,7 @@ describe('a server', () => {
     expect(error({})).toBe('only 2 of 3 servers answer')
   })
 
-  test('is chosen to take over leadership if it is the only eligible server, and none is chosen if none is eligible', async () => {
+  test('is chosen as the leader’s successor only if it passes the caller’s eligibility check', async () => {
     const { world, state, server, plan } = await setUp()
     const next = (suits: (id: NodeId) => boolean) => successorOf(state, plan, world.now, suits)
     expect(next((id) => id === server.id)).toBe(server.id)
@@ -123,7 +123,7 @@ describe('the leader’s next membership change', () => {
     expect(serversChange(step, known)).toBe('the servers to be complete again')
   })
 
-  test('renames a replacement machine to its predecessor’s name if it is an agent, but never if it is a server', async () => {
+  test('gives a removed machine’s name to its replacement if the replacement is an agent, but not if the replacement is a server', async () => {
     const { world, leader, state, server, plan, nameOf } = await setUp()
     const step = { now: world.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     const settings = { ...plan.settings, distribution: 'none' as const }
@@ -202,7 +202,7 @@ describe('when it decides which servers to add or remove, the leader', () => {
     expect(isGiven({})).toBe(false)
   })
 
-  test('counts a server as dropped by etcd only if it is reachable and missing from a non-empty member list', async () => {
+  test('concludes that etcd has removed a server only if the server is reachable and etcd returns a non-empty member list without that server', async () => {
     const { world, leader, state, server, plan, members, nameOf, view } = await setUp()
     amend(leader, { datastore: plan.datastore, settings: plan.settings })
     const facts = defined(state.heartbeats.facts.get(server.id))
@@ -221,7 +221,7 @@ describe('when it decides which servers to add or remove, the leader', () => {
 })
 
 describe('a leader', () => {
-  test('cancels the removal of a server that the quorum needs, if that server is fully healthy', async () => {
+  test('cancels a server’s demotion if the quorum has come to depend on that server and the server is a reachable, healthy etcd voter', async () => {
     const { world, leader, state, server, other, plan, members, nameOf, view, look } = await setUp()
     const act = { kind: 'remove', node: server.id, attempt: 1, why: 'demoted', successor: null } as const
     amend(leader, { acts: 1, act, datastore: plan.datastore })
@@ -244,7 +244,7 @@ describe('a leader', () => {
     expect(stays({})).toBe(true)
   })
 
-  test('that is outside etcd hands leadership to an etcd member when a former server must be removed from etcd', async () => {
+  test('that is not an etcd member transfers leadership to an etcd member if etcd still lists a former server after a quorum recovery', async () => {
     const hands = async ({
       isNewEra = true,
       isListed = true,

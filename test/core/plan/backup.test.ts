@@ -34,8 +34,8 @@ const restore = (world: TestWorld, at: Actor, except?: Parameters<typeof workUnt
 const isWhole = (world: TestWorld): boolean =>
   planIn(leaderOf(world)).plan.act === null && datastoreIn(world).members.length === 3
 
-describe('a datastore restore', () => {
-  test('runs on one server while the others stop, and the others then rejoin', async () => {
+describe('a restore of the datastore from a backup', () => {
+  test('runs on one server while the other servers stop their datastore, and those servers then join the restored datastore', async () => {
     const world = await running({ count: 4 })
     const before = datastoreIn(world)
     const holder = defined(world.actors.find(({ id }) => id === before.members[1]))
@@ -98,7 +98,7 @@ describe('a datastore restore', () => {
     },
   )
 
-  test('completes without a server that is powered off', async () => {
+  test('completes on the two running servers if the third server is powered off', async () => {
     const world = await running({ count: 3 })
     const holder = leaderOf(world)
     const off = world.actors.find((actor) => actor !== holder) ?? holder
@@ -109,7 +109,7 @@ describe('a datastore restore', () => {
     expect(datastoreIn(world).members).toHaveLength(2)
   })
 
-  test('is abandoned when an operator breaks the lock, and another server rebuilds from its own data', async () => {
+  test('is abandoned if an operator breaks the disruption lock, and another server then rebuilds the datastore from that server’s own data', async () => {
     const world = await running({ count: 3 })
     const before = datastoreIn(world)
     const holder = defined(world.actors.find(({ id }) => id === before.members[0]))
@@ -142,7 +142,7 @@ describe('a datastore restore', () => {
     expect(datastoreIn(world).members[0]).toBe(other.id)
   })
 
-  test('is accepted after a cluster-wide power cut, even if one server has not been seen since', async () => {
+  test('is accepted by the leader after a cluster-wide power cut, even if one of three servers is still off', async () => {
     const world = await running({ count: 3 })
     const [lost, ...left] = atLeast(1, world.actors)
     for (const actor of world.actors) world.switchOff(actor)
@@ -155,7 +155,7 @@ describe('a datastore restore', () => {
     expect(restore(world, server)).toBe('ok')
   })
 
-  test('is refused for a node that is unknown or not a datastore member', async () => {
+  test('is refused if the node that is to perform the restore is unknown or is not a datastore member', async () => {
     const world = await running({ count: 4 })
     const agent = world.actors.find(({ id }) => !planIn(leaderOf(world)).plan.voters.includes(id))
     const server = leaderOf(world)
@@ -168,7 +168,7 @@ describe('a datastore restore', () => {
   })
 })
 
-describe('the manifests of a restored backup', () => {
+describe('the Kubernetes manifests in a backup that is restored', () => {
   const shop = (sum: string): Manifest[] => [{ name: 'shop', url: null, sha256: sum.repeat(64) }]
   const [ONE, TWO] = [shop('1'), shop('2')]
   const manifestsIn = (actor: Actor): readonly Manifest[] => manifestsOf(planIn(actor).plan.settings.k3s)
@@ -183,7 +183,7 @@ describe('the manifests of a restored backup', () => {
     return give(world, leaderOf(world), { verb: 'act-break', attempt }, hangs)
   }
 
-  test('take effect atomically with its data, without a rollout', async () => {
+  test('replace the cluster’s manifests in the same plan change that starts the datastore restore, without a rollout', async () => {
     const world = await withOne()
     const { epoch } = datastoreIn(world)
     const seen = new Set<string>()
@@ -199,7 +199,7 @@ describe('the manifests of a restored backup', () => {
     expect(datastoreIn(world)).not.toHaveProperty('hasBackupManifests')
   })
 
-  test('are removed if the restore is abandoned, so that they never apply to the old data', async () => {
+  test('are removed from the plan if an operator abandons the restore', async () => {
     const world = await withOne()
     expect(takeOver(world, hangs)).toBe('ok')
     expect(giveUp(world)).toBe('ok')

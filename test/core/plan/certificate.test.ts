@@ -55,7 +55,7 @@ describe('the set of server signatures on a plan', () => {
     expect(holds(it, { ...certified, plan: { ...certified.plan, era: certified.base } })).toBe(false)
   })
 
-  test('may not be empty for a later plan that poses as the genesis by claiming Raft index 0', async () => {
+  test('fails verification if the set is empty and a plan other than the genesis claims Raft index 0', async () => {
     const world = await formed({ count: 3 })
     const actor = world.actor(0)
     const it = { actor, era: genesisIn(actor) }

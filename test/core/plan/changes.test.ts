@@ -129,7 +129,7 @@ describe('an operator’s command to change the cluster', () => {
     expect(result(plan, remove(INDEX + 1))).toHaveProperty('refused')
   })
 
-  test('is remembered until it expires, so that a duplicate does not run twice, and is then forgotten', async () => {
+  test('is refused if it was already carried out, because the plan stores the command’s ID until the command expires', async () => {
     const { plan, agent, causeOf, executed, result } = await setUp()
     const approve = causeOf({ verb: 'approve', node: agent.id, as: 'server' }, [agent.id])
     const members = plan.members.map((member) =>
@@ -148,7 +148,7 @@ describe('an operator’s command to change the cluster', () => {
     expect(executed(once, later, late + 1).commands.map(({ index }) => index)).toEqual([late + 1])
   })
 
-  test('that approves a node for a role it already has is refused', async () => {
+  test('is refused if the command approves a node for the role that the node already has', async () => {
     const { plan, agent, server, causeOf, result } = await setUp()
     for (const [id, as] of [
       [server.id, 'server'],

@@ -74,7 +74,7 @@ describe('an operator’s command to change the cluster', () => {
     expect(durableSchema.parse(follower.disk)).toEqual(follower.disk)
   })
 
-  test('from an agent is refused both locally and by the leader', async () => {
+  test('that is issued on an agent without an operator key is refused by both the agent and the leader', async () => {
     const world = await four()
     const agent = agentOf(world)
     const leader = leaderOf(world)
@@ -104,7 +104,7 @@ describe('an operator’s command to change the cluster', () => {
     expect(answer.message).toContain('nothing was done')
   })
 
-  test('signed by an operator is accepted on any node, but only once, unmodified and before it expires', async () => {
+  test('that is signed with an operator key is accepted even on an agent, unless the command is altered, replayed or expired', async () => {
     // Test keys are deterministic, so this node's key can also serve as the operator key.
     const { id } = (await createWorld({ count: 4, off: () => true })).actor(0)
     const world = await four({ operators: [id] })
@@ -130,7 +130,7 @@ describe('an operator’s command to change the cluster', () => {
     expect(line?.by).toMatchObject({ who: `operator …${keys.id.slice(-8)}`, where: agent.id })
   })
 
-  test('with an idempotency key runs once across all servers, and is refused after the key expires', async () => {
+  test('runs only once if it is sent to two servers with the same idempotency key, and is refused once that key has expired', async () => {
     const world = await four()
     const [one, two] = atLeast(2, followersOf(world))
     const { index } = planIn(leaderOf(world))
@@ -163,8 +163,8 @@ describe('an operator’s command to change the cluster', () => {
   })
 })
 
-describe('approving a pending node', () => {
-  test('as a server admits it as an agent that is eligible for promotion', async () => {
+describe('approving a machine that is waiting to join', () => {
+  test('for the server role admits the machine as an agent that can later be promoted to server', async () => {
     const world = await formed({
       count: 4,
       expect: 3,
@@ -184,7 +184,7 @@ describe('approving a pending node', () => {
 })
 
 describe('revoking or removing a node', () => {
-  test('excludes a revoked node permanently, and makes new nodes require approval after a revocation', async () => {
+  test('by revocation prevents that node from being approved again, and makes all new nodes wait for an operator’s approval', async () => {
     const world = await formed({ count: 5, expect: 4, cluster: { servers: 3 }, off: (index) => index === 4 })
     world.pass(5_000)
     const agent = agentOf(world)
@@ -202,7 +202,7 @@ describe('revoking or removing a node', () => {
     expect(planIn(leader).plan.members.map(({ id }) => id)).not.toContain(world.actor(4).id)
   })
 
-  test('is refused for a server as soon as another server is unreachable', async () => {
+  test('is refused if the node is one of three servers and another server has just become unreachable', async () => {
     const world = await four()
     const [unreachable, target] = atLeast(2, followersOf(world))
     world.switchOff(unreachable)
@@ -241,7 +241,7 @@ describe('revoking or removing a node', () => {
 })
 
 describe('replacing a node', () => {
-  test('gives the reinstalled machine the old name, and never the old address', async () => {
+  test('gives the replacement machine the replaced node’s name, but a different mesh address', async () => {
     const world = await formed({
       count: 5,
       expect: 4,
@@ -267,7 +267,7 @@ describe('replacing a node', () => {
 })
 
 describe('immutable cluster settings', () => {
-  test('cannot be changed, and the error names the setting', async () => {
+  test('such as vpnCidr make a command that changes them fail with an error that names the setting', async () => {
     const world = await four()
     const command: Command = { verb: 'config', settings: { vpnCidr: '10.99.0.0/16' }, acceptDowntime: false }
     expect(give(world, leaderOf(world), command).message).toMatch(/vpnCidr cannot change/)

@@ -77,7 +77,7 @@ describe('a genesis (a cluster’s initial plan)', () => {
     expect(voters).not.toContain(world.actor(0).id)
   })
 
-  test('has fewer servers rather than select a machine that must never be a server', async () => {
+  test('has one server instead of three if three of five machines are configured never to be servers', async () => {
     const world = await formed({
       count: 5,
       claim: (i) => (i < 3 ? { serverPreference: 'never', cpus: 64 } : {}),

@@ -19,15 +19,15 @@ function give(world: TestWorld, command: Command, at = leaderOf(world), more = {
   return at.effects.find((effect) => effect.kind === 'answer' && effect.request === request)
 }
 
-describe('settings that change only manifests', () => {
-  test('need no downtime with one server, and start no rollout', async () => {
+describe('settings updates that change only Kubernetes manifests', () => {
+  test('are applied in a single-server cluster without a rollout or the disruption lock', async () => {
     const world = await running({ count: 1 }, WITH_SHOP)
     configure(world, { manifests: [NEW_SHOP] })
     expect(manifestsIn(world)).toEqual([NEW_SHOP])
     expect(planOf(world)).toMatchObject({ rollout: null, act: null })
   })
 
-  test('leave a paused rollout unchanged', async () => {
+  test('are applied while a rollout of other settings is paused, and leave that rollout unchanged', async () => {
     const world = await running({ count: 3 }, WITH_SHOP)
     configure(world, { registry: true })
     give(world, { verb: 'rollout', to: 'pause' })

@@ -7,7 +7,7 @@ import { uniqueName } from '../../../src/core/plan/node-names.ts'
 import { chooseServers, serverTarget } from '../../../src/core/plan/server-choice.ts'
 import { createWorld, type TestWorld } from '../harness.ts'
 
-describe('an assigned node name', () => {
+describe('the node name that muster assigns to a new member', () => {
   test('is the requested name if that is free', () => {
     expect(uniqueName('shop', nodeId('12D3KooWabc'), new Set(['shop-1']))).toBe('shop')
   })
@@ -57,7 +57,7 @@ describe('mesh address allocation', () => {
   })
 })
 
-describe('the number of servers', () => {
+describe('the number of servers that muster chooses', () => {
   test.each([
     ['auto', 1, 1],
     ['auto', 2, 1],

@@ -45,7 +45,7 @@ describe('an OS upgrade of five machines', () => {
     expect(statusIn(world, world.actor(4)).nodes.map(({ os }) => os.digest)).toEqual(Array(5).fill('good-1'))
   })
 
-  test('skips a machine that already runs the image', async () => {
+  test('does not reboot a machine that already runs the target image', async () => {
     const world = await slotted({ count: 5 })
     const [agent] = atLeast(1, agentsIn(world))
     reportSlots(world, agent, { booted: { slot: 'active', digest: 'good-1', version: 'good-1' } })
@@ -56,7 +56,7 @@ describe('an OS upgrade of five machines', () => {
     expect(world.boots).not.toContain(agent)
   })
 
-  test('has not been started, and the status already reports a problem if a machine cannot read its OS slots', async () => {
+  test('does not have to be running for the status to report that a machine cannot read its OS slots', async () => {
     const world = await slotted({ count: 5 })
     const actor = world.actor(0)
     const slot = defined(world.slots.get(actor))
@@ -65,7 +65,7 @@ describe('an OS upgrade of five machines', () => {
     expect(problems).toMatchObject([{ code: 'os.not-staged', message: 'the disk is not there' }])
   })
 
-  test('shows each machine’s progress, and what it waits for, in the status', async () => {
+  test('makes the status show, for each machine, the current upgrade step or what the machine is waiting for', async () => {
     const world = await upgrading({ count: 5 })
     const agent = defined(agentsIn(world)[0])
     const waits = new Set<string>()
@@ -91,7 +91,7 @@ describe('an OS upgrade of five machines', () => {
     expect(statusIn(world, agent).rollout?.nodes.map(({ detail }) => detail)).toEqual(Array(5).fill(null))
   })
 
-  test('halts at the first machine that falls back, and says why', async () => {
+  test('halts as soon as one machine falls back to its previous image, and the status shows why the new image failed', async () => {
     const world = await slotted({ count: 5 })
     world.bad.set('panics-1', 'it died')
     upgrade(world, leaderOf(world), 'panics-1')
@@ -111,7 +111,7 @@ describe('an OS upgrade of five machines', () => {
     expect(rollout?.nodes.filter(({ state }) => state === 'failed')).toHaveLength(1)
   })
 
-  test('halts without a reboot if a drain fails, names the pod, and continues after a resume', async () => {
+  test('halts before any reboot if a drain fails, with the blocking pod in the reason, and completes after an operator resumes the upgrade', async () => {
     const world = await slotted({ count: 5 })
     for (const actor of world.actors) world.stays.set(actor, 'did not go down: default/web did not leave')
     upgrade(world, leaderOf(world), 'good-1')
@@ -149,7 +149,7 @@ describe('an OS upgrade of five machines', () => {
     expect(planIn(leaderOf(world)).plan.act).toBeNull()
   })
 
-  test('picks agents as canaries, and pauses after them until an operator resumes', async () => {
+  test('with one canary upgrades an agent first, and then pauses until an operator resumes the upgrade', async () => {
     const world = await upgrading({ count: 5 }, { canary: 1 })
     world.workUntil(() => osIn(world)?.state === 'paused')
     expect(agentsIn(world).map(({ name }) => name)).toContain(world.boots[0]?.name)
@@ -177,7 +177,7 @@ describe('an OS upgrade of five machines', () => {
     expect(agentsIn(world)).toContain(world.boots[0])
   })
 
-  test('continues where it left off after the leader crashes', async () => {
+  test('reboots no further server while a crashed leader is down, and completes after that machine returns', async () => {
     const world = await upgrading({ count: 5 })
     world.workUntil(() => world.boots.length === 1)
     const dead = leaderOf(world)
@@ -198,7 +198,7 @@ describe('an OS upgrade of five machines', () => {
     world.workUntil(() => isOver(world))
   })
 
-  test('has a healthy server release the disruption lock if the others do not permit its reboot, and retries later', async () => {
+  test('makes a server release the disruption lock if the other servers’ permission to reboot does not arrive, and retries that server later', async () => {
     const world = await slotted({ count: 5 })
     world.drop = (_from, _to, message) => message.kind === 'permit'
     upgrade(world, leaderOf(world), 'good-1')
@@ -282,7 +282,7 @@ describe('an OS upgrade of five machines', () => {
     world.until(() => rollout()?.state === 'done')
   })
 
-  test('starts staging the image on all machines before any reboots', async () => {
+  test('tells all machines to stage the new image before any machine gets the disruption lock to reboot', async () => {
     const world = await upgrading({ count: 5 })
     const first = defined(world.actors[0])
     for (const actor of world.actors) expect(osOrderOf(actor)?.step).toEqual({ kind: 'stage' })
@@ -349,7 +349,7 @@ describe('an OS upgrade of five machines', () => {
   })
 })
 
-describe('a dry run on the leader', () => {
+describe('a dry run of an operator’s command on the leader', () => {
   const ask = (world: SlotWorld, policy: Partial<RolloutPolicy> = {}) => {
     const { index } = planIn(leaderOf(world))
     const wanted = { target: target('good-1'), policy: { ...DEFAULT_POLICY, ...policy } }
@@ -360,7 +360,7 @@ describe('a dry run on the leader', () => {
     return answer
   }
 
-  test('reports what an upgrade would wait for', async () => {
+  test('reports the unhealthy servers that would delay an OS upgrade, and the number of machines without A/B slots', async () => {
     const world = await slotted({ count: 5 })
     expect(ask(world)).toMatchObject({ ok: true, message: 'nothing stands in the way of the upgrade' })
     const agent = defined(agentsIn(world)[0])
@@ -390,7 +390,7 @@ describe('a dry run on the leader', () => {
     expect([ok, message]).toEqual([false, change(2).message])
   })
 
-  test('refuses an upgrade for the same reasons as a real run', async () => {
+  test('refuses an OS upgrade that needs unaccepted downtime, requests an unsupported snapshot or overlaps a running upgrade', async () => {
     const one = await slotted({ count: 1 })
     expect(ask(one)).toMatchObject({ ok: false, message: expect.stringMatching(/accept the downtime/) })
     expect(ask(one, { acceptDowntime: true }).ok).toBe(true)

@@ -105,7 +105,7 @@ describe('a plan change', () => {
     expect(applyCauses(crypto, plan, [good, cause({ kind: 'initialise', node: agent.id })])).toBeNull()
   })
 
-  test('keeps only the last 64 history entries', async () => {
+  test('trims the cluster history in the plan to the newest 64 entries', async () => {
     const { plan, must } = await setUp()
     let next = plan
     for (let i = 0; i < 100; i++) next = must(next, { kind: 'lead' })
@@ -130,7 +130,7 @@ describe('admitting a node to the plan', () => {
     expect(next.members.map(({ id }) => id)).toEqual([...next.members.map(({ id }) => id)].sort())
   })
 
-  test('is rejected for an existing member, a forged record, a full cluster, or if approval is required', async () => {
+  test('is rejected if the node is already a member, its node record is forged, the cluster is full, or new nodes require approval', async () => {
     const { plan, apply, world, newcomer, agent } = await setUp()
     const record = recordOf(world, newcomer)
     const admit = (to: Plan, signed = record) => apply(to, { kind: 'admit', record: signed })
@@ -149,7 +149,7 @@ describe('admitting a node to the plan', () => {
     expect(apply({ ...small, nextAddress: 255 }, { kind: 'admit', record })).toBeNull()
   })
 
-  test('adds a suffix to a duplicate name', async () => {
+  test('adds a suffix to the node’s name if a member already has that name', async () => {
     const { plan, must, world, newcomer } = await setUp()
     const claim = { ...newcomer.claim, name: 'host-0' }
     const next = must(plan, { kind: 'admit', record: recordOf(world, newcomer, { claim }) })
@@ -168,7 +168,7 @@ describe('the disruption lock for initialising or joining the datastore', () => 
     expect(again.datastore.epoch).toBe(first.datastore.epoch + 1)
   })
 
-  test('has one holder at a time, and allows joins only after initialisation', async () => {
+  test('is granted for a join only if the datastore is initialised and no server holds the lock', async () => {
     const { plan, apply, must, server, second } = await setUp()
     expect(apply(plan, { kind: 'join', node: second.id })).toBeNull()
     const first = must(plan, { kind: 'initialise', node: server.id })
@@ -195,7 +195,7 @@ describe('the disruption lock for initialising or joining the datastore', () => 
     expect(apply(first, { kind: 'outcome', outcome: { ...forged.outcome, clusterId: 'ds-2' } })).toBeNull()
   })
 
-  test('rejects a result from an earlier initialisation attempt, so that only one datastore is initialised', async () => {
+  test('is not released by a late success report from a server whose initialisation attempt was superseded', async () => {
     const { plan, apply, must, server, second } = await setUp()
     const first = must(plan, { kind: 'initialise', node: server.id })
     const late = outcomeOf(server, first)
@@ -206,7 +206,7 @@ describe('the disruption lock for initialising or joining the datastore', () => 
     expect(done.datastore.clusterId).toBe('ds-2')
   })
 
-  test('rejects a join result that names a different datastore', async () => {
+  test('is not released if the joining server reports the cluster ID of a different datastore', async () => {
     const { plan, apply, must, server, second } = await setUp()
     const first = must(plan, { kind: 'initialise', node: server.id })
     const done = must(first, outcomeOf(server, first))
@@ -215,7 +215,7 @@ describe('the disruption lock for initialising or joining the datastore', () => 
     expect(must(joining, outcomeOf(second, joining)).datastore.members).toEqual([server.id, second.id])
   })
 
-  test('moves its holder to the end of the queue of joining servers if the join is aborted', async () => {
+  test('is released if a join is aborted, and the plan lists the server’s join as aborted until a retry succeeds', async () => {
     const { plan, apply, must, server, second } = await setUp()
     const first = must(plan, { kind: 'initialise', node: server.id })
     const abort = (node: NodeId, attempt: number): Cause['what'] => ({ kind: 'abort', node, attempt })

@@ -5,7 +5,7 @@ import { isMajority, majorityOf, quorumLackWithout, tooFewServers } from '../../
 const votersOf = (letters: string) =>
   [...letters].map((letter) => ({ name: letter.toLowerCase(), isWell: letter !== letter.toLowerCase() }))
 
-describe('a majority', () => {
+describe('a majority of the servers', () => {
   test.each([
     [1, 1],
     [2, 2],
@@ -61,7 +61,7 @@ describe('the quorum check for a reboot', () => {
   })
 })
 
-describe('the quorum check for a removal', () => {
+describe('the quorum check before a server is removed', () => {
   test.each([
     // The dead server of three can be removed, but neither healthy server can.
     ['allows removing an unhealthy server with 2 of 3 servers healthy', 'ABc', 'c', true],

@@ -108,7 +108,7 @@ describe('an OS rollback with a datastore restore', () => {
     expect(plan().os?.restore?.isBegun).toBe(true)
   })
 
-  test('restores only once if the command is repeated', async () => {
+  test('restores the datastore only once if an operator repeats the rollback command', async () => {
     const { world } = await upgraded()
     const { epoch } = datastoreIn(world)
     for (let i = 0; i < 2; i++) {
@@ -137,7 +137,7 @@ describe('an OS rollback with a datastore restore', () => {
     expect(isDistributionHeldBack(holder.state, again(onTheWay))).toBe(true)
   })
 
-  test('falls back to another server’s data if the snapshot is unusable and an operator aborts', async () => {
+  test('rebuilds the datastore from another server’s data if restoring the snapshot fails and an operator aborts the rollback', async () => {
     const { world, holder } = await upgraded()
     const before = datastoreIn(world)
     expect(back(world)).toBe('ok')
@@ -158,7 +158,7 @@ describe('an OS rollback with a datastore restore', () => {
     expect(osIn(world)).toMatchObject({ state: 'aborted', restore: null })
   })
 
-  test('retries on the server that has the snapshot after an operator breaks the lock', async () => {
+  test('retries a failing restore on the server that has the snapshot if an operator breaks the disruption lock', async () => {
     const { world, holder } = await upgraded()
     expect(back(world)).toBe('ok')
     const act = () => planIn(leaderOf(world)).plan.act
@@ -197,7 +197,7 @@ describe('an OS rollback with a datastore restore', () => {
     for (const actor of world.actors) expect(bootedBy(world, actor)).toBe(OLD)
   })
 
-  test('neither shows a server with stopped Kubernetes as ready, nor prefers it for the shared address', async () => {
+  test('treats a server that has not rolled back yet as not ready in the status, and as unhealthy for holding the shared address', async () => {
     const { world, holder } = await upgraded(OLD, { address: '192.0.2.9' })
     expect(back(world)).toBe('ok')
     go(

@@ -102,7 +102,7 @@ describe('new k3s settings', () => {
     expect(change(plan, k3s)).toContain(why)
   })
 
-  test('may change the patch version, or upgrade by one minor version', async () => {
+  test('are accepted if they change the k3s patch version, raise the minor version by one, or specify no version', async () => {
     const { plan, change } = await setUp()
     for (const version of ['v1.30.9+k3s2', 'v1.31.0+k3s1', null]) {
       expect(typeof change(plan, { version })).toBe('object')
@@ -136,7 +136,7 @@ describe('new k3s settings', () => {
     ])
   })
 
-  test('require accepted downtime with fewer than three servers', async () => {
+  test('are refused in a two-server cluster unless the operator passes --accept-downtime', async () => {
     const { plan, change } = await setUp()
     const two = { ...plan, datastore: { ...plan.datastore, members: plan.datastore.members.slice(0, 2) } }
     expect(change(two, { registry: true })).toMatch(/^with 2 servers the API is down .*--accept-downtime/)
@@ -199,7 +199,7 @@ describe('in a rollout of k3s settings, the update of a server', () => {
     expect(revisionFor(next, first.id)).toMatchObject({ revision: 1 })
   })
 
-  test('leaves the server on the new settings if an operator breaks the lock', async () => {
+  test('leaves the new settings assigned to that server if an operator interrupts the update by breaking the disruption lock', async () => {
     const { plan, changed, must, first, second } = await setUp()
     const held = must(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
     const { rollout = null } = haltedWithoutLock(held, 'a person')
@@ -212,7 +212,7 @@ describe('in a rollout of k3s settings, the update of a server', () => {
     expect(withoutNode(broken, second.id).rollout).toEqual(rollout)
   })
 
-  test('comes before any agent is updated, and at most maxUnavailable agents then update at once', async () => {
+  test('must finish before any agent is updated, and at most maxUnavailable agents are then updated at once', async () => {
     const { plan, changed, apply, must, done, first, second, leader, agent, other } = await setUp()
     let next = changed(plan, { version: NEW })
     for (const server of [first, second, leader]) {
@@ -353,7 +353,7 @@ describe('a k3s settings rollout', () => {
     }
   })
 
-  test('lists all pending machines in the status, including agents', async () => {
+  test('makes the status list every server and agent that still has to be updated', async () => {
     const world = await running({ count: 5 })
     configure(world, { version: NEW })
     const names = world.actors.map(({ claim }) => claim.name)
@@ -372,7 +372,7 @@ describe('a k3s settings rollout', () => {
     for (const actor of world.actors) expect(orderOf(actor)).toMatchObject({ revision: 1, version: NEW })
   })
 
-  test('halts before changing any machine if a server cannot prepare the change, and a resume clears the reason', async () => {
+  test('halts before updating any machine if a server reports a full disk while preparing, and runs again once an operator resumes the rollout', async () => {
     const world = await running({ count: 5 })
     const [failed] = serversOf(world).filter((server) => server !== leaderOf(world))
     const problem = {
@@ -461,7 +461,7 @@ describe('a k3s settings rollout', () => {
     workUntil(world, () => planIn(known).plan.rollout?.state === 'done')
   })
 
-  test('asks the operator to accept downtime if a server leaves mid-rollout', async () => {
+  test('requires the operator to accept downtime if the datastore shrinks from three servers to two during the rollout', async () => {
     const world = await running({ count: 3 })
     const limited = (limits: Extract<Command, { verb: 'rollout' }>['limits']): string => {
       sendCommand(world, leaderOf(world), { verb: 'rollout', to: 'limit', limits })

@@ -25,7 +25,7 @@ describe('removing a machine from the plan', () => {
     server: false,
   })
 
-  test('drops the oldest entry if the list of former members is full, but never a revoked member', () => {
+  test('discards the oldest record of a non-revoked former member if the list of former members is full', () => {
     const { datastore, leader, server, other: node } = here
     const leftAfter = (reasons: (i: number) => DepartedMember['why']): readonly NodeId[] | null => {
       const departed = Array.from({ length: DEPARTED_MAX }, (_, i) => gone(i, reasons(i)))
@@ -47,7 +47,7 @@ describe('removing a machine from the plan', () => {
     expect(removeMember(full, member, 'revoked', null)).toBeNull()
   })
 
-  test('can be completed or cancelled only for the machine whose removal holds the disruption lock', () => {
+  test('can be completed or cancelled only by a plan change that names the same machine as the removal’s disruption lock', () => {
     const { plan, server, other } = here
     const held = holding(plan, { kind: 'remove', node: other, attempt: 5, why: 'dead', successor: null })
     for (const kind of ['datastore-left', 'stay'] as const) {
@@ -72,7 +72,7 @@ describe('the update of one machine in a rollout', () => {
     expect(applied([changing, { kind: 'turned', node: agent, number: 3 }]).rollout?.under).toEqual([spare])
   })
 
-  test('sets a halted rollout back to running by succeeding on the last remaining machine, unless another machine has failed', () => {
+  test('resumes a halted rollout if the update succeeds, no other machine is left to update, and no other machine has failed', () => {
     const { image, plan, agent: node } = here
     const moved = plan.members.flatMap(({ id }) => (id === node ? [] : [id]))
     const stateAfter = (failed: NonNullable<Plan['os']>['failed']) =>
