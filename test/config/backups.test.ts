@@ -13,14 +13,14 @@ const withBucket = (s3: string, keys = KEYS) =>
     ),
   ])
 
-describe('an S3 backup bucket', () => {
-  it('can be a virtual-hosted AWS URL, from which the region is derived', () => {
+describe('reading the S3 backup settings', () => {
+  it('derives the region from a virtual-hosted AWS URL, and uses us-east-1 for a non-AWS URL', () => {
     const { backups } = withBucket('https://backups.s3.eu-central-1.amazonaws.com')
     expect(backups.s3?.region).toBe('eu-central-1')
     expect(withBucket('https://s3.example.org/backups').backups.s3?.region).toBe('us-east-1')
   })
 
-  it('with incomplete credentials gets a warning when the configuration is read', () => {
+  it('warns if the credentials lack aws_secret_access_key', () => {
     expect(withBucket('https://s3.example.org/backups').warnings).toEqual([])
     expect(withBucket('https://s3.example.org/backups', 'aws_access_key_id = a\n').warnings).toMatchObject([
       {

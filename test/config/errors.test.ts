@@ -20,7 +20,7 @@ describe('a configuration error', () => {
     )
   })
 
-  it('does not hide other errors in the same or another file', () => {
+  it('is reported together with all other errors if several settings in several files are invalid', () => {
     const first = files.write(
       'first.yaml',
       muster('servers: 2', 'vpn: {mode: tunnel, prot: 1}', 'expect: none'),
@@ -36,23 +36,23 @@ describe('a configuration error', () => {
     ])
   })
 
-  it('in a list points to the item’s line', () => {
+  it('gives the line number of the invalid item if the setting is a list', () => {
     expect(errorsIn(muster('discovery:', '  peers:', '    - 10.0.0.1', '    - 10.0.0.300'))).toEqual([
       errorAt('7 muster.discovery.peers.1', 'address', '10.0.0.300'),
     ])
   })
 
-  it('behind a YAML alias points to the line of the anchored key', () => {
+  it('gives the line number inside the anchored block if the invalid value comes from a YAML alias', () => {
     const text = `#cloud-config\nbase: &base\n  vpn:\n    mode: tunnel\nmuster: *base\n`
     expect(errorsIn(text)).toContain('4 muster.vpn.mode: must be wireguard or none, not "tunnel"')
   })
 
-  it('has a hint that points to the reference of all configuration keys', () => {
+  it('has a hint with the path of the reference file that explains every configuration key', () => {
     const [path = ''] = hintIn(muster('expect: three'))?.split(' explains every key') ?? []
     expect(readFileSync(path, 'utf8')).toContain('expect: 3')
   })
 
-  it('is a ConfigError with the code MUSTER_E_CONFIG', () => {
+  it('is thrown as a ConfigError with the code MUSTER_E_CONFIG', () => {
     const file = files.write('coded.yaml', 'muster: 1\n')
     expect(() => read([file])).toThrow(ConfigError)
     expect(() => read([file])).toThrow(expect.objectContaining({ code: 'MUSTER_E_CONFIG' }))
@@ -84,14 +84,14 @@ describe('an unknown configuration key', () => {
     },
   )
 
-  it('outside `muster:` is an error in a plain muster configuration file', () => {
+  it('is rejected if the key is outside the `muster:` block of a file without the #cloud-config header', () => {
     expect(errorsIn(`token: ${TOKEN}\n${muster()}`)).toEqual([
       errorAt('1 token', 'outside the `muster:` block'),
     ])
     expect(hintIn(`p2p: {}\n${muster()}`)).toMatch(/Kairos.*#cloud-config$/)
   })
 
-  it('outside `muster:` is ignored in a cloud-config', () => {
+  it('is ignored if the key is outside the `muster:` block of a cloud-config', () => {
     const file = files.write('cloud.yaml', `#cloud-config\nusers: [{name: a}]\nusers: twice\n${muster()}`)
     expect(read([file]).settings.expect).toBe(3)
   })
@@ -176,7 +176,7 @@ describe('configuration validation', () => {
     ])
   })
 
-  it('rejects node counts that do not fit the mesh CIDR', () => {
+  it('rejects machine counts that exceed the size of the mesh CIDR, and a `max_nodes` or `founders` setting too small for the expected machines', () => {
     expect(errorsIn(muster('vpn: {cidr: 10.86.0.0/24}', 'max_nodes: 300'))).toEqual([
       errorAt('5 muster.max_nodes', '300', '10.86.0.0/24', '254'),
     ])
@@ -199,7 +199,7 @@ describe('the configuration key distribution.kind', () => {
     expect(kinds).toEqual(['k3s', 'k3s', 'k3s'])
   })
 
-  it('rejects an unknown value', () => {
+  it('is rejected with a list of the valid values if set to the unknown value "k8s"', () => {
     expect(errorsIn(`${without}  distribution: {kind: k8s}\n`)).toEqual([
       errorAt('3 muster.distribution.kind', 'k3s', 'k0s', 'etcd', 'none', 'k8s'),
     ])
@@ -220,14 +220,14 @@ describe('the configuration key distribution.kind', () => {
   )
 })
 
-describe('a configuration file', () => {
-  it('that is given explicitly must exist', () => {
+describe('loading the configuration', () => {
+  it('fails with "does not exist" if an explicitly named file is missing', () => {
     expect(errorsOf([files.path('missing.yaml')])).toEqual([
       expect.objectContaining({ file: files.path('missing.yaml'), message: 'does not exist' }),
     ])
   })
 
-  it('must be a regular file', () => {
+  it('fails with "is not a regular file" if the path is a directory, a FIFO or a device', () => {
     mkdirSync(files.path('directory'))
     execFileSync('mkfifo', [files.path('pipe')])
     for (const name of ['directory', 'pipe']) {
@@ -257,36 +257,36 @@ describe('a configuration file', () => {
       'muster: *gone\n',
       '1 muster: cannot be read: it is nested too deeply, or uses a YAML anchor that is undefined or referenced more than 10000 times',
     ],
-  ])('with %s is refused', (_what, text, error) => {
+  ])('rejects a file with %s', (_what, text, error) => {
     const [found] = errorsIn(text)
     expect(found?.startsWith(error)).toBe(true)
   })
 
-  it('with a duplicate key is rejected at the second occurrence', () => {
+  it('rejects a duplicate key, and reports the line of the second occurrence', () => {
     expect(errorsIn(muster('vpn:', '  mode: none', '  mode: wireguard'))).toEqual([
       errorAt('6 muster.vpn.mode', 'twice'),
     ])
     expect(errorsIn(`${muster()}muster: {}\n`)).toEqual([errorAt('4 muster', 'twice')])
   })
 
-  it('can reference one YAML anchor 4,096 times', () => {
+  it('reports no YAML alias error if a file references one anchor 4,096 times', () => {
     const text = `${muster()}  nonsense: [&dns {a: b}, ${'*dns, '.repeat(4_096)}]\n`
     expect(errorsIn(text)).toEqual([expect.stringContaining('muster.nonsense: unknown key')])
   })
 
-  it('with exponentially expanding YAML aliases is rejected', () => {
+  it('rejects a file whose YAML aliases expand exponentially', () => {
     const levels = Array.from({ length: 12 }, (_, n) => `  l${n + 1}: &l${n + 1} [${`*l${n}, `.repeat(10)}]`)
     const text = ['muster:', '  l0: &l0 [x]', ...levels].join('\n')
     expect(errorsIn(text)).toEqual([errorAt('1 muster', 'YAML anchor', '10000')])
   })
 
-  it('with excessive nesting is rejected', () => {
+  it('reports a YAML error if a file nests lists 200,000 levels deep', () => {
     expect(errorsIn(`muster: ${'['.repeat(200_000)}`)[0]).toMatch(
       /^(-|1) -: (cannot be read as|is not valid) YAML/,
     )
   })
 
-  it('that cannot be parsed causes no follow-up errors, and other files are still checked', () => {
+  it('reports only one error for a file with invalid YAML, and still validates the other files', () => {
     const broken = files.write('broken.yaml', 'muster: {')
     const other = files.write('other.yaml', 'muster: {servers: 2}\n')
     expect(errorsOf([broken, other]).map(({ file }) => file)).toEqual([broken, other])

@@ -47,7 +47,7 @@ describe('a configuration file', () => {
     expect(networkOf(text)).toBe(network)
   })
 
-  it('preserves environment values that look like numbers or booleans', () => {
+  it('is parsed with the values in distribution.env kept as literal strings, even if they look like numbers or booleans', () => {
     const env = '{UMASK: 0022, RATIO: 1.10, ID: 12345678901234567890, ON: true}'
     const text = `muster: {token: ${TOKEN}, distribution: {env: ${env}}}\n`
     expect(read([files.write('env.yaml', text)]).settings.cluster.k3s?.server.env).toEqual({
@@ -58,7 +58,7 @@ describe('a configuration file', () => {
     })
   })
 
-  it('in Latin-1 is rejected with the first invalid line', () => {
+  it('is rejected if encoded in Latin-1, and the error names the first line that is not valid UTF-8', () => {
     const file = files.write('latin.yaml', Buffer.from(`# shop\n# Z\u00fcrich\n${clean}`, 'latin1'))
     expect(errorsOf([file]).map(short)).toEqual([errorAt('- -', 'not UTF-8', 'line 2')])
   })
@@ -82,7 +82,7 @@ describe('a cloud-config', () => {
     expect(read([], root).settings.expect).toBe(3)
   })
 
-  it('is found in nested folders, and merged in path order', () => {
+  it('is also read from a subdirectory of /oem, and is merged with the other cloud-configs in path order', () => {
     const { machine, root } = inPlaces('oem/50/a.yaml', `#cloud-config\n${block}`)
     machine.write('oem/60.yml', '#cloud-config\np2p: {minimum_nodes: 5}\n')
     machine.write('oem/40/b/c.yaml', '#cloud-config\np2p: {minimum_nodes: 4}\n')
@@ -91,7 +91,7 @@ describe('a cloud-config', () => {
     expect(config.sources).toEqual(['oem/40/b/c.yaml', 'oem/50/a.yaml', 'oem/60.yml'].map(machine.path))
   })
 
-  it('with several YAML documents uses the first, and is rejected if a later one has muster settings', () => {
+  it('may contain a second YAML document only if that document has no settings for muster', () => {
     const text = `#cloud-config\n${block}---\n`
     expect(read([files.write('more.yaml', `${text}hostname: x\n`)]).settings.expect).toBe(3)
     expect(errorsOf([files.write('more.yaml', `${text}k3s: {enabled: true}\n`)]).map(short)).toEqual([
@@ -108,14 +108,14 @@ describe('a cloud-config', () => {
     },
   )
 
-  it('of another program is ignored if it is not UTF-8 text', () => {
+  it('causes no error if the file is not valid UTF-8 but contains no muster settings', () => {
     const { machine, root } = inPlaces('oem/a.yaml', `#cloud-config\n${block}`)
     machine.write('oem/._a.yaml', Buffer.from([0, 5, 22, 7, 0xff, 0xfe, 0x80]))
     machine.write('oem/b.yaml', Buffer.from('#cloud-config\nhostname: z\u00fcrich\n', 'latin1'))
     expect(read([], root).settings.expect).toBe(3)
   })
 
-  it('may use YAML merge keys', () => {
+  it('can take k3s arguments from a YAML anchor through a merge key (<<)', () => {
     const text = `#cloud-config\nx: &common {args: [--disable=traefik]}\n${block}k3s: {<<: *common}\n`
     const { settings } = read([files.write('merge.yaml', text)])
     expect(settings.cluster.k3s?.server.args).toEqual(['--disable=traefik'])
@@ -161,13 +161,13 @@ describe('a cloud-config', () => {
     expect(errorsOf([file])).toEqual([expect.objectContaining({ file, line: 4, message })])
   })
 
-  it('may have an empty p2p token if the muster block has a token', () => {
+  it('is accepted with an empty p2p.network_token if muster.token is set', () => {
     const text = `#cloud-config\np2p: {network_token: "", network_id: ""}\nmuster: {token: ${TOKEN}}\n`
     expect(read([files.write('both.yaml', text)]).settings.network).toBe('shop-12')
   })
 })
 
-it('the external datastore’s URL can be read from an environment file', () => {
+it('muster reads the external datastore’s URL from K3S_DATASTORE_ENDPOINT if external_db_file names an environment file', () => {
   files.write('database.env', `# of the shop\nK3S_DATASTORE_ENDPOINT='postgres://k3s:pw@db/k3s'\n`)
   const text = `muster: {token: ${TOKEN}, distribution: {external_db_file: database.env}}\n`
   expect(read([files.write('db.yaml', text)]).k3s.externalDb?.reveal()).toBe('postgres://k3s:pw@db/k3s')
@@ -204,13 +204,13 @@ describe('the error hint for an invalid configuration file', () => {
     expect(errorsOf([files.write('stray.yaml', text)])[0]?.hint).toContain(is)
   })
 
-  it('suggests the correct spelling of `token` instead of creating a new token', () => {
+  it('only suggests the spelling muster.token if that key is misspelt as `tokn`', () => {
     const errors = errorsOf([files.write('key.yaml', `muster: {tokn: ${TOKEN}}\n`)])
     expect(errors.map(({ hint }) => hint)).toEqual(['did you mean muster.token?'])
   })
 })
 
-describe('a network token pasted with extra text or formatting', () => {
+describe('reading a network token', () => {
   const wrapped = EDGEVPN.replace(/.{76}/g, '$&\n')
   const kept = (text: string | Uint8Array): string => {
     files.write('token', text)
@@ -232,7 +232,7 @@ describe('a network token pasted with extra text or formatting', () => {
     ['e-mail quote markers', TOKEN.replace(/.{40}/g, '$&\n').replace(/^/gm, '> ')],
     ['shell line continuations', TOKEN.replace(/.{40}/g, '$&\\\n')],
     ['a second token below it', `${TOKEN}\n${tokenFor(3, 'other')}\n`],
-  ])('is recognised despite %s', (_what, text) => {
+  ])('finds a muster token despite %s', (_what, text) => {
     expect(kept(text)).toBe(own)
   })
 
@@ -250,11 +250,11 @@ describe('a network token pasted with extra text or formatting', () => {
     ['e-mail quote markers', wrapped.replace(/^/gm, '> ')],
     ['quoted-printable line breaks', wrapped.replaceAll('\n', '=\n')],
     ['hyphens at its line ends', wrapped.replaceAll('\n', '-\n')],
-  ])('from EdgeVPN is recognised despite %s', (_what, text) => {
+  ])('finds an EdgeVPN token despite %s', (_what, text) => {
     expect(kept(text)).toBe(foreign)
   })
 
-  it('in the file named by MUSTER_TOKEN_FILE is enough to configure muster, but a misnamed muster.yaml.txt then causes an error', () => {
+  it('succeeds with only MUSTER_TOKEN_FILE and no configuration file, unless /etc/muster contains a misnamed muster.yaml.txt', () => {
     const machine = testFiles()
     const more = { root: machine.directory, env: { MUSTER_TOKEN_FILE: machine.write('token', TOKEN) } }
     expect(read([], more)).toMatchObject({ settings: { expect: 3 }, sources: [] })
@@ -264,7 +264,7 @@ describe('a network token pasted with extra text or formatting', () => {
     )
   })
 
-  it('from EdgeVPN that spans several lines still identifies the cluster that an earlier release formed from only its first line', () => {
+  it('keeps a cluster’s network ID if an earlier release derived that ID from only the first line of a multi-line EdgeVPN token', () => {
     files.write('token', wrapped)
     const config = read([files.write('member.yaml', 'muster: {token_file: token, expect: 3}\n')])
     const first = kept(wrapped.split('\n')[0] ?? '')
@@ -274,19 +274,19 @@ describe('a network token pasted with extra text or formatting', () => {
     expect(asBootstrapped(config, foreign)).toBe(config)
   })
 
-  it('from EdgeVPN is recognised in a YAML literal block', () => {
+  it('gives the same network ID whether or not an EdgeVPN token in a YAML literal block is wrapped over several lines', () => {
     const block = (text: string): string =>
       `#cloud-config\np2p:\n  network_token: |\n${text.replace(/^/gm, '    ')}\nmuster: {expect: 3}\n`
     expect(networkOf(block(wrapped))).toBe(networkOf(block(EDGEVPN)))
   })
 
-  it('from EdgeVPN is rejected with an explanation if its beginning is missing', () => {
+  it('fails with an error that names the valid prefixes if an EdgeVPN token lacks its first characters', () => {
     const text = `#cloud-config\np2p: {network_token: "${EDGEVPN.slice(3)}"}\n`
     const message = 'the value is not a network token: EdgeVPN’s begin with b3Rw, and muster’s with muster1'
     expect(errorsOf([files.write('start.yaml', text)])[0]).toMatchObject({ line: 2, message })
   })
 
-  it('causes a warning if it is a truncated EdgeVPN token, and an error if it is a truncated muster token', () => {
+  it('warns about a truncated EdgeVPN token, but rejects a truncated muster token', () => {
     const text = `#cloud-config\np2p: {network_token: ${EDGEVPN.slice(0, 300)}}\n`
     expect(read([files.write('cut.yaml', text)]).warnings).toContainEqual(
       expect.objectContaining({
@@ -299,7 +299,7 @@ describe('a network token pasted with extra text or formatting', () => {
   })
 })
 
-describe('a secret in a key file', () => {
+describe('the secret in a webhook’s key file', () => {
   const KEY = '0123456789abcdef0123456789abcdef'
   const keyOf = (text: string): string | undefined => {
     files.write('key', text)
@@ -316,7 +316,7 @@ describe('a secret in a key file', () => {
     expect(keyOf(text)).toBe(KEY)
   })
 
-  it('may start with # and contain =', () => {
+  it('is read unchanged even if the secret starts with # or contains =', () => {
     expect(keyOf(`#${KEY}`)).toBe(`#${KEY}`)
     expect(keyOf(`a=${KEY}==`)).toBe(`a=${KEY}==`)
   })

@@ -30,7 +30,7 @@ describe('the k0s configuration', () => {
     expect(k3s.dataDirectory).toBeNull()
   })
 
-  it('accepts the supported keys, and is unchanged after it is printed and parsed again', () => {
+  it('is unchanged after being printed and parsed again if a version, download, arguments and node rules are set', () => {
     const original = withKeys(
       'version: v1.36.1+k0s.0',
       `download: {amd64: {checksum: ${HASH}}}`,
@@ -84,7 +84,7 @@ describe('the k0s configuration', () => {
     expect(found[0]).toContain(`muster.distribution.${error}`)
   })
 
-  it('must be selected with distribution.kind, or a k0s version is rejected as not being a k3s release', () => {
+  it('is rejected if distribution.version names a k0s release but distribution.kind is left at its default, k3s', () => {
     const text = ['muster:', `  token: ${TOKEN}`, '  distribution:', '    version: v1.36.1+k0s.0', ''].join(
       '\n',
     )

@@ -18,7 +18,7 @@ it('k3s is downloaded from the official release named in the manual if the overr
   expect(manual).toContain(`**${OFFICIAL_K3S.tested.version}**`)
 })
 
-it('MUSTER_K3S_MIRROR changes the download URL, but not the checksums', () => {
+it('setting MUSTER_K3S_MIRROR changes the URL from which k3s is downloaded, but not the expected checksums', () => {
   expect(read({ MUSTER_K3S_MIRROR: 'https://mirror.example/k3s/' })).toEqual({
     address: 'https://mirror.example/k3s',
     tested: OFFICIAL_K3S.tested,

@@ -152,7 +152,7 @@ describe('the k3s configuration', () => {
   })
 })
 
-describe('the configured k3s arguments', () => {
+describe('validation of the configured k3s arguments', () => {
   it.each([
     ['--cluster-init', 'muster decides which server initialises the cluster, and who joins it'],
     ['--server=https://other:6443', 'muster decides which server initialises the cluster, and who joins it'],
@@ -170,7 +170,7 @@ describe('the configured k3s arguments', () => {
     ['--https-listen-port=7443', 'muster needs the default port'],
     ['--supervisor-port=9345', 'muster needs the default port'],
   ])(
-    'must not include %s, which muster manages, and the error gives the line and the reason',
+    'rejects %s, which muster manages, with an error that gives the line and the reason',
     (argument, why) => {
       const flag = argument === '-t' ? 'token' : /^--([a-z-]+)/.exec(argument)?.[1]
       expect(errorsIn('args:', '  - --disable=traefik', `  - ${argument}`)).toEqual([
@@ -180,7 +180,7 @@ describe('the configured k3s arguments', () => {
     },
   )
 
-  it('cannot set reserved options indirectly through --kubelet-arg', () => {
+  it('rejects node-ip and hostname-override in --kubelet-arg, because muster sets those options', () => {
     const why = 'cannot be set here: muster sets it from the cluster’s plan'
     expect(errorsIn('args: ["--kubelet-arg=node-ip=10.0.0.1"]')).toEqual([
       `4 muster.distribution.args.0: --node-ip ${why}`,
@@ -192,13 +192,13 @@ describe('the configured k3s arguments', () => {
     expect(reservedFlag('k3s', ['--kubelet-arg=node-ip=10.0.0.1'])).toBeNull()
   })
 
-  it('are rejected if one item has a flag and its value separated by a space', () => {
+  it('rejects a list item that contains a flag and its value separated by a space', () => {
     expect(errorsIn('args: ["--write-kubeconfig-mode 0644"]')).toEqual([
       errorAt('4 muster.distribution.args.0', 'space', '--write-kubeconfig-mode='),
     ])
   })
 
-  it('are accepted if they only share a prefix with a reserved flag', () => {
+  it('accepts a flag such as --token-ttl, whose name only begins like a flag that muster manages', () => {
     const args = [
       '--tls-san=a',
       '--kubelet-arg=v=2',
@@ -210,14 +210,14 @@ describe('the configured k3s arguments', () => {
     expect(k3sOf(`args: ${JSON.stringify(args)}`)?.server.args).toEqual(args)
   })
 
-  it('are rejected unless they are flags or follow a flag as its value', () => {
+  it('rejects a list item that is neither a flag nor the value of the preceding flag', () => {
     const words = ['server', '--debug', 'disable: traefik', '\u2013disable=traefik', 'traefik']
     expect(errorsIn(`args: ${JSON.stringify(words)}`)).toEqual(
       [0, 3, 4].map((i) => errorAt(`4 muster.distribution.args.${i}`, 'begin with --', `"${words[i]}"`)),
     )
   })
 
-  it('have shell-style quotes removed', () => {
+  it('removes shell-style quotes around an argument or its value', () => {
     const args = ['--kubelet-arg="max-pods=200"', "--node-label='gpu=true'", '"--debug"']
     expect(k3sOf(`args: ${JSON.stringify(args)}`)?.server.args).toEqual([
       '--kubelet-arg=max-pods=200',
@@ -226,7 +226,7 @@ describe('the configured k3s arguments', () => {
     ])
   })
 
-  it('get a warning if Traefik is enabled while muster listens on port 443', () => {
+  it('warns if Traefik is not disabled and muster is configured to listen on port 443', () => {
     const codes = (...args: string[]): string[] => {
       const keys = `listen: [0.0.0.0, "0.0.0.0:443"], distribution: {args: ${JSON.stringify(args)}}`
       const file = files.write('listening.yaml', `muster: {token: ${TOKEN}, ${keys}}\n`)
@@ -236,7 +236,7 @@ describe('the configured k3s arguments', () => {
     expect(codes('--disable=traefik')).not.toContain('listen.ingress')
   })
 
-  it('that contain a secret get a warning, and are redacted in output', () => {
+  it('warns about an argument that contains a secret, and the secret is redacted in output', () => {
     const config = withKeys(
       `args: ["--etcd-s3", "--etcd-s3-secret-key=${PASSWORD}", "--vpn-auth", "${PASSWORD}", "--token-ttl=1h"]`,
       `agent: {env: {DB_PASSWORD: ${PASSWORD}, HTTPS_PROXY: "http://me:${PASSWORD}@proxy:3128", NO_PROXY: a.b}}`,
@@ -255,7 +255,7 @@ describe('the configured k3s arguments', () => {
     expect(printed).toContain('http://me:[secret]@proxy:3128')
   })
 
-  it('that are invalid for a new cluster do not stop an existing member from starting', () => {
+  it('treats the forbidden flag --with-node-id as an error only for a machine that is not yet a member', () => {
     const file = write('args: [--with-node-id]')
     const { newcomerErrors, settings } = read([file], { mayBeMember: true })
     expect(newcomerErrors.map(short)).toEqual([
@@ -264,15 +264,15 @@ describe('the configured k3s arguments', () => {
     expect(settings.cluster.k3s?.server.args).toEqual(['--with-node-id'])
   })
 
-  it('that muster manages itself are also rejected in the form of environment variables', () => {
+  it('also rejects the environment variable K3S_URL, which is equivalent to a flag that muster manages', () => {
     expect(errorsIn('env: {K3S_URL: "https://other:6443"}')).toEqual([
       errorAt('4 muster.distribution.env.K3S_URL', 'cannot be set', 'initialises'),
     ])
   })
 })
 
-describe('the pod and service CIDRs', () => {
-  it('must be IPv4, like the mesh addresses', () => {
+describe('validation of the pod and service CIDRs', () => {
+  it('rejects a --cluster-cidr that includes an IPv6 range', () => {
     expect(errorsIn('args: ["--cluster-cidr=10.52.0.0/16,fd00:52::/56"]')).toEqual([
       errorAt('4 muster.distribution.args.0', '--cluster-cidr', 'fd00:52::/56', 'IPv4'),
     ])
@@ -283,7 +283,7 @@ describe('the pod and service CIDRs', () => {
     return files.write('ranges.yaml', `${text.join('\n')}\n`)
   }
 
-  it('default to k3s’ ranges, which the mesh must not overlap', () => {
+  it('rejects a mesh CIDR that overlaps k3s’ default pod or service range', () => {
     expect(errorsOf([withVpn('10.42.0.0/16')]).map(short)).toEqual([
       errorAt('3 muster.vpn.cidr', 'overlaps', '10.42.0.0/16', 'k3s', 'pods'),
     ])
@@ -299,7 +299,7 @@ describe('the pod and service CIDRs', () => {
       1,
     ],
   ])(
-    'in the k3s arguments %s overlap the mesh CIDR, which is reported with the line number',
+    'rejects the k3s arguments %s, which overlap the mesh CIDR, and gives the line number',
     (args, what, index) => {
       expect(errorsOf([withVpn('10.86.0.0/16', `    args: ${args}`)]).map(short)).toContainEqual(
         errorAt(`5 muster.distribution.args.${index}`, what, 'overlaps', '10.86.0.0/16', 'mesh'),
@@ -307,17 +307,17 @@ describe('the pod and service CIDRs', () => {
     },
   )
 
-  it('can be moved so that the mesh can use k3s’ default range', () => {
+  it('accepts k3s’ default pod range as the mesh CIDR if pods and services are configured to use other ranges', () => {
     const args = '    args: ["--cluster-cidr=10.52.0.0/16", "--service-cidr=10.53.0.0/16"]'
     expect(read([withVpn('10.42.0.0/16', args)]).settings.cluster.vpnCidr).toBe('10.42.0.0/16')
   })
 
-  it('may overlap the mesh CIDR if the mesh is disabled', () => {
+  it('accepts a pod range that overlaps the mesh CIDR if vpn.mode is none', () => {
     const text = `muster: {token: ${TOKEN}, vpn: {mode: none}, distribution: {args: ["--cluster-cidr=10.86.0.0/16"]}}`
     expect(read([files.write('none.yaml', text)]).settings.cluster.vpnMode).toBe('none')
   })
 
-  it('must be valid and must not overlap each other', () => {
+  it('rejects a --cluster-cidr that is malformed or overlaps the service range', () => {
     expect(errorsIn('args: ["--cluster-cidr=many"]')).toEqual([
       errorAt('4 muster.distribution.args.0', '--cluster-cidr', 'prefix', '"many"'),
     ])
@@ -326,7 +326,7 @@ describe('the pod and service CIDRs', () => {
     ])
   })
 
-  it('in Kairos’ k3s block are reported with their line if they overlap the mesh', () => {
+  it('rejects a --cluster-cidr in Kairos’ `k3s:` block that overlaps the mesh CIDR, and gives the line number', () => {
     const text = `#cloud-config\nmuster: {token: ${TOKEN}}\nk3s:\n  args: ["--cluster-cidr 10.86.0.0/17"]\n`
     expect(errorsOf([files.write('cloud.yaml', text)]).map(short)).toEqual([
       errorAt('4 k3s.args', '10.86.0.0/17', 'pods', 'overlaps', '10.86.0.0/16', 'mesh'),
@@ -334,8 +334,8 @@ describe('the pod and service CIDRs', () => {
   })
 })
 
-describe('a k3s argument in a YAML block scalar', () => {
-  it('loses its trailing newline, and is rejected with an embedded newline', () => {
+describe('reading a configured k3s argument', () => {
+  it('strips the trailing newline of a YAML block scalar, but rejects a newline inside the argument', () => {
     const folded = ['args:', '      - >', '        --kubelet-arg=max-pods=200']
     expect(k3sOf(...folded)?.server.args).toEqual(['--kubelet-arg=max-pods=200'])
     expect(errorsIn('args: ["--debug\\nExecStop=/bin/false"]')).toEqual([
@@ -344,7 +344,7 @@ describe('a k3s argument in a YAML block scalar', () => {
   })
 })
 
-describe('a download checksum', () => {
+describe('reading the k3s download settings', () => {
   const LIST = `${HASH}  k3s\n${OTHER} *dist/k3s-airgap-images-amd64.tar.zst\n`
   const sha = (checksum: string, url = URL_K3S): string | undefined =>
     k3sOf(
@@ -352,7 +352,7 @@ describe('a download checksum', () => {
       `download: {amd64: {url: "${url}", checksum: ${JSON.stringify(checksum)}}}`,
     )?.artefacts[0]?.sha256
 
-  it('can be a hash, the text of a checksum list, or the relative path of a checksum file', () => {
+  it('accepts a checksum given as a hash, as the text of a checksum list, or as the relative path of a checksum file', () => {
     files.write('sha256sum-amd64.txt', LIST)
     expect([sha(HASH.toUpperCase()), sha(LIST), sha('sha256sum-amd64.txt')]).toEqual([HASH, HASH, HASH])
     // GitHub's release page shows checksums in this format.
@@ -360,7 +360,7 @@ describe('a download checksum', () => {
     expect(sha(LIST, 'https://get.example/a/k3s-airgap-images-amd64.tar.zst?x=1')).toBe(OTHER)
   })
 
-  it('is looked up by the release’s file name if there is no URL', () => {
+  it('looks up the binary in a checksum list by its official file name if no URL is configured', () => {
     const list = JSON.stringify(`${HASH}  k3s\n${OTHER}  k3s-arm64\n`)
     const settings = k3sOf(
       'version: v1.33.10+k3s1',
@@ -405,24 +405,24 @@ describe('a download checksum', () => {
       `{url: "ftp://get.example/k3s", checksum: ${HASH}}`,
       '5 muster.distribution.download.amd64.url: must begin with https:// or http://',
     ],
-  ])('or URL for the k3s binary causes a configuration error if %s', (_, amd64, error) => {
+  ])('reports an error for the k3s binary if %s', (_, amd64, error) => {
     expect(errorsIn('version: v1.33.10+k3s1', `download: {amd64: ${amd64}}`)).toEqual([error])
   })
 
-  it('is rejected without distribution.version', () => {
+  it('rejects distribution.download if distribution.version is not set', () => {
     expect(errorsIn(`download: {amd64: {url: "${URL_K3S}", checksum: ${HASH}}}`)).toEqual([
       errorAt('4 muster.distribution.download', 'muster.distribution.version is not set'),
     ])
   })
 
-  it('for an image archive whose URL has a + in its file name is stored under a sanitised archive name', () => {
+  it('replaces + with - when deriving the name of an image archive from its URL', () => {
     const url = 'https://get.example/k0s-airgap-bundle-v1.36.1+k0s.0-linux-amd64.tar'
     expect(k3sOf(`images: [{url: "${url}", checksum: ${HASH}}]`)?.images).toEqual([
       { name: 'k0s-airgap-bundle-v1.36.1-k0s.0-linux-amd64.tar', url, sha256: HASH },
     ])
   })
 
-  it('is required for every image archive, and archive names must be unique', () => {
+  it('rejects an image archive that has no checksum, has neither URL nor name, or has a duplicate name', () => {
     expect(errorsIn('images: [{url: "https://get.example/i.tar"}]')).toEqual([
       errorAt('4 muster.distribution.images.0', 'no checksum'),
     ])
@@ -438,7 +438,7 @@ describe('a download checksum', () => {
 describe('the URL of an external datastore', () => {
   const ADDRESS = `postgres://k3s:${PASSWORD}@db.example/k3s`
 
-  it('never appears in printed configuration, cluster settings or errors', () => {
+  it('has its password omitted from the printed configuration, the configuration’s JSON form and validation errors', () => {
     const config = withKeys(`external_db: ${ADDRESS}`)
     expect(config.k3s.externalDb?.reveal()).toBe(ADDRESS)
     expect(printableConfig(config) + JSON.stringify(config)).not.toContain(PASSWORD)
@@ -447,14 +447,14 @@ describe('the URL of an external datastore', () => {
     expect(JSON.stringify(error)).not.toContain(PASSWORD)
   })
 
-  it('can come from a file, and can list several etcd endpoints', () => {
+  it('is accepted from the file named by external_db_file, or as a comma-separated list of etcd endpoints', () => {
     files.write('database', `# the datastore\n${ADDRESS}\n`)
     expect(withKeys('external_db_file: database').k3s.externalDb?.reveal()).toBe(ADDRESS)
     expect(k3sOf('external_db_file: database')?.external).toBe(true)
     expect(k3sOf('external_db: "https://a:2379,https://b:2379"')?.external).toBe(true)
   })
 
-  it('gets a warning in a world-readable file', () => {
+  it('causes the warning config.secret-readable if the file that contains the URL is world-readable', () => {
     const warned = (config: NodeConfig): string[] => config.warnings.map(({ code }) => code)
     files.write('database', ADDRESS, 0o644)
     expect(warned(withKeys('external_db_file: database'))).toEqual(['config.secret-readable'])
@@ -478,7 +478,7 @@ describe('the URL of an external datastore', () => {
     expect(errorsIn(...lines)).toEqual([expect.stringMatching(error)])
   })
 
-  it('is not echoed in the error if its file has invalid content', () => {
+  it('is rejected without being printed if external_db_file contains a value with no supported URL scheme', () => {
     files.write('wrong', PASSWORD)
     const [error] = errorsOf([write('external_db_file: wrong')])
     expect(error?.message).toMatch(/^must begin with/)

@@ -192,7 +192,7 @@ describe('translating a Kairos cloud-config', () => {
     },
   )
 
-  it('has a test case for every Kairos key', () => {
+  it('is covered by a test case for every Kairos key that muster recognises', () => {
     expect([...new Set(CASES.map(([key]) => key))].sort()).toEqual(KAIROS_TABLE.map(({ key }) => key).sort())
   })
 
@@ -223,21 +223,21 @@ describe('translating a Kairos cloud-config', () => {
   })
 })
 
-describe('Kairos’ p2p block', () => {
-  it('defaults to one server and two machines, as in Kairos', () => {
+describe('reading a Kairos cloud-config with a `p2p:` block', () => {
+  it('configures one server and two expected machines if the block contains only an EdgeVPN token', () => {
     const { settings, warnings } = readText(`p2p: {network_token: ${EDGEVPN}}\n${KIND}`)
     expect(settings).toMatchObject({ network: 'kairos', expect: 2, cluster: { servers: 1 } })
     expect(warnings.map(({ code }) => code)).toEqual(['config.edgevpn-token', 'config.minimum-nodes'])
   })
 
-  it('with ha switched off means one server, whatever master_nodes says', () => {
+  it('configures one server if auto.ha.enable is false, even if auto.ha.master_nodes is 2', () => {
     const { settings } = readText(
       `p2p: {network_token: ${EDGEVPN}, minimum_nodes: 3, auto: {ha: {enable: false, master_nodes: 2}}}\n${KIND}`,
     )
     expect(settings.cluster.servers).toBe(1)
   })
 
-  it('is overridden only by the keys that the muster block sets', () => {
+  it('prefers the values of the `muster:` block, and uses the p2p values for settings that the `muster:` block omits', () => {
     const { settings, discovery } = readText(
       [
         `p2p: {network_token: ${EDGEVPN}, network_id: prod, minimum_nodes: 3, role: master, disable_dht: true, vpn: {create: false}}`,
@@ -253,18 +253,18 @@ describe('Kairos’ p2p block', () => {
     expect(discovery.dht).toBe(true)
   })
 
-  it('is a complete configuration on its own, and selects k3s', () => {
+  it('selects k3s with default settings if there is no `muster:` block', () => {
     const { settings } = readText(`p2p: {network_token: ${EDGEVPN}}`)
     expect(settings.cluster).toMatchObject({ distribution: 'k3s', k3s: plainKubernetes() })
   })
 
-  it('is rejected without a token', () => {
+  it('fails if no network token is configured', () => {
     expect(errorsOf([write(`p2p: {minimum_nodes: 3}\n${KIND}`)]).map(short)).toEqual([
       errorAt('- muster.token', 'missing', 'token_file'),
     ])
   })
 
-  it('is rejected if it contradicts the cluster size or network name encoded in its muster token', () => {
+  it('fails if minimum_nodes or network_id contradicts the cluster size or network name encoded in a muster token', () => {
     const text = (line: string): string => write(`p2p:\n  network_token: ${TOKEN}\n  ${line}\n${KIND}`)
     expect(errorsOf([text('minimum_nodes: 5')])[0]).toMatchObject({
       line: 4,
@@ -281,7 +281,7 @@ describe('Kairos’ p2p block', () => {
     expect(read([text('network_id: shop-12')]).settings.network).toBe('shop-12')
   })
 
-  it('gets a warning with a suggestion for an unknown key', () => {
+  it('warns about a misspelt p2p key and suggests the correct spelling', () => {
     const { warnings } = readText(`p2p: {network_token: ${EDGEVPN}, minimum_nods: 3}\n${KIND}`)
     expect(warnings).toContainEqual(
       expect.objectContaining({
@@ -292,14 +292,14 @@ describe('Kairos’ p2p block', () => {
     )
   })
 
-  it('is merged over several files, key by key', () => {
+  it('merges the p2p keys of several files, and uses the later file’s value if both set a key', () => {
     const files = testFiles()
     files.write('oem/1.yaml', `#cloud-config\np2p: {network_token: ${EDGEVPN}, minimum_nodes: 3}\n`)
     files.write('oem/2.yaml', `#cloud-config\np2p: {minimum_nodes: 4}\n${KIND}\n`)
     expect(read([], { root: files.directory }).settings.expect).toBe(4)
   })
 
-  it('joins the lists and maps of several files, as Kairos does', () => {
+  it('combines the k3s.args lists and the k3s.env maps of several files, as Kairos does', () => {
     const files = testFiles()
     const one = `#cloud-config\np2p: {network_token: ${EDGEVPN}}\nk3s: {args: [--x, --y], env: {A: 1, B: 2}}\n`
     const other = '#cloud-config\nk3s: {args: [--z, --x], env: {B: 3}}\n'
@@ -310,7 +310,7 @@ describe('Kairos’ p2p block', () => {
     })
   })
 
-  it('from the official HA example gives three servers on three machines', () => {
+  it('configures three servers and three expected machines for Kairos’ high-availability example with master_nodes: 2', () => {
     const { settings } = readText(
       `p2p: {network_token: ${EDGEVPN}, minimum_nodes: 2, auto: {ha: {enable: true, master_nodes: 2}}}`,
     )
@@ -318,10 +318,10 @@ describe('Kairos’ p2p block', () => {
   })
 })
 
-describe('Kairos’ current cloud-config keys', () => {
+describe('reading a cloud-config for a current Kairos release', () => {
   const p2p = (rest: string): NodeConfig => readText(`p2p: {network_token: ${EDGEVPN}, ${rest}}`)
 
-  it('are equivalent to their older spellings', () => {
+  it('treats `enabled` like the older spelling `enable` under p2p.auto.ha and kubevip', () => {
     const off = p2p('minimum_nodes: 3, auto: {ha: {enabled: false, master_nodes: 2}}')
     expect(off.settings.cluster.servers).toBe(1)
     expect(p2p('minimum_nodes: 5, auto: {ha: {enabled: true}}').settings.cluster.servers).toBe('auto')
@@ -329,7 +329,7 @@ describe('Kairos’ current cloud-config keys', () => {
     expect(disabled.settings.cluster).not.toHaveProperty('address')
   })
 
-  it('select the same distribution as Kairos would', () => {
+  it('selects k0s only if a k0s block is enabled and no k3s block is enabled', () => {
     const kindOf = (...blocks: readonly string[]): string =>
       readText([`p2p: {network_token: ${EDGEVPN}}`, ...blocks].join('\n')).settings.cluster.distribution
     const on = (block: string): string => `${block}: {enabled: true}`
@@ -339,24 +339,24 @@ describe('Kairos’ current cloud-config keys', () => {
     expect(kindOf(on('k0s'), 'k3s: {enabled: false}')).toBe('k0s')
   })
 
-  it('for internet discovery cause no warning if peers are configured', () => {
+  it('does not warn that discovery is limited to one LAN if p2p.dht_enabled is true and static peers are configured', () => {
     const { warnings } = readText(
       `p2p: {network_token: ${EDGEVPN}, dht_enabled: true}\nmuster: {discovery: {peers: [192.0.2.1]}}`,
     )
     expect(warnings.map(({ code }) => code)).not.toContain('config.one-lan')
   })
 
-  it('are suggested if a key is one level too high, as in a Kairos example', () => {
+  it('suggests p2p.auto.ha in a warning if the file has the misplaced key p2p.ha', () => {
     expect(p2p('ha: {master_nodes: 2}').warnings).toContainEqual(
       expect.objectContaining({ hint: 'did you mean p2p.auto.ha?' }),
     )
   })
 })
 
-describe('the k3s, k0s and kubevip blocks of a Kairos cloud-config', () => {
+describe('translating the Kubernetes settings of a Kairos cloud-config', () => {
   const p2p = `p2p: {network_token: ${EDGEVPN}}`
 
-  it('pass the k3s-agent settings on to agents if k3s-agent is enabled', () => {
+  it('applies the `k3s-agent:` block only to agents if k3s-agent.enabled is true', () => {
     const { settings } = readText(
       `${p2p}\nk3s-agent: {enabled: true, args: [--x], env: {A: b}, replace_args: true, replace_env: true}`,
     )
@@ -366,13 +366,13 @@ describe('the k3s, k0s and kubevip blocks of a Kairos cloud-config', () => {
     })
   })
 
-  it('ignore k3s-agent with a warning if it is not enabled', () => {
+  it('ignores the `k3s-agent:` block with warnings if k3s-agent.enabled is not set', () => {
     const { settings, warnings } = readText(`${p2p}\nk3s-agent: {env: {K3S_NODE_NAME: foo}, args: --x}`)
     expect(settings.cluster.k3s).toEqual(plainKubernetes())
     expect(warnings.filter(({ code }) => code === 'config.ignored')).toHaveLength(2)
   })
 
-  it('translate kubevip.eip to the shared address, unless kube-vip is requested explicitly', () => {
+  it('uses kubevip.eip as the shared address, unless the `muster:` block sets an address or configures kube-vip', () => {
     const kubevip = 'kubevip: {eip: 192.0.2.1, static_pod: true, interface: eth0}'
     const { cluster } = readText(`${p2p}\n${kubevip}`).settings
     expect(cluster).toMatchObject({ address: '192.0.2.1', k3s: { kubevip: null } })
@@ -383,7 +383,7 @@ describe('the k3s, k0s and kubevip blocks of a Kairos cloud-config', () => {
     expect(asked.settings.cluster).not.toHaveProperty('address')
   })
 
-  it('are overridden by the muster block, key by key', () => {
+  it('uses the value from the `muster:` block for each setting that a Kairos block also sets', () => {
     const { settings, k3s } = readText(
       [
         `p2p: {network_token: ${EDGEVPN}, role: worker, auto: {ha: {external_db: "postgres://theirs"}}}`,
@@ -401,7 +401,7 @@ describe('the k3s, k0s and kubevip blocks of a Kairos cloud-config', () => {
     expect(k3s.externalDb?.reveal()).toBe('postgres://ours')
   })
 
-  it('are ignored, except for the virtual IP, if distribution.kind is etcd', () => {
+  it('ignores the `k3s:` block, but still uses kubevip.eip as the shared address, if distribution.kind is etcd', () => {
     const { settings, warnings } = readText(
       `${p2p}\nk3s: {args: [--x]}\nkubevip: {eip: 192.0.2.1, enable: true}\nmuster: {distribution: {kind: etcd}}`,
     )
@@ -412,7 +412,7 @@ describe('the k3s, k0s and kubevip blocks of a Kairos cloud-config', () => {
     for (const message of ignored) expect(message).toContain('because distribution.kind is etcd')
   })
 
-  it('select k0s if it is enabled, unless the muster block sets a distribution', () => {
+  it('selects k0s if k0s.enabled is true, unless the `muster:` block selects another distribution', () => {
     const asked = readText(`${p2p}\nk0s: {enabled: true}\nk3s: {args: [--x]}`)
     expect(asked.settings.cluster).toMatchObject({ distribution: 'k0s', k3s: { server: { args: [] } } })
     expect(asked.warnings.map(({ message }) => message).join()).toContain('because distribution.kind is k0s')
@@ -445,13 +445,13 @@ describe('an EdgeVPN token (base64-encoded YAML, as used by Kairos)', () => {
     expect(new Set(['prod-1', 'prod_1', 'Prod.1', 'test'].map((id) => idOf(EDGEVPN_YAML, id))).size).toBe(4)
   })
 
-  it('is accepted with a static rendezvous and no one-time keys', () => {
+  it('is accepted if its YAML has only the `room` and `rendezvous` fields', () => {
     expect(idOf('room: aaaaaaaaaaaaaaaaaaaaaaaa\nrendezvous: bbbbbbbbbbbbbbbbbbbb\n')).toMatch(
       /^[0-9a-f]{64}$/,
     )
   })
 
-  it('gets a warning if it is guessable', () => {
+  it('causes the warning config.weak-token if its secrets are very short or copied from Kairos’ documentation', () => {
     const weak = Buffer.from(
       '{otp: {dht: {interval: 360, key: a, length: 43}}, room: r, rendezvous: z}',
     ).toString('base64')
@@ -465,7 +465,7 @@ describe('an EdgeVPN token (base64-encoded YAML, as used by Kairos)', () => {
     }
   })
 
-  it('is rejected if it is arbitrary base64 text', () => {
+  it('is rejected if the decoded text is not an EdgeVPN configuration', () => {
     for (const text of ['{}', 'hello', 'room: a', '[1, 2]', ': :']) {
       const token = Buffer.from(text).toString('base64')
       expect(() => readText(`p2p: {network_token: "${token}"}\n${KIND}`)).toThrow(ConfigError)

@@ -19,7 +19,7 @@ const configOf = (list: string, kind?: string) => read([write(list, kind)])
 const manifestsOf = (list: string, kind?: string) => configOf(list, kind).settings.cluster.k3s?.manifests
 const errorsIn = (list: string) => errorsOf([write(list)]).map(short)
 
-describe('a manifest in the configuration', () => {
+describe('a Kubernetes manifest in distribution.manifests', () => {
   it('can be a URL, a relative file path or inline content', () => {
     files.write('shop.yaml', SHOP)
     const hello = SHOP.replace('shop', 'hello')
@@ -37,7 +37,7 @@ describe('a manifest in the configuration', () => {
     ])
   })
 
-  it('can be stored in /etc/muster next to configuration files', () => {
+  it('is not mistaken for a configuration file if the manifest is stored in /etc/muster', () => {
     const places = makeFiles()
     const keys = `muster: {token: ${TOKEN}, distribution: {manifests: [{file: shop.yaml}]}}\n`
     const own = places.write('etc/muster/muster.yaml', keys)
@@ -50,16 +50,16 @@ describe('a manifest in the configuration', () => {
     places.remove()
   })
 
-  it('is also accepted with k0s', () => {
+  it('is accepted if the distribution is k0s', () => {
     expect(manifestsOf(`[{name: shop, content: ${JSON.stringify(SHOP)}}]`, 'k0s')).toHaveLength(1)
   })
 
-  it('can be UTF-16 with CRLF line endings', () => {
+  it('is decoded correctly if its file is UTF-16 with CRLF line endings', () => {
     files.write('shop.yaml', Buffer.from(`\ufeff${SHOP.replaceAll('\n', '\r\n')}`, 'utf16le'))
     expect(configOf('[{file: shop.yaml}]').manifests[0]?.text).toContain('kind: Namespace')
   })
 
-  it('is optional, and an empty list adds no key to the plan', () => {
+  it('is not required: if the list is empty, the cluster settings have no `manifests` key', () => {
     expect(Object.keys(configOf('[]').settings.cluster.k3s ?? {})).not.toContain('manifests')
   })
 
@@ -80,7 +80,7 @@ describe('a manifest in the configuration', () => {
     expect(errorsIn(list)).toEqual([expect.stringContaining(message)])
   })
 
-  it('can be given as a bare file name', () => {
+  it('can be given as a plain file name instead of a map with a `file` key', () => {
     files.write('shop.yaml', SHOP)
     expect(manifestsOf('[shop.yaml]')).toEqual([{ name: 'shop', url: null, sha256: sumOf(SHOP) }])
     expect(errorsIn('["https://get.example/shop.yaml"]')).toEqual([
@@ -88,7 +88,7 @@ describe('a manifest in the configuration', () => {
     ])
   })
 
-  it('is verified against a checksum of either its raw or its normalised content', () => {
+  it('is accepted only if its configured checksum matches the file either before or after CRLF is converted to LF', () => {
     const saved = SHOP.replaceAll('\n', '\r\n')
     files.write('shop.yaml', saved)
     for (const text of [saved, SHOP])
@@ -98,7 +98,7 @@ describe('a manifest in the configuration', () => {
     ])
   })
 
-  it('with questionable content produces warnings in a configuration check, but not when the daemon reads it', () => {
+  it('causes a warning about a duplicate YAML key in a configuration check, but not when the daemon loads the configuration', () => {
     files.write('shop.yaml', `${SHOP}kind: Namespace\n`)
     const told = (mayBeMember: boolean) =>
       read([write('[shop.yaml]')], { mayBeMember }).warnings.filter(({ code }) => code === 'config.manifest')
@@ -108,21 +108,21 @@ describe('a manifest in the configuration', () => {
     expect(told(true)).toEqual([])
   })
 
-  it('that is too large gets a hint to split the file', () => {
+  it('is rejected with a hint to split the file if the file exceeds 8 MiB', () => {
     files.write('shop.yaml', Buffer.alloc(8 * 1024 ** 2 + 1, '#'))
     expect(errorsOf([write('[shop.yaml]')])).toMatchObject([
       { hint: expect.stringContaining('split the file') },
     ])
   })
 
-  it('must have a unique name', () => {
+  it('is rejected if another manifest in the list has the same name', () => {
     const item = `{name: shop.yaml, checksum: ${HASH}}`
     expect(errorsIn(`[${item}, ${item}]`)).toEqual([
       expect.stringContaining('lists the manifest name "shop" twice'),
     ])
   })
 
-  it('is kept when other settings are edited, even if its content is not available locally', () => {
+  it('stays in the cluster settings when another setting is edited, even if the manifest’s content is not available locally', () => {
     const { cluster } = configOf(`[{name: shop, content: ${JSON.stringify(SHOP)}}]`).settings
     expect(clusterText(cluster)).toContain('manifests:')
     const { settings, manifests } = applyEdits(cluster, [{ kind: 'set', key: 'servers', value: '3' }])

@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { cidrError, isPrivate, kubernetesError, overlaps } from '../../src/config/cluster/mesh-range.ts'
 
-describe('the mesh CIDR', () => {
+describe('mesh CIDR validation', () => {
   it.each([
     '10.86.0.0/16',
     '10.128.0.0/9',
@@ -10,7 +10,7 @@ describe('the mesh CIDR', () => {
     '192.168.77.0/24',
     '100.64.0.0/10',
     '10.44.0.0/14',
-  ])('is accepted if it is %s', (cidr) => {
+  ])('accepts the private range %s', (cidr) => {
     expect(cidrError(cidr)).toBeNull()
     expect(isPrivate(cidr)).toBe(true)
   })
@@ -27,7 +27,7 @@ describe('the mesh CIDR', () => {
     ['127.0.0.0/8', /^overlaps with 127\.0\.0\.0\/8/],
     ['169.254.7.0/24', /^overlaps with 169\.254\.0\.0\/16/],
     ['224.1.0.0/16', /^overlaps with 224\.0\.0\.0\/4/],
-  ])('is rejected if it is %s', (cidr, error) => {
+  ])('rejects the unusable value %s', (cidr, error) => {
     expect(cidrError(cidr)).toMatch(error)
   })
 
@@ -37,7 +37,7 @@ describe('the mesh CIDR', () => {
     ['10.43.128.0/24', /^overlaps with 10\.43\.0\.0\/16, which Kubernetes uses for services/],
     ['10.40.0.0/14', /^overlaps with 10\.42\.0\.0\/16/],
   ])(
-    '%s is valid in itself, but is rejected with Kubernetes because it overlaps the default pod or service range',
+    'rejects %s only if Kubernetes is used, because that range overlaps the default pod or service range',
     (cidr, error) => {
       expect(cidrError(cidr)).toBeNull()
       expect(kubernetesError(cidr)).toMatch(error)
@@ -45,7 +45,7 @@ describe('the mesh CIDR', () => {
     },
   )
 
-  it('is detected as overlapping its subnets, its supernets and itself, but never an IPv6 range', () => {
+  it('finds that an IPv4 range overlaps itself, its subnets and its supernets, but not an adjacent range or an IPv6 range', () => {
     expect(overlaps('10.86.0.0/16', '10.86.3.0/24')).toBe(true)
     expect(overlaps('10.86.3.0/24', '10.86.0.0/16')).toBe(true)
     expect(overlaps('10.86.3.7/32', '10.86.3.7/32')).toBe(true)
@@ -53,13 +53,13 @@ describe('the mesh CIDR', () => {
     expect(overlaps('10.86.0.0/16', 'fd00::/8')).toBe(false)
   })
 
-  it('counts as private only if the whole range is private', () => {
+  it('classifies a range as private only if every address in the range is private', () => {
     expect(cidrError('172.0.0.0/8')).toBeNull()
     expect(isPrivate('172.0.0.0/8')).toBe(false)
     expect(isPrivate('8.8.0.0/16')).toBe(false)
   })
 
-  it('validator never throws, and accepts only canonical notation', () => {
+  it('does not throw on arbitrary text, and accepts only canonical IPv4 ranges from /8 to /24', () => {
     fc.assert(
       fc.property(
         fc.oneof(

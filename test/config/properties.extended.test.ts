@@ -82,11 +82,11 @@ const document = fc
   })
 
 describe('reading a configuration file', () => {
-  it('throws only ConfigError for arbitrary text', () => {
+  it('either succeeds or throws a ConfigError if the file contains random text', () => {
     fc.assert(fc.property(fc.string({ unit: 'binary', maxLength: 200 }), (text) => void outputOf(text)))
   })
 
-  it('throws only ConfigError and leaks no secret for arbitrary YAML fragments', () => {
+  it('reveals no network token and throws nothing but ConfigError if the file is a random mix of YAML fragments and tokens', () => {
     const piece = fc.constantFrom(
       ...[
         '#cloud-config\n',
@@ -134,7 +134,7 @@ describe('reading a configuration file', () => {
     )
   })
 
-  it('leaks no secret that appears as any key or value', () => {
+  it('reveals no part of a network token in its output, whichever YAML key or value contains the token', () => {
     fc.assert(
       fc.property(document, fc.boolean(), (data, isCloud) => {
         const output = outputOf((isCloud ? '#cloud-config\n' : '') + stringify(data))
@@ -145,7 +145,7 @@ describe('reading a configuration file', () => {
     )
   })
 
-  it('leaks no token if an arbitrary part of the file is missing', () => {
+  it('reveals no part of a network token in its output if a random section of the file was deleted', () => {
     const whole = `#cloud-config\nmuster:\n  token: ${SECRET}\n  distribution: {kind: etcd}\np2p: {network_token: "${EDGEVPN}"}\n`
     fc.assert(
       fc.property(fc.nat({ max: whole.length }), fc.nat({ max: 40 }), (from, length) => {
@@ -158,8 +158,8 @@ describe('reading a configuration file', () => {
   })
 })
 
-describe('any settings that pass validation', () => {
-  it('are within the limits that the consensus code assumes', () => {
+describe('a randomly generated configuration with a token for three machines', () => {
+  it('is either rejected, or expects three machines, allows at least three nodes and has a listen address', () => {
     fc.assert(
       fc.property(document, (data) => {
         const block = typeof data.muster === 'object' ? data.muster : {}

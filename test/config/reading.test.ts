@@ -13,7 +13,7 @@ import {
   tokenFor,
 } from './config-files.ts'
 
-describe('a minimal configuration', () => {
+describe('reading a minimal configuration file', () => {
   it('derives the cluster size, network name and keys from the token', () => {
     const config = read([testFiles().write('muster.yaml', muster())])
     expect(config.settings).toEqual({
@@ -55,7 +55,7 @@ describe('a minimal configuration', () => {
     })
   })
 
-  it('has the remote API disabled until `remote` is set', () => {
+  it('enables the remote API only if the `remote` key is set', () => {
     const of = (...more: string[]) => read([testFiles().write('muster.yaml', muster(...more))]).remote
     expect(of()).toMatchObject({ port: 0 })
     expect(of('remote: {}')).toEqual({ port: 7948, listen: ['0.0.0.0', '::'], rendezvous: [] })
@@ -71,21 +71,21 @@ describe('a minimal configuration', () => {
     expect(of('remote: {port: 0}')).toMatchObject({ port: 0 })
   })
 
-  it('with a token that is pinned to a cluster ID may join only that cluster', () => {
+  it('restricts the machine to one cluster if the network token contains that cluster’s ID', () => {
     const genesis = 'a'.repeat(64)
     const pinned = encodeToken(pinToken(parseToken(TOKEN), genesis))
     const file = testFiles().write('muster.yaml', muster().replace(TOKEN, pinned))
     expect(read([file]).settings.pin).toBe(genesis)
   })
 
-  it('limits max_nodes to the size of a small mesh CIDR', () => {
+  it('lowers the default of max_nodes to 254 if the mesh CIDR is a /24', () => {
     const file = testFiles().write('muster.yaml', muster('vpn: {cidr: 192.168.77.0/24}'))
     expect(read([file]).settings.cluster.maxNodes).toBe(254)
   })
 })
 
 describe('several configuration files', () => {
-  it('are merged key by key, with later values and lists replacing earlier ones', () => {
+  it('are merged key by key, and a value or list in a later file replaces the one in an earlier file', () => {
     const files = testFiles()
     const first = files.write(
       '1.yaml',
@@ -120,7 +120,7 @@ describe('several configuration files', () => {
     )
   })
 
-  it('may contain the same token', () => {
+  it('are accepted together if each file sets the same network token', () => {
     const files = testFiles()
     expect(read([files.write('1.yaml', muster()), files.write('2.yaml', muster())]).settings.expect).toBe(3)
   })
@@ -131,7 +131,7 @@ describe('the `expect` setting (the expected number of machines)', () => {
     expect(read([testFiles().write('muster.yaml', muster('expect: 3'))]).settings.expect).toBe(3)
   })
 
-  it('of 1 makes a machine search longer for peers before bootstrap, to avoid forming a second cluster', () => {
+  it('lengthens the default search for peers before bootstrap if only one machine is expected', () => {
     const files = testFiles()
     const token = `muster: {token: ${tokenFor(1)}, distribution: {kind: etcd}}`
     expect(read([files.write('alone.yaml', token)]).settings.settleMs).toBe(30_000)
@@ -143,7 +143,7 @@ describe('the `expect` setting (the expected number of machines)', () => {
     )
   })
 
-  it('is rejected if it differs from the token, and the error names both values', () => {
+  it('is rejected if its value differs from the cluster size encoded in the token, and the error names both numbers', () => {
     const file = testFiles().write('muster.yaml', muster('expect: 5'))
     expect(errorsOf([file]).map(short)).toEqual([
       errorAt('4 muster.expect', '5', `${file}:2: muster.token`, '3 machines'),
@@ -164,24 +164,24 @@ describe('the `expect` setting (the expected number of machines)', () => {
   })
 })
 
-describe('a token file', () => {
+describe('reading the network token from a file', () => {
   const kind = 'distribution: {kind: none}'
 
-  it('is resolved relative to the configuration file', () => {
+  it('resolves a relative token_file path against the directory of the configuration file', () => {
     const files = testFiles()
     files.write('secrets/token', `# the token\n\n${TOKEN}\n`)
     const file = files.write('muster.yaml', `muster: {token_file: secrets/token, ${kind}}`)
     expect(read([file]).settings.network).toBe('shop-12')
   })
 
-  it('in MUSTER_TOKEN_FILE overrides token_file', () => {
+  it('uses the path in MUSTER_TOKEN_FILE if token_file is also set', () => {
     const files = testFiles()
     const token = files.write('token', tokenFor(5))
     const file = files.write('muster.yaml', `muster: {token_file: missing, ${kind}}`)
     expect(read([file], { env: { MUSTER_TOKEN_FILE: token } }).settings.expect).toBe(5)
   })
 
-  it('is rejected if `token` is also set', () => {
+  it('fails if the configuration also sets the token directly with the `token` key', () => {
     const files = testFiles()
     const token = files.write('token', TOKEN)
     const both = files.write('both.yaml', muster('token_file: token'))
@@ -199,14 +199,14 @@ describe('a token file', () => {
     ['empty', '\n# nothing\n', /^contains no token$/],
     ['too long', 'x'.repeat(20_000), /has more than 16384 bytes$/],
     ['from another program', 'hello', /^the value is not a network token: /],
-  ])('is refused if it is %s', (_what, text, message) => {
+  ])('fails if the file is %s', (_what, text, message) => {
     const files = testFiles()
     if (text !== undefined) files.write('token', text)
     const file = files.write('muster.yaml', `muster: {token_file: token, ${kind}}`)
     expect(errorsOf([file]).map((error) => error.message)).toEqual([expect.stringMatching(message)])
   })
 
-  it('gets a warning if it is world-readable, as does a configuration file with a token', () => {
+  it('warns and suggests `chmod 600` if the file that contains the token is world-readable', () => {
     const files = testFiles()
     const token = files.write('token', TOKEN, 0o644)
     const file = files.write('muster.yaml', `muster: {token_file: token, ${kind}}`, 0o644)
@@ -217,7 +217,7 @@ describe('a token file', () => {
     expect(read([holder]).warnings.map(({ hint }) => hint)).toEqual([`chmod 600 ${holder}`])
   })
 
-  it('gets no permission warning inside a private directory', () => {
+  it('does not warn about a file with mode 0644 if its directory has mode 0700', () => {
     const files = testFiles()
     const file = files.write('private/muster.yaml', muster(), 0o644)
     files.chmod('private', 0o700)
@@ -225,7 +225,7 @@ describe('a token file', () => {
   })
 })
 
-describe('a network token under the wrong configuration key', () => {
+describe('a network token given in the wrong setting', () => {
   it.each([
     ['a muster', 'token_file', `token_file: ${TOKEN}`],
     ['a muster', 'discovery.peers.0', `discovery: {peers: [${TOKEN}]}`],
@@ -239,7 +239,7 @@ describe('a network token under the wrong configuration key', () => {
     })
   })
 
-  it('is rejected without being printed if it is given as the file name in MUSTER_TOKEN_FILE', () => {
+  it('is rejected without being printed if MUSTER_TOKEN_FILE contains the token instead of a path', () => {
     const file = testFiles().write('muster.yaml', 'muster: {distribution: {kind: none}}')
     expect(errorsOf([file], { env: { MUSTER_TOKEN_FILE: TOKEN } }).map(short)).toEqual([
       '- MUSTER_TOKEN_FILE: the value is a token, not the name of a file',
@@ -247,18 +247,18 @@ describe('a network token under the wrong configuration key', () => {
   })
 })
 
-describe('a valid but risky muster setting', () => {
+describe('reading the configuration', () => {
   it.each([
     ['vpn: {cidr: 8.8.0.0/16}', 'config.public-range'],
     ['servers: 5', 'config.servers'],
-  ])('such as %s is accepted with a warning', (line, code) => {
+  ])('warns about the valid but risky setting `%s`', (line, code) => {
     const { warnings } = read([testFiles().write('muster.yaml', muster(line))])
     expect(warnings.map((warning) => warning.code)).toEqual([code])
   })
 })
 
-describe('the default configuration directories', () => {
-  it('are read in the order /etc/muster, /oem, /usr/local/cloud-config, by name in each', () => {
+describe('the search for configuration files in the default directories', () => {
+  it('reads /etc/muster, then /oem, then /usr/local/cloud-config, and sorts each directory’s files by name', () => {
     const files = testFiles()
     const cloud = (port: number): string => `#cloud-config\nmuster: {vpn: {port: ${port}}}\n`
     const paths = [
@@ -272,7 +272,7 @@ describe('the default configuration directories', () => {
     expect(config.meshPort).toBe(3)
   })
 
-  it('may contain other programs’ files, even invalid ones', () => {
+  it('skips the files of other programs, even if those files are invalid YAML', () => {
     const files = testFiles()
     files.write('oem/01_stages.yaml', 'name: other\nmuster: [not, ours]\n')
     files.write('oem/02_broken.yaml', '#cloud-config\nstages: {{ .Broken\n')
@@ -282,7 +282,7 @@ describe('the default configuration directories', () => {
     expect(read([], { root: files.directory }).sources).toEqual([ours])
   })
 
-  it('cause an error if a file with a muster block is invalid YAML', () => {
+  it('fails if a file with a `muster:` block is invalid YAML', () => {
     const files = testFiles()
     files.write('oem/90_custom.yaml', '#cloud-config\nmuster: {vpn: [}\n')
     expect(errorsOf([], { root: files.directory }).map(short)).toEqual([
@@ -290,7 +290,7 @@ describe('the default configuration directories', () => {
     ])
   })
 
-  it('are listed with a hint if they contain no configuration', () => {
+  it('fails with the searched paths and a hint to run `muster token new` if no configuration is found', () => {
     const { directory } = testFiles()
     const [error] = errorsOf([], { root: directory })
     expect(error?.message).toBe(
@@ -299,7 +299,7 @@ describe('the default configuration directories', () => {
     expect(error?.hint).toMatch(/muster token new .* \/etc\/muster\/muster\.yaml/)
   })
 
-  it('are ignored with --config or MUSTER_CONFIG, and --config takes precedence', () => {
+  it('is skipped if --config or MUSTER_CONFIG names the files, and --config overrides MUSTER_CONFIG', () => {
     const files = testFiles()
     files.write('etc/muster/muster.yaml', muster('vpn: {port: 1}'))
     const [a, b, c] = [
@@ -315,7 +315,7 @@ describe('the default configuration directories', () => {
   })
 })
 
-describe('machine-local settings', () => {
+describe('reading a machine’s local settings', () => {
   const text = muster(
     'state: /file/state',
     'socket: /file/socket',
@@ -323,7 +323,7 @@ describe('machine-local settings', () => {
     'vpn: {interface: file0}',
   )
 
-  it('take command-line flags over environment variables, and environment variables over files', () => {
+  it('prefers command-line flags to environment variables, and environment variables to configuration files', () => {
     const file = testFiles().write('muster.yaml', text)
     const env = { MUSTER_STATE: '/env/state', MUSTER_SOCKET: '/env/socket' }
     const flags = {
@@ -347,7 +347,7 @@ describe('machine-local settings', () => {
     })
   })
 
-  it('include a CA file and proxies for downloads', () => {
+  it('takes the CA file for downloads from origin.ca_file, and the proxies from environment variables', () => {
     const files = testFiles()
     const ca = files.write('ca.pem', '-----BEGIN CERTIFICATE-----\n')
     const env = { https_proxy: 'http://user:word@proxy', NO_PROXY: '', HTTP_VERSION: '2' }
@@ -366,7 +366,7 @@ describe('machine-local settings', () => {
     ['10MB/s', 10_000_000],
     ['500kB/s', 500_000],
     ['1GB/s', 1_000_000_000],
-  ])('accept the transfer rate %s', (text, bytes) => {
+  ])('accepts the transfer rate %s', (text, bytes) => {
     const files = testFiles()
     const given = read([files.write('muster.yaml', muster(`content: {rate: ${text}}`))])
     expect(given.contentRate).toBe(bytes)
@@ -374,20 +374,20 @@ describe('machine-local settings', () => {
   })
 
   it.each(['10MB', '10kB/s', '0MB/s', '5Mbit/s', '7'])(
-    'reject the invalid or too low transfer rate %s',
+    'rejects the malformed or too low rate limit %s',
     (text) => {
       const file = testFiles().write('muster.yaml', muster(`content: {rate: "${text}"}`))
       expect(() => read([file])).toThrow(/content\.rate.*64kB\/s/)
     },
   )
 
-  it('treat an empty environment variable as unset', () => {
+  it('treats an empty environment variable such as MUSTER_STATE as unset', () => {
     const file = testFiles().write('muster.yaml', text)
     const env = { MUSTER_STATE: '', MUSTER_SOCKET: '', MUSTER_TOKEN_FILE: '', MUSTER_CONFIG: '' }
     expect(read([file], { env }).stateDirectory).toBe('/file/state')
   })
 
-  it('reject invalid flag values', () => {
+  it('reports an error for each invalid value of --socket, --interface and --listen', () => {
     const file = testFiles().write('muster.yaml', text)
     const flags = {
       socket: `/${'s'.repeat(120)}`,
@@ -401,7 +401,7 @@ describe('machine-local settings', () => {
     ])
   })
 
-  it('default to a persistent state directory on Kairos', () => {
+  it('uses /usr/local/muster as the default state directory if the OS is Kairos', () => {
     const files = testFiles()
     files.write('etc/kairos-release', '')
     const file = files.write('muster.yaml', muster())
@@ -409,8 +409,8 @@ describe('machine-local settings', () => {
   })
 })
 
-describe('the printed configuration', () => {
-  it('contains all effective settings except the token, and can be read back', () => {
+describe('the effective configuration that muster prints', () => {
+  it('has the network token redacted, and parses to the same settings once the token is put back', () => {
     const files = testFiles()
     const original = read([
       files.write(
@@ -431,7 +431,7 @@ describe('the printed configuration', () => {
     expect({ ...again, ...same }).toEqual({ ...original, ...same })
   })
 
-  it('is not valid as it is, because the token is redacted', () => {
+  it('is rejected if used unedited as a configuration file, because the network token is redacted', () => {
     const files = testFiles()
     const printed = printableConfig(read([files.write('muster.yaml', muster())]))
     expect(() => read([files.write('printed.yaml', printed)])).toThrow(ConfigError)
@@ -447,7 +447,7 @@ describe('the `os` configuration block', () => {
     return read([files.write('muster.yaml', muster(...lines))])
   }
 
-  it('has defaults for every key', () => {
+  it('takes the default value for every key if no key is set', () => {
     expect(osOf().os).toEqual({
       slots: 'auto',
       exec: null,
@@ -476,7 +476,7 @@ describe('the `os` configuration block', () => {
     expect(printableConfig(config) + JSON.stringify(config.os)).not.toContain('hunter2')
   })
 
-  it('gets a warning if the `exec` program is missing or not executable', () => {
+  it('causes a warning if the program named by os.exec is missing or not executable', () => {
     const message = expect.stringMatching(
       /muster\.yaml:\d+: muster\.os\.exec: \S+ is missing or not executable/,
     )

@@ -18,7 +18,7 @@ const read = (env: Record<string, string> = {}): NodeConfig =>
   readConfig({ files: [], env, flags: {}, root: files.directory })
 
 describe('a top-level muster block in cloud-init’s cached user data', () => {
-  it('configures a machine that has no other configuration', () => {
+  it('is used as muster’s configuration if the machine has no other configuration', () => {
     const sources = [writeCopy()]
     expect(read()).toMatchObject({ sources, settings: { expect: 3 }, warnings: [] })
   })
@@ -47,12 +47,12 @@ describe('a top-level muster block in cloud-init’s cached user data', () => {
     },
   )
 
-  it('has its errors reported with their lines', () => {
+  it('is rejected with the cached file’s path and the line number if the block has an unknown key', () => {
     const copy = writeCopy('muster:\n    tokn: x\n')
     expect(read).toThrow(`${copy}:8: muster.tokn`)
   })
 
-  it('is required, so user data without that block gives the error "no configuration found"', () => {
+  it('must be present if the machine has no other configuration, or loading fails with "no configuration found"', () => {
     writeCopy('k3s:\n    enabled: true\n')
     expect(read).toThrow('no configuration found')
   })

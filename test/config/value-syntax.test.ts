@@ -30,7 +30,7 @@ describe('a duration in the configuration', () => {
 })
 
 describe('the configured shared address', () => {
-  it('may have a prefix length, but must not be a network address', () => {
+  it('is accepted as a host address with a prefix length (192.168.1.10/24), but rejected as a network address (192.168.1.0/24)', () => {
     expect(configOf('address: 192.168.1.10/24').settings.cluster.address).toBe('192.168.1.10')
     expect(refusal(write('address: 192.168.1.0/24'))).toContain('without /24')
   })
@@ -47,7 +47,7 @@ describe('the configured shared address', () => {
     },
   )
 
-  it('gets a warning if it is IPv6, which apps do not listen on', () => {
+  it('causes the warning config.address-ipv6 if the address is IPv6 and the cluster runs Kubernetes', () => {
     const codes = (more: string) =>
       configOf(`address: "2001:db8::10"${more}`).warnings.map(({ code }) => code)
     expect(codes('')).toContain('config.address-ipv6')
@@ -76,7 +76,7 @@ describe('cloud-init user data', () => {
     },
   )
 
-  it('gets a warning for a template placeholder that would reach k3s unexpanded', () => {
+  it('causes the warning config.template if a k3s argument contains an unexpanded Jinja placeholder', () => {
     const text = `${JINJA}${BLOCK}  distribution: {args: ["--node-label=zone={{ v1.zone }}"]}\n`
     expect(read([files.write('user-data', text)]).warnings).toMatchObject([
       { code: 'config.template', message: expect.stringContaining(':5: muster.distribution.args.0') },
@@ -84,7 +84,7 @@ describe('cloud-init user data', () => {
   })
 })
 
-describe('a value passed to `muster config`', () => {
+describe('editing a setting with `muster config`', () => {
   const edited = (...edits: SettingEdit[]) => {
     const manifests = ['shop', 'till'].map((name) => `{name: ${name}, checksum: ${'a'.repeat(64)}}`)
     return applyEdits(configOf(`distribution: {manifests: [${manifests}]}`).settings.cluster, edits).settings
@@ -102,11 +102,11 @@ describe('a value passed to `muster config`', () => {
     '~',
     '1.0',
     '',
-  ])('for a string setting is stored literally, without YAML parsing, if it is %j', (value) => {
+  ])('stores the value %j literally in a string setting, without YAML parsing', (value) => {
     expect(edited({ kind: 'set', key: 'distribution.env.X', value }).k3s?.server.env).toEqual({ X: value })
   })
 
-  it('is added as one literal argument, even if it contains YAML syntax', () => {
+  it('adds a value to distribution.args as one literal argument, even if the value contains YAML syntax', () => {
     const value = '--node-label=note: #1'
     expect(edited({ kind: 'add', key: 'distribution.args', value }).k3s?.server.args).toEqual([value])
   })
@@ -116,7 +116,7 @@ describe('a value passed to `muster config`', () => {
     ['distribution.env.X', 'x'.repeat(3_000), 'muster.distribution.env.X: has more than 2048 characters'],
     ['distribution.args', '--disable=traefik', 'muster config add distribution.args'],
   ] as const)(
-    'that is invalid for the setting %s is rejected with an error that names the setting and the cause',
+    'rejects an invalid value for %s with an error that names the setting and the cause',
     ([key, value, message]) => {
       expect(() => edited({ kind: 'set', key, value })).toThrow(message)
     },
@@ -131,7 +131,7 @@ describe('a value passed to `muster config`', () => {
     },
   )
 
-  it('can add a manifest by file name, and an unknown name lists the existing manifests', () => {
+  it('adds a manifest given by file path, and lists the existing manifests in the error if asked to remove an unknown manifest', () => {
     const key = 'distribution.manifests'
     expect(() => edited({ kind: 'remove', key, value: 'shoe' })).toThrow('it contains shop, till')
     expect(edited({ kind: 'add', key, value: files.write('app.yaml', SHOP) }).k3s?.manifests).toHaveLength(3)
@@ -160,7 +160,7 @@ it('relative manifest paths in a disk image’s cloud-config are rewritten to th
   })
 })
 
-describe('Docker’s config.json as a password file', () => {
+describe('reading a registry password file that contains JSON', () => {
   const loginOf = (host: string, json: object) => {
     files.write('config.json', JSON.stringify(json))
     const { os, warnings } = configOf(
@@ -174,7 +174,7 @@ describe('Docker’s config.json as a password file', () => {
     'keychain.example': {},
   }
 
-  it('provides the password of the matching registry, or a warning if it has none', () => {
+  it('takes the registry’s password from a Docker config.json, and warns if that file has no password for the registry', () => {
     expect(loginOf('docker.io', { auths })).toEqual(['hub'])
     expect(loginOf('reg.example:5000', { auths })).toEqual(['hunter:2'])
     expect(loginOf('keychain.example', { auths })).toEqual([
@@ -183,7 +183,7 @@ describe('Docker’s config.json as a password file', () => {
     ])
   })
 
-  it('is distinguished from other JSON, which is used as the password itself', () => {
+  it('uses the whole JSON text as the password if the file is not a Docker config.json', () => {
     expect(loginOf('reg.example', { type: 'service_account' })).toEqual(['{"type":"service_account"}'])
   })
 })

@@ -65,7 +65,7 @@ describe('a machine’s netplan configuration', () => {
     })
   })
 
-  it('omits another machine’s bond, and identifies Wi-Fi by interface name', () => {
+  it('omits a bond that the cloud-config defines for another machine, and lists the machine’s own Wi-Fi interface by name', () => {
     boot(BOND_AND_WIFI)
     const wlp2s0 = {
       'access-points': { Shop: { password: 'correct horse' } },
@@ -93,20 +93,20 @@ describe('a machine’s host name', () => {
     expect([textOf('etc/hostname'), textOf('usr/local/etc/hostname')]).toEqual([`${name}\n`, `${name}\n`])
   })
 
-  it('is not changed once muster has run on the machine', () => {
+  it('is not changed by the cloud-config’s `hostname` key if muster has already run on the machine', () => {
     boot(`${HEAD}hostname: shop`, undefined, true)
     expect(textOf('etc/hostname')).toBe('node-3f2a\n')
   })
 
-  it('is not changed if it was set manually', () => {
+  it('is not changed by the cloud-config’s `hostname` key if /etc/hostname was edited manually', () => {
     files.write('etc/hostname', 'cellar\n')
     boot(`${HEAD}hostname: shop`)
     expect(textOf('etc/hostname')).toBe('cellar\n')
   })
 })
 
-describe('the generated cloud-init configuration', () => {
-  it('has no token, and only root can read it', () => {
+describe('the cloud-init configuration that muster generates at boot', () => {
+  it('does not contain the network token, and has the file mode 0600', () => {
     boot(THREE_MACHINES)
     for (const name of [NETPLAN, CLOUD_INIT, COPY]) {
       expect(textOf(name)).not.toContain(TOKEN)
@@ -114,7 +114,7 @@ describe('the generated cloud-init configuration', () => {
     }
   })
 
-  it('preserves values that look like numbers or booleans', () => {
+  it('keeps values such as 0640, 1.10 and "no" as strings in file permissions, file content and commands', () => {
     boot(
       `${HEAD}write_files: [{path: /etc/a, permissions: 0640, content: 1.10, append: no}]\nruncmd: [[echo, no, 007]]`,
     )
@@ -124,7 +124,7 @@ describe('the generated cloud-init configuration', () => {
     })
   })
 
-  it('unlocks accounts with plain or hashed passwords, as Kairos does', () => {
+  it('enables password login only for accounts that have a plain-text or hashed password', () => {
     boot(`${HEAD}users: [{name: a, passwd: open}, {name: b, passwd: $6$salt$hash}, c]`)
     expect(written(CLOUD_INIT).users).toMatchObject([
       { plain_text_passwd: 'open', lock_passwd: false },
@@ -182,7 +182,7 @@ describe('the generated cloud-init configuration', () => {
     expect(written(CLOUD_INIT).users).toMatchObject([{ [kind]: value, lock_passwd: false }])
   })
 
-  it('does not add an account to an existing group of the same name', () => {
+  it('gives an account the primary group `users` if a group with the account’s name already exists', () => {
     files.write('etc/group', 'root:x:0:\nadmin:x:999:\n')
     boot(`${HEAD}users: [root, admin, {name: a, groups: 'b, a'}, b, c, {name: d, groups: c}]`)
     const accounts: { name: string; primary_group?: string }[] = written(CLOUD_INIT).users
@@ -193,7 +193,7 @@ describe('the generated cloud-init configuration', () => {
     ])
   })
 
-  it('gives an account the UID of its existing home, and does not reuse a removed account’s UID', () => {
+  it('gives an account the UID that owns its existing home directory, and does not give a removed account’s UID to a new account', () => {
     const ids = {
       system: new Map([['root', 0]]),
       homes: new Map(Object.entries({ anna: 1_000, bob: 1_001 })),
@@ -204,7 +204,7 @@ describe('the generated cloud-init configuration', () => {
   })
 })
 
-describe('login access to a machine', () => {
+describe('applying the cloud-config at boot', () => {
   const anna = [{ name: 'anna', ssh_authorized_keys: [SSH_KEY] }]
 
   it.each([
@@ -214,27 +214,27 @@ describe('login access to a machine', () => {
       THREE_MACHINES.replace('users:', 'user:').replace('.12/24', '.12'),
     ],
     ['is lost', null],
-  ])('is kept if the cloud-config %s', (_, text) => {
+  ])('keeps the existing accounts if the file %s', (_, text) => {
     boot(THREE_MACHINES)
     for (const _twice of [1, 2]) expect(boot(text)).not.toEqual([])
     expect(written(CLOUD_INIT).users).toMatchObject(anna)
     expect(written(NETPLAN).network.ethernets.two.addresses).toEqual(['192.0.2.12/24'])
   })
 
-  it('is kept through the previous network settings if netplan rejects the new ones', () => {
+  it('keeps the previous network settings if netplan rejects the new settings', () => {
     boot(THREE_MACHINES)
     boot(THREE_MACHINES.replaceAll('routes:', 'ruotes:'), undefined, true, true)
     for (const file of [NETPLAN, COPY])
       expect(written(file).network.ethernets.two.routes[0].via).toBe('192.0.2.1')
   })
 
-  it('ends when the account is removed from the cloud-config', () => {
+  it('stops configuring an account that was removed from the cloud-config', () => {
     boot(THREE_MACHINES)
     boot(HEAD)
     expect([written(CLOUD_INIT), written(COPY)]).toEqual([{ users: [] }, {}])
   })
 
-  it('is kept in the recovery system, which skips runcmd', () => {
+  it('configures the accounts but skips runcmd if the machine boots into the recovery system', () => {
     files.write('run/cos/recovery_mode', '1')
     boot(`${THREE_MACHINES}runcmd: [reboot]`)
     expect(written(CLOUD_INIT).users).toMatchObject(anna)
@@ -259,7 +259,7 @@ describe('cloud-config settings shipped with an OS upgrade', () => {
   }
   beforeEach(() => void boot(THREE_MACHINES))
 
-  it('apply during the trial boot, and not after a fallback', () => {
+  it('take effect during the trial boot, but not if the machine falls back to the previous OS image', () => {
     expect(bootSystem(1, CARL)).toEqual(['carl'])
     expect(textOf(OEM)).toBe(THREE_MACHINES)
     expect(bootSystem(1, CARL, 'passive')).toEqual(['anna'])
@@ -293,7 +293,7 @@ describe('cloud-config settings shipped with an OS upgrade', () => {
     expect(exposureIn(files.path('system.img'))).toEqual(exposure)
   })
 
-  it('can remove the machine’s last login account', () => {
+  it('leave the machine with no login account if the shipped settings are an empty map', () => {
     expect(bootSystem(1, {})).toEqual([])
   })
 
@@ -307,7 +307,7 @@ describe('cloud-config settings shipped with an OS upgrade', () => {
     expect(bootSystem(2, null, 'passive')).toEqual(['carl'])
   })
 
-  it('are overridden by a local edit until the next upgrade ships them again', () => {
+  it('are overridden by a later edit of the machine’s cloud-config, until another upgrade ships the settings again', () => {
     bootSystem(1, CARL)
     keepCarried(files.directory)
     files.write(OEM, textOf(OEM).replace('carl', 'dora'))
@@ -316,7 +316,7 @@ describe('cloud-config settings shipped with an OS upgrade', () => {
     expect(bootSystem(2, CARL)).toEqual(['carl'])
   })
 
-  it('are undone by a rollback, even after a power cut while they were being saved', () => {
+  it('are undone by an OS rollback, even if a power cut interrupted saving the settings', () => {
     bootSystem(1, CARL)
     keepCarried(files.directory)
     files.write('oem/carried.json', JSON.stringify({ ...written('oem/carried.json'), isWritten: false }))
@@ -326,14 +326,14 @@ describe('cloud-config settings shipped with an OS upgrade', () => {
     expect(bootSystem(1, CARL)).toEqual(['carl'])
   })
 
-  it('do not overwrite a cloud-config that cannot be parsed', () => {
+  it('are not saved if the machine’s cloud-config is invalid YAML, and that file stays unchanged', () => {
     bootSystem(1, CARL)
     files.write(OEM, `${HEAD}[`)
     expect(() => keepCarried(files.directory)).toThrow('not valid YAML')
     expect(textOf(OEM)).toBe(`${HEAD}[`)
   })
 
-  it('fail the trial boot if they change the network and no other member is reachable', () => {
+  it('make the trial boot fail if the network configuration changed and all other members are unreachable', () => {
     const error = (...heard: boolean[]) =>
       carriedError(
         files.directory,
@@ -350,7 +350,7 @@ describe('cloud-config settings shipped with an OS upgrade', () => {
   })
 })
 
-it('a hash or lock marker in `chpasswd` is never used as a plain-text password', () => {
+it('muster never passes a password hash or a locked-account marker such as * in `chpasswd` to cloud-init as a plain-text password', () => {
   const list = ['a:*', 'b:$y$j9T$salt$hash', 'c:!$6$salt$hash', 'd:', 'e:with:colon']
   expect(
     boot(
@@ -371,7 +371,7 @@ it('a hash or lock marker in `chpasswd` is never used as a plain-text password',
   })
 })
 
-describe('on an encrypted disk', () => {
+describe('a machine with an encrypted disk', () => {
   const CLEAR = 'run/muster-disk/clear/90_custom.yaml'
   const FILE = `${HEAD}disk_encryption: true
 users: [{name: anna, passwd: s3cret, uid: 1500, sudo: false, ssh_authorized_keys: [${SSH_KEY}]}, {name: bob, passwd: $6$salt$hash}]
@@ -383,14 +383,14 @@ network: {ethernets: {eth0: {dhcp4: true}}}`
     expect(boot(FILE)).toEqual([])
   })
 
-  it('no token, command or plain-text password is copied to unencrypted storage', () => {
+  it('omits the network token, commands and plain-text passwords from the unencrypted copies of its cloud-config', () => {
     for (const name of [CLEAR, COPY]) {
       expect(textOf(name)).not.toMatch(/s3cret|muster1/)
       expect(textOf(name)).toContain('$6$salt$hash')
     }
   })
 
-  it('a locked machine keeps its network and SSH keys, even after a syntax error in the cloud-config', () => {
+  it('keeps its network settings and authorised SSH keys while the disk is locked, even if the cloud-config had a syntax error at the previous boot', () => {
     const network = textOf(NETPLAN)
     expect(boot(`${FILE}}`)).not.toEqual([])
     files.write('run/muster-disk/shut', '')

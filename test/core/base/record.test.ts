@@ -11,7 +11,7 @@ async function own() {
 }
 
 describe('a node’s signed gossip record', () => {
-  test('passes verification when its own node signed it', async () => {
+  test('passes verification if the signer is the node that the record describes', async () => {
     const { a, b, signed } = await own()
     expect(verifyRecord(b.keys.crypto, signed)).toBe(true)
     expect(verifyRecord(b.keys.crypto, signRecord(a.keys.crypto, signed.record))).toBe(true)

@@ -69,7 +69,7 @@ describe('a network token', () => {
     )
   })
 
-  test('has a stable encoding for fixed inputs', () => {
+  test('is encoded as a known reference string if its secret, cluster size and network name are fixed', () => {
     expect(encodeToken(token())).toBe(
       'muster1UxaSmnpDSo2RwC3PYK4VWBK38eLakvmRmtob4EeTmK1K1SXxSam3Xjxu3yJcFSc',
     )
@@ -95,7 +95,7 @@ describe('a network token', () => {
     )
   })
 
-  test('parser throws only TokenError for arbitrary text', () => {
+  test('is either parsed or rejected with a TokenError if its text is random', () => {
     fc.assert(
       fc.property(
         fc.oneof(
@@ -113,7 +113,7 @@ describe('a network token', () => {
     )
   })
 
-  test('parser throws only TokenError for an arbitrary body with a valid checksum', () => {
+  test('is either parsed or rejected with a TokenError if its payload is random bytes with a valid checksum', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 200 }), (body) => {
         try {
@@ -150,7 +150,7 @@ describe('network token validation', () => {
     expect(errorOf(() => parseToken(text))).toBe(issue)
   })
 
-  test('names the invalid argument when a token is created or restricted to one cluster ID', () => {
+  test('reports the matching reason if a token is built with an invalid secret, cluster size, network name or cluster ID', () => {
     expect(errorOf(() => makeToken(new Uint8Array(31), 3, 'shop', null))).toBe('truncated')
     expect(errorOf(() => makeToken(SECRET, 0, 'shop', null))).toBe('expect')
     expect(errorOf(() => makeToken(SECRET, 1.5, 'shop', null))).toBe('expect')
@@ -180,7 +180,7 @@ describe('a network token that is pinned to one cluster ID', () => {
   })
 })
 
-test('the key under which machines look each other up differs for each day, network name and token secret', () => {
+test('the rendezvous key for peer discovery changes if the day, the network name or the token’s secret changes', () => {
   const placeOf = (made: ReturnType<typeof token>, day: number): string =>
     Buffer.from(rendezvousKey(made, day)).toString('hex')
   const other = makeToken(
@@ -201,21 +201,21 @@ test('the key under which machines look each other up differs for each day, netw
   expect(all[0]).toHaveLength(64)
 })
 
-describe('keys derived from a token', () => {
+describe('key derivation from a network token', () => {
   const bytes = (keys: ReturnType<typeof deriveKeys>): string =>
     [Buffer.from(keys.psk.reveal()).toString('hex'), keys.mdnsTag, keys.networkId].join(' ')
 
-  test('do not depend on the expected machine count, so that nodes can connect and report a mismatch', () => {
+  test('gives the same keys for two tokens that differ only in the expected number of machines', () => {
     expect(bytes(deriveKeys(makeToken(SECRET, 5, 'shop-12', null)))).toBe(bytes(deriveKeys(token())))
   })
 
-  test('depend on both the secret and the network name', () => {
+  test('gives different keys if either the secret or the network name differs', () => {
     const other = Uint8Array.from(SECRET, (byte) => byte ^ 1)
     const all = [token(), makeToken(other, 3, 'shop-12', null), makeToken(SECRET, 3, 'shop-13', null)]
     expect(new Set(all.map((made) => bytes(deriveKeys(made)))).size).toBe(3)
   })
 
-  test('use distinct values for the pre-shared key, mDNS tag and network ID', () => {
+  test('gives a pre-shared key, an mDNS tag and a network ID that all differ from each other', () => {
     const { psk, mdnsTag, networkId } = deriveKeys(token())
     const key = Buffer.from(psk.reveal()).toString('hex')
     expect(key).not.toBe(networkId)
@@ -224,7 +224,7 @@ describe('keys derived from a token', () => {
     expect(key.slice(0, 12)).not.toBe(mdnsTag.slice(2, 14))
   })
 
-  test('depend on every secret field of a Kairos (EdgeVPN) token', () => {
+  test('gives a different network ID if a secret field of a Kairos (EdgeVPN) token differs', () => {
     const one = deriveKeys(foreignToken(['a', 'b'], null, 'kairos')).networkId
     expect(deriveKeys(foreignToken(['a', 'c'], null, 'kairos')).networkId).not.toBe(one)
     expect(deriveKeys(foreignToken(['ab', ''], null, 'kairos')).networkId).not.toBe(one)

@@ -36,7 +36,7 @@ describe('the quorum of machines needed to form a new cluster', () => {
     expect(bootstrapQuorum(expected)).toBe(quorum)
   })
 
-  test('is large enough that any two quorums overlap, even with one unexpected machine', () => {
+  test('is large enough that any two quorums share a machine, even if one more machine than expected is present', () => {
     for (let machines = 2; machines <= 512; machines++) {
       expect(2 * bootstrapQuorum(machines)).toBeGreaterThan(machines + 1)
       expect(bootstrapQuorum(machines)).toBeLessThanOrEqual(machines)
@@ -55,7 +55,7 @@ describe('bootstrap', () => {
     },
   )
 
-  test('never starts without a quorum', async () => {
+  test('does not start if only three of five expected machines are present', async () => {
     const world = await createWorld({ count: 3, expect: 5 })
     world.pass(3_600_000)
     expect(geneses(world).size).toBe(0)
@@ -63,7 +63,7 @@ describe('bootstrap', () => {
     expect(statusIn(world, world.actor(0)).waitingFor[0]).toContain('2 more machines: 3 of 5 are here')
   })
 
-  test('waits a while for a missing machine, then forms the cluster with a quorum of the expected machines', async () => {
+  test('forms the cluster only after a waiting period if four of five expected machines are present', async () => {
     const world = await createWorld({ count: 4, expect: 5 })
     world.pass(2_900)
     expect(geneses(world).size).toBe(0)
@@ -82,7 +82,7 @@ describe('bootstrap', () => {
     expect(geneses(world).size).toBe(1)
   })
 
-  test('waits a while for further machines even if only one machine is expected', async () => {
+  test('forms the cluster only after a waiting period for peer discovery if a single machine is expected', async () => {
     const world = await createWorld({ count: 1 })
     world.pass(2_900)
     expect(geneses(world).size).toBe(0)
@@ -90,7 +90,7 @@ describe('bootstrap', () => {
     expect(geneses(world).size).toBe(1)
   })
 
-  test('uses the current name of a machine that was renamed after it started', async () => {
+  test('records a machine’s new name in the genesis if the machine was renamed while waiting for peers', async () => {
     const world = await createWorld({ count: 2, off: (i) => i === 1 })
     const own = { addresses: [], endpoints: [], lanAddress: null }
     world.tell(world.actor(0), { kind: 'addresses', ...own, name: 'rack-7' })
@@ -99,13 +99,13 @@ describe('bootstrap', () => {
     expect(genesisIn(world.actor(1)).genesis.members.map(({ name }) => name)).toContain('rack-7')
   })
 
-  test('is normally proposed by only one machine, because the other machines wait their turn', async () => {
+  test('has only one machine become a Paxos candidate if five machines start together', async () => {
     const world = await createWorld({ count: 5 })
     world.pass(5_000)
     expect(world.actors.filter((actor) => logged(actor, 'founding.candidate').length > 0)).toHaveLength(1)
   })
 
-  test('makes the only machine that may be a server the server, even if other machines would otherwise be preferred', async () => {
+  test('chooses the remaining machine as the only server if two of three machines have the server preference "never"', async () => {
     for (let able = 0; able < 3; able++) {
       const world = await createWorld({
         count: 3,
@@ -116,14 +116,14 @@ describe('bootstrap', () => {
     }
   })
 
-  test('does not start if no machine may be a server, and the status explains why', async () => {
+  test('does not start if every machine has the server preference "never", and the status says that a server is needed', async () => {
     const world = await createWorld({ count: 3, claim: () => ({ serverPreference: 'never' }) })
     world.pass(600_000)
     expect(world.actors.flatMap((actor) => sent(actor, 'prepare'))).toEqual([])
     expect(statusIn(world, world.actor(0)).waitingFor[0]).toContain('a machine that may be a server')
   })
 
-  test('does not count a machine towards the quorum if its gossip announcement is stale', async () => {
+  test('does not count a discovered machine towards the quorum while that machine is unreachable', async () => {
     const world = await createWorld({ count: 3, expect: 4, settings: () => ({ settleMs: 60_000 }) })
     world.pass(1_000)
     world.isolate(world.actor(2))
@@ -142,7 +142,7 @@ describe('bootstrap', () => {
     expect(codes[0]?.message).toMatch(/this node expects 3 machines, but host-2 expects 4$/)
   })
 
-  test('includes only the machines listed in `founders`, if that is set', async () => {
+  test('leaves a machine out of the genesis if the `founders` setting lists only other machines', async () => {
     const world = await createWorld({ count: 4, expect: 3, off: () => true })
     const founders = world.actors.slice(0, 3).map(({ id }) => id)
     const listed = await createWorld({ count: 4, expect: 3, settings: () => ({ founders }) })
@@ -151,7 +151,7 @@ describe('bootstrap', () => {
     expect(genesis.members.map(({ id }) => id).sort()).toEqual([...founders].sort())
   })
 
-  test('cannot be led by a machine that is not listed in `founders`', async () => {
+  test('refuses a Paxos prepare request from a machine that the `founders` setting does not list', async () => {
     const ids = (await createWorld({ count: 2 })).actors.map(({ id }) => id)
     const world = await createWorld({ count: 3, expect: 9, settings: () => ({ founders: ids }) })
     const [a, b, c] = [world.actor(0), world.actor(1), world.actor(2)]
@@ -161,7 +161,7 @@ describe('bootstrap', () => {
     expect(lastOf(a, 'promise').promise.candidate).toBe(b.id)
   })
 
-  test('gets no vote from a machine whose token is restricted to an existing cluster’s ID', async () => {
+  test('forms no cluster if one of three expected machines has a token that is restricted to an existing cluster’s ID', async () => {
     const pin = (await createWorld({ count: 1 })).actor(0).settings.networkId
     const world = await createWorld({ count: 3, settings: (i) => (i === 2 ? { pin } : {}) })
     world.pass(60_000)
@@ -169,7 +169,7 @@ describe('bootstrap', () => {
     expect(bootstrapRefusal(world.actor(2).state, world.now)).toBe('pinned')
   })
 
-  test('does not start while a machine has data of an existing datastore', async () => {
+  test('forms no cluster if one of the discovered machines already has datastore data on its disk', async () => {
     const data = { ...NO_DATASTORE, dataPresent: true, dataEpoch: 1 }
     const world = await createWorld({
       count: 4,
@@ -182,8 +182,8 @@ describe('bootstrap', () => {
   })
 })
 
-describe('a Paxos promise during bootstrap', () => {
-  test('is persisted at once, and goes to only one candidate per term, even after a restart', async () => {
+describe('a node that receives a Paxos prepare request for bootstrap', () => {
+  test('saves its promise to disk, and refuses a second candidate in the same term even after a restart', async () => {
     const world = await quiet()
     const [a, b, c] = [world.actor(0), world.actor(1), world.actor(2)]
     world.hear(a, b.id, prepare(1))
@@ -198,7 +198,7 @@ describe('a Paxos promise during bootstrap', () => {
     expect(lastOf(a, 'founding.refused')).toMatchObject({ reason: 'term', promised: 1 })
   })
 
-  test('is sent again when the same candidate retries', async () => {
+  test('sends its promise again if the same candidate repeats the request', async () => {
     const world = await quiet()
     const [a, b] = [world.actor(0), world.actor(1)]
     world.hear(a, b.id, prepare(1))
@@ -206,7 +206,7 @@ describe('a Paxos promise during bootstrap', () => {
     expect(sent(a, 'promise')).toHaveLength(2)
   })
 
-  test('is refused for a term below an earlier promise', async () => {
+  test('sends no promise if the node has already promised a higher term', async () => {
     const world = await quiet()
     const [a, b, c] = [world.actor(0), world.actor(1), world.actor(2)]
     world.hear(a, b.id, prepare(5))
@@ -215,7 +215,7 @@ describe('a Paxos promise during bootstrap', () => {
     expect(a.state.durable.founding.term).toBe(5)
   })
 
-  test('is refused if the candidate expects a different cluster size', async () => {
+  test('refuses the request if the candidate expects a different cluster size', async () => {
     const world = await quiet()
     const [a, b] = [world.actor(0), world.actor(1)]
     world.hear(a, b.id, { kind: 'prepare', term: term(1), expect: 3 })
@@ -223,7 +223,7 @@ describe('a Paxos promise during bootstrap', () => {
     expect(lastOf(a, 'founding.refused')).toMatchObject({ reason: 'expect', expect: 9 })
   })
 
-  test('is refused if the candidate’s term is too far ahead of the node’s own term', async () => {
+  test('refuses the request if the candidate’s term exceeds the node’s term by more than the maximum allowed jump', async () => {
     const world = await quiet()
     const [a, b] = [world.actor(0), world.actor(1)]
     world.hear(a, b.id, prepare(TERM_JUMP_MAX + 1))
@@ -233,7 +233,7 @@ describe('a Paxos promise during bootstrap', () => {
     expect(sent(a, 'promise')).toHaveLength(1)
   })
 
-  test('is eventually given by a node that is thousands of terms behind the candidate', async () => {
+  test('catches up with a candidate that is 3,500 terms ahead, so that the cluster still forms', async () => {
     const world = await createWorld({ count: 3, off: () => true })
     const [a, b, c] = [world.actor(0), world.actor(1), world.actor(2)]
     for (const ahead of [a, b]) {
@@ -246,7 +246,7 @@ describe('a Paxos promise during bootstrap', () => {
     expect(c.state.durable.founding.term).toBeGreaterThan(3_500)
   })
 
-  test('is refused by a member of a formed cluster, whose genesis the candidate then adopts', async () => {
+  test('refuses the request if the node is already a cluster member, and the candidate adopts that cluster’s genesis', async () => {
     const world = await createWorld({ count: 4, expect: 3, off: (i) => i === 3 })
     world.pass(2_000)
     const late = world.actor(3)
@@ -300,7 +300,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     expect(geneses(world).size).toBe(1)
   })
 
-  test('records the earlier terms in which it was proposed, once another candidate adopts it', async () => {
+  test('records both its original term and the new term if a second candidate adopts the proposal', async () => {
     const { world } = await halfAccepted(1)
     world.until(() => geneses(world).size > 0)
     const adopter = defined(world.actors.find((actor) => logged(actor, 'founding.adopt').length > 0))
@@ -309,7 +309,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     expect(terms[0]).toBeLessThan(terms[1] ?? 0)
   })
 
-  test('from the highest term wins if the promises report several proposals', async () => {
+  test('is chosen by highest term if the nodes’ promises report several accepted proposals', async () => {
     const world = await quiet()
     const [a, b] = [world.actor(0), world.actor(1)]
     world.hear(a, b.id, prepare(9))
