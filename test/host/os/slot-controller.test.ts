@@ -21,7 +21,7 @@ const wayBack = (step: OsOrder['step']): OsOrder => ({ number: 2, target: null, 
 useSlotMachine()
 
 describe('an OS image download', () => {
-  test('reports progress in 5% increments and any problem, until it completes', async () => {
+  test('reports its progress in steps of 5%, and reports a problem if the image’s source does not answer', async () => {
     const seen: OsFacts['fetched'][] = []
     const problems = new Set<string | null>()
     const whole = Promise.withResolvers<void>()
@@ -62,7 +62,7 @@ test('OS slots that cannot be read are reported as a problem with the reason, un
   await expectFacts({ booted: { slot: 'active', digest: OLD, version: null }, problem })
 })
 
-test('an unconfirmed OS image is repeatedly marked as on trial, in case another program marks the boot as good', async () => {
+test('during a trial boot, muster repeatedly marks the OS image as unconfirmed, in case another program has marked the boot as good', async () => {
   let held = 0
   machine.begin = async () => {
     if (machine.isTried) held += 1
@@ -126,7 +126,7 @@ describe('a machine that upgrades its OS in a rollout', () => {
     expect(machine.calls).toEqual(['stage b', 'empty', 'arm 7', 'reboot', 'confirm 7', 'restore'])
   })
 
-  test('resumes if the daemon restarts after the drain', async () => {
+  test('still reports itself as drained after a daemon restart, but not after a reboot', async () => {
     start().apply(order({ kind: 'stage' }))
     await expectFacts({ staged: 1 })
     running?.apply(order({ kind: 'drain', attempt: 7 }))
@@ -165,7 +165,7 @@ describe('a machine that upgrades its OS in a rollout', () => {
   })
 })
 
-test('an OS upgrade that was interrupted before its image was selected for booting is retried, and counts as failed only if the rollout rejects the image', async () => {
+test('an OS upgrade attempt that was interrupted before the new image was selected for booting is resumed, and is reported as failed only if the rollout rejects the image', async () => {
   machine.declares = { ...NO_TRAITS, armReboots: true }
   machine.fallback = { from: NEW, attempt: 7, reason: 'never-armed', evidence: '' }
   const slots = start()
@@ -231,7 +231,7 @@ describe('a requested rollback to the previous OS image', () => {
     await expectFacts(expected)
   })
 
-  test('leaves the reboot to an update tool whose rollback reboots by itself', async () => {
+  test('does not make muster run a reboot command if the OS update tool’s rollback reboots the machine itself', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true, rollbackReboots: true }
     const slots = start()
     slots.apply(wayBack({ kind: 'drain', attempt: 9 }))
@@ -241,7 +241,7 @@ describe('a requested rollback to the previous OS image', () => {
     await eventually(() => expect(machine.calls).toEqual(['empty', 'rollback 7']))
   })
 
-  test('fails the attempt and uncordons the machine if the update tool refuses', async () => {
+  test('fails with the reason and uncordons the Node if the OS update tool refuses to roll back', async () => {
     machine.rollback = () => Promise.reject(new SlotError('MUSTER_E_SLOT_LAYOUT', 'passive is empty', 'x'))
     const slots = start()
     slots.apply(wayBack({ kind: 'drain', attempt: 9 }))
@@ -268,7 +268,7 @@ describe('a requested rollback to the previous OS image', () => {
   })
 })
 
-describe('in an OS upgrade, a reboot that does not happen', () => {
+describe('in an OS upgrade, a requested reboot that fails to restart the machine', () => {
   const REFUSAL = 'systemctl reboot exited with code 1: Access denied'
   let isRefused: boolean
   const reboot = async (): Promise<void> => {
@@ -319,7 +319,7 @@ describe('in an OS upgrade, a reboot that does not happen', () => {
     expect(reboots()).toBeGreaterThan(1)
   })
 
-  test('after a rollback never causes the rejected image, which is still running, to be marked as good', async () => {
+  test('leaves a rolled-back image running, but muster never marks that image as good', async () => {
     start({ reboot })
     machine.armed = { attempt: 7, digest: NEW }
     machine.boot()
@@ -372,7 +372,7 @@ describe('with an update tool that sets an image to boot next as soon as it is s
     expect(machine.armed).toBeNull()
   })
 
-  test('finishes without a drain if there is no newer image', async () => {
+  test('finishes without draining the Node if the tool finds that the machine is already up to date', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true }
     machine.stage = async ({ digest }) => {
       machine.booted = digest
@@ -435,7 +435,7 @@ describe('a Node drain before an OS upgrade', () => {
     await expectFacts({ drained: 8, fallback: null })
   })
 
-  test('that finds no Node needs no uncordon afterwards', async () => {
+  test('is not followed by an uncordon if the machine had no Node object to drain', async () => {
     const slots = start({
       drainer: {
         drain: async () => false,
@@ -454,7 +454,7 @@ describe('a Node drain before an OS upgrade', () => {
   })
 })
 
-test('the recovery system’s image is updated once while no upgrade is running, and a failure of that update does not affect the rollout', async () => {
+test('muster tries to update the recovery image only once, while no upgrade is running, and can still stage an OS image if that update fails', async () => {
   machine.renewRecovery = async () => {
     machine.calls.push('renew')
     throw new SlotError('MUSTER_E_SLOT_SPACE', 'no room', 'make some')
@@ -472,7 +472,7 @@ test('the recovery system’s image is updated once while no upgrade is running,
 })
 
 describe('staging an OS image (writing it to disk before the reboot)', () => {
-  test('reports a failure and is retried, without changing anything else on the machine', async () => {
+  test('reports a problem while the disk is full, and succeeds on an automatic retry once there is space', async () => {
     let isFull = true
     const slots = start({
       prepare: async () => {

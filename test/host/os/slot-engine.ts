@@ -93,7 +93,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       for (let i = 0; i < 3; i++) expect(await machine.boot()).toBe('v2')
     })
 
-    it('boots each new image in two consecutive upgrades, and reports no fallback', async () => {
+    it('boots the new image in each of two consecutive upgrades, and reports no fallback to an older image', async () => {
       for (const [attempt, version] of (['v2', 'v3'] as const).entries()) {
         expect(await upgrade(version, attempt)).toBe(version)
         await (await machine.engine()).confirm(attempt)
@@ -166,7 +166,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
     })
 
     if (death !== null) {
-      it('falls back from an unbootable image, reports it, and allows another upgrade', async () => {
+      it('reports a fallback to the previous image if a new image fails to boot, and can then upgrade to another image', async () => {
         expect(await upgrade('dies', 1)).toBe('v1')
         const { digest } = machine.target('dies')
         const after = await status()
@@ -187,7 +187,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       })
     }
 
-    it('stays on the previous image across reboots after a rollback, remembers the reason, and allows another upgrade', async () => {
+    it('keeps booting the previous image after a rollback and reports the rollback’s reason, until another upgrade is installed', async () => {
       await upgrade('v2', 1)
       await (await machine.engine()).rollback(1, 'the till does not answer')
       for (let i = 0; i < 3; i++) expect(await machine.boot()).toBe('v1')
@@ -196,7 +196,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await upgrade('v3', 2)).toBe('v3')
     })
 
-    it('can cancel a pending trial boot, and allows another upgrade', async (test) => {
+    it('boots the current image if a scheduled trial boot is cancelled before the reboot, and can upgrade afterwards', async (test) => {
       const engine = await machine.engine()
       if (engine.declares.rollbackReboots) notApplicable(test, 'an engine that rolls back without a reboot')
       // Upgrade first, so that an older version exists too.
@@ -277,7 +277,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await upgrade('v3', 2)).toBe('v3')
     })
 
-    it('refuses to boot an image that was not written, to end a trial boot when none is running, or to write an image during a trial boot', async () => {
+    it('rejects out-of-order steps: activating an unstaged image, confirming or rolling back before any upgrade, and staging during a trial boot', async () => {
       const { digest } = machine.target('v2')
       const arm = (await machine.engine()).arm({ attempt: 1, digest })
       await expect(arm).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_NOT_STAGED' })

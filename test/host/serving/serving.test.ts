@@ -105,7 +105,7 @@ describe('if Kubernetes was unreachable when a machine’s health was recorded b
 })
 
 describe('a failure to save a machine’s pre-upgrade health check results', () => {
-  test('delays the OS upgrade until they are saved, and the status says why', async () => {
+  test('delays the OS upgrade until the results are saved, and the status shows the reason for the delay', async () => {
     const { machine, checks, round } = start({ phase: 'before' }, {})
     machine.saveBaseline.mockRejectedValueOnce(new Error('ENOSPC'))
     expect((await round())?.failure).toBe('the serving checks cannot save their baseline: ENOSPC')
@@ -133,7 +133,7 @@ describe('if no health check results were saved before an OS upgrade, as with mu
     expect(await round()).toMatchObject({ failure: expect.stringContaining('no runc'), isOverdue: true })
   })
 
-  test('the health check waits for a broken app for half of its timeout, and then reports the result as unknown', async () => {
+  test('an unready app fails the health check at first, but after five minutes of failing the check of apps is reported as skipped', async () => {
     const { round } = start({}, till({ isReady: false }))
     expect((await round())?.failure).toContain('default/till')
     vi.advanceTimersByTime(300_000)
@@ -143,7 +143,7 @@ describe('if no health check results were saved before an OS upgrade, as with mu
     })
   })
 
-  test('a containerd that has not started is not mistaken for an external runtime', async () => {
+  test('the health check waits until the machine is ready before concluding that the machine has no built-in containerd', async () => {
     const { machine, round } = start({}, {})
     machine.sandboxImage = () => null
     machine.isReady = () => false
@@ -173,7 +173,7 @@ test.each([
   },
 )
 
-test('the post-upgrade health check has other servers probe the NodePort, which their kube-proxy does not intercept', async () => {
+test('the health check of a machine in a rollout asks other servers to probe the machine’s NodePort from the LAN', async () => {
   const { machine, round } = start({ phase: 'before' }, {})
   await round()
   expect(machine.probeFromLan).toHaveBeenCalledWith(30_080)
@@ -240,14 +240,14 @@ describe('the health check of a machine that a rollout has just changed', () => 
     expect((await change(null, {})).failure).toBeNull()
   })
 
-  test('uncordons the Node if its test pod is refused, because an evicted pod may be the admission webhook that is needed', async () => {
+  test('uncordons the Node if an admission webhook error blocks the test pod, because the drain may have evicted the webhook’s pod', async () => {
     const testPod = { state: 'refused', reason: 'failed calling webhook' } as const
     expect(await change({}, { ...till({ isScheduled: false, isReady: false }), testPod })).toMatchObject({
       isUncordoned: true,
     })
   })
 
-  test('uncordons the Node so that an evicted, unscheduled pod can return, but only after the other checks pass', async () => {
+  test('uncordons the Node for an evicted pod that is still unscheduled, but not while pods fail to start on the machine', async () => {
     const evicted = till({ isScheduled: false, isReady: false, container: null })
     expect(await change({}, { ...evicted, ...NO_PODS })).toMatchObject({ isUncordoned: false })
     expect(await change({}, evicted)).toMatchObject({ isUncordoned: true })

@@ -7,7 +7,7 @@ afterEach(() => peers.end())
 const [OLD, NEW] = [1, 2]
 const SOON = { timeout: 120_000, interval: 20 }
 
-describe('after a token rotation, the network', () => {
+describe('after a rotation of the network token, the p2p network', () => {
   it('admits peers with the new token, and rejects non-members with the old token', async () => {
     const known = new Set<string>()
     const a = await peers.start({ token: OLD, isMember: (peer) => known.has(peer) })
@@ -37,7 +37,7 @@ describe('after a token rotation, the network', () => {
     await vi.waitFor(() => expect(a.received.map((each) => text(each.bytes))).toEqual(['here']), SOON)
   })
 
-  it('keeps connections to members and closes all others', async () => {
+  it('keeps existing connections to members open, and closes connections to non-members', async () => {
     const known = new Set<string>()
     const a = await peers.start({ token: OLD, isMember: (peer) => known.has(peer) })
     const member = await peers.start({ token: OLD, peers: [a.address] })
@@ -50,7 +50,7 @@ describe('after a token rotation, the network', () => {
     await vi.waitFor(() => expect(a.received).toHaveLength(1), SOON)
   })
 
-  it('accepts only existing members on a machine that has not received the new token yet', async () => {
+  it('rejects non-members but accepts members at a machine that knows its token is outdated and has not received the new token', async () => {
     const known = new Set<string>()
     const a = await peers.start({ token: OLD, isOutdated: true, isMember: (peer) => known.has(peer) })
     const stranger = await peers.stranger({ token: OLD })

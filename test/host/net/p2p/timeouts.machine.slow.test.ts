@@ -28,7 +28,7 @@ describe.concurrent('in the p2p network,', () => {
     await vi.waitFor(() => expect(a.count('network.queue.expired')).toBe(257), SOON)
   })
 
-  it('a peer that stops reading gets a bounded queue, and its connection is replaced', async ({
+  it('a machine queues only a limited amount of data for a peer that stops reading, and replaces the connection to that peer', async ({
     onTestFinished,
   }) => {
     const peers = makePeers()
@@ -84,7 +84,9 @@ describe.concurrent('in the p2p network,', () => {
     await vi.waitFor(() => expect(opened).toEqual([b.id]), SOON)
   })
 
-  it('an unreachable configured address is reported with the reason', async ({ onTestFinished }) => {
+  it('a machine reports network.peer-unreachable with the reason if a configured peer address refuses connections', async ({
+    onTestFinished,
+  }) => {
     const peers = makePeers()
     onTestFinished(() => peers.end())
     const port = await freePort()
@@ -96,7 +98,7 @@ describe.concurrent('in the p2p network,', () => {
     expect(problem?.message).toMatch(`127.0.0.1:${port} (connection refused, since 20`)
   })
 
-  it('a peer that is killed and comes back is connected again', async ({ onTestFinished }) => {
+  it('a peer reconnects after its process is killed and restarted', async ({ onTestFinished }) => {
     const agents = makeAgents()
     onTestFinished(() => agents.end())
     const peers = makePeers()
@@ -111,7 +113,9 @@ describe.concurrent('in the p2p network,', () => {
     await vi.waitFor(() => expect(b.connected()).toEqual([a.id]), SOON)
   })
 
-  it('a peer that vanished silently is dialled again when it is back', async ({ onTestFinished }) => {
+  it('a machine reconnects to a peer that disappeared without closing its connection, once the peer returns', async ({
+    onTestFinished,
+  }) => {
     const agents = makeAgents()
     onTestFinished(() => agents.end())
     const peers = makePeers()
@@ -124,7 +128,9 @@ describe.concurrent('in the p2p network,', () => {
     await vi.waitFor(() => expect(b.connected()).toEqual([a.id]), SOON)
   })
 
-  it('a peer is connected although its handshake takes seconds', async ({ onTestFinished }) => {
+  it('two peers connect even if a slow link delays their handshake by several seconds', async ({
+    onTestFinished,
+  }) => {
     const peers = makePeers()
     onTestFinished(() => peers.end())
     const b = await peers.start()
@@ -167,7 +173,7 @@ describe.concurrent('in the p2p network,', () => {
     },
   )
 
-  it('one dead connection triggers the prompt detection of other dead, idle connections', async ({
+  it('a machine that finds one dead connection promptly detects which of its idle connections are dead too', async ({
     onTestFinished,
   }) => {
     const agents = makeAgents()
@@ -195,7 +201,9 @@ describe.concurrent('in the p2p network,', () => {
     expect(a.count('network.connection.silent')).toBe(2)
   })
 
-  it('a peer that only receives is not declared dead', async ({ onTestFinished }) => {
+  it('a machine stays connected to a peer that receives messages but sends none', async ({
+    onTestFinished,
+  }) => {
     const peers = makePeers()
     onTestFinished(() => peers.end())
     const a = await peers.start()

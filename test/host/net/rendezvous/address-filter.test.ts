@@ -18,7 +18,7 @@ const useful = (seen: string | null): string[] =>
   usefulAddresses([LAN, FAR].map(multiaddr), seen, () => false)
 
 describe('a machine behind a router', () => {
-  it('publishes its router’s address with its own port, and nothing of its LAN, in the public DHT', () => {
+  it('publishes the router’s public IP with the machine’s listening port, and no LAN address, in the public DHT', () => {
     // Documentation addresses count as private, so the test needs public ones.
     expect(advertised('8.8.4.4')).toEqual(['/ip4/8.8.4.4/tcp/7946'])
     expect(
@@ -65,7 +65,7 @@ it('an address from a DHT record is dialled only if it is an IP with a TCP port,
   expect(usefulAddresses(many, '10.0.0.1', isInside)).toHaveLength(8)
 })
 
-it('a machine publishes no LAN address to a DHT whose nodes have not told it from which address they see it', () => {
+it('a machine publishes no LAN address to a DHT until DHT nodes have reported the machine’s observed address', () => {
   expect(advertised(null)).toEqual([])
   expect(useful(null)).toEqual([])
 })

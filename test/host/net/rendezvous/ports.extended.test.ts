@@ -46,7 +46,7 @@ async function wireguard(peers: readonly string[]) {
   return { mesh, beacons, heard, port: socket.address().port }
 }
 
-it('a machine relayed by a rendezvous learns its public UDP port, and removes the temporary WireGuard peer afterwards', async () => {
+it('a machine learns its public UDP port from the rendezvous that relays its traffic, and the lookup leaves no temporary WireGuard peer behind', async () => {
   const point = await points.open()
   const rendezvous = [String(point.addresses()[0])]
   const token = makeToken(randomBytes(32), 3, 'shop-12', null)
@@ -66,7 +66,7 @@ it('a machine relayed by a rendezvous learns its public UDP port, and removes th
   expect(own.heard).toEqual([])
 })
 
-it('a machine asks a rendezvous for its public UDP port only while that rendezvous relays its traffic, and immediately after reconnecting', async () => {
+it('a machine looks up its public UDP port only while a rendezvous relays its traffic, and repeats the lookup after reconnecting to the rendezvous', async () => {
   const [other, ending] = [nodeId('other'), new AbortController()]
   const now = { path: 'direct' as PathKind, connections: ['first'], looks: 0 }
   const ports = vi.fn(async () => new Map([['a rendezvous', `${HOME}:40001`]]))
@@ -108,7 +108,7 @@ async function ask(observer: PortObserver, key: Uint8Array, source = HOME) {
   return { near: near as Stream, frames, served, word: await frames.receive(textSchema, signal) }
 }
 
-it('a rendezvous reports the source port of a real WireGuard handshake only to the client that asked with the same key', async () => {
+it('a rendezvous tells a client the source port of a WireGuard handshake only if the handshake matches the key in the client’s request', async () => {
   const observer = new PortObserver()
   const [one, other] = [await ask(observer, RECEIVER), await ask(observer, randomBytes(32))]
   expect([one.word, other.word]).toEqual(['yes', 'yes'])

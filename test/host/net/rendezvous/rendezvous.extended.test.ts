@@ -22,7 +22,7 @@ const codesOf = ({ rendezvous }: { readonly rendezvous: Rendezvous }): string[] 
   rendezvous.problems().map(({ code }) => code)
 
 describe('machines with the same rendezvous', () => {
-  it('find each other by token, even if one clock is off by a day', async () => {
+  it('connect to each other if they share a network token, even if their clocks differ by a day', async () => {
     const rendezvous = [addressOf(await points.open())]
     const token = makeToken(randomBytes(32), 3, 'shop-12', null)
     const first = await machine(token, rendezvous)
@@ -58,7 +58,7 @@ describe('machines with the same rendezvous', () => {
   })
 })
 
-it('a rendezvous keeps its address over a restart', async () => {
+it('a rendezvous has the same libp2p address after a restart with the same port and data directory', async () => {
   const place = [`127.0.0.1:${await freePort()}`, points.directory()] as const
   const first = await points.open(...place)
   const address = addressOf(first)
@@ -68,7 +68,7 @@ it('a rendezvous keeps its address over a restart', async () => {
   await expect(points.open(...place)).rejects.toMatchObject({ code: 'MUSTER_E_PORT_TAKEN' })
 })
 
-it('the rendezvous check of `muster doctor` detects a server with a different DHT protocol', async () => {
+it('the rendezvous check of `muster doctor` fails if the rendezvous does not serve the expected DHT protocol', async () => {
   const point = addressOf(await points.open())
   expect(await testRendezvous([point], PROTOCOL)).toMatchObject([
     { address: point, failure: null, seen: '127.0.0.1', relays: true },
@@ -77,7 +77,7 @@ it('the rendezvous check of `muster doctor` detects a server with a different DH
   expect(door?.failure).toBe('it does not serve the DHT /other/kad/1.0.0')
 })
 
-it('a machine publishes its addresses only in its DHT record, because DHT servers soon forget client addresses', async () => {
+it('machines find each other through DHT records without sending their listening addresses to the DHT server by libp2p identify', async () => {
   const server = await startPublicNode({
     privateKey: await generateKeyPair('Ed25519'),
     addresses: { listen: ['/ip4/127.0.0.1/tcp/0'] },

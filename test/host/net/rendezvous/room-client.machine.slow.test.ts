@@ -9,7 +9,7 @@ import { rendezvousWith } from './rendezvous-lab.ts'
 
 const token = makeToken(new Uint8Array(32).fill(1), 3, 'shop-12', null)
 
-it('a rendezvous session does not leak memory', async () => {
+it('a long-lived session between a machine and a rendezvous does not leak memory', async () => {
   let words = 0
   const talkative = await rendezvousWith(async (stream) => {
     const frames = new TypedStream(stream, RELAY_CODEC)

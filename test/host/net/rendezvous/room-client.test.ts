@@ -9,7 +9,7 @@ import { makeRendezvousServers, rendezvousWith } from './rendezvous-lab.ts'
 
 const token = makeToken(new Uint8Array(32).fill(1), 3, 'shop-12', null)
 
-it('the rendezvous client stops without waiting for a pending response', async () => {
+it('stopping the rendezvous client does not wait for the rendezvous to answer a pending request', async () => {
   const points = makeRendezvousServers()
   onTestFinished(points.end)
   let asked = 0

@@ -10,7 +10,7 @@ import {
 } from '../../../../src/host/net/rendezvous/visit-schedule.ts'
 
 describe('the interval at which a machine looks up its cluster’s peers at a rendezvous', () => {
-  it('backs off after each failure, and is one hour once the cluster is found', () => {
+  it('doubles up to a maximum after each lookup that does not find the cluster, and is one hour once the cluster is found', () => {
     const schedule = new VisitSchedule()
     const pauses = Array.from({ length: 12 }, () => {
       schedule.visited(true, true, 0)
@@ -70,7 +70,7 @@ describe('the interval at which a machine looks up its cluster’s peers at a re
     expect(schedule.pauseMs(0)).toBe(PAUSE_MIN_MS)
   })
 
-  it('stays long despite constant membership churn', () => {
+  it('averages about ten minutes or more even if a different peer becomes unreachable every minute', () => {
     const isGoing = (minute: number): Partial<Reachability> => ({
       callers: [`${minute}`],
       isUnreachable: (member) => member !== `${minute}`,

@@ -104,7 +104,7 @@ it('shutdown and reset RPCs succeed even while clients that follow logs occupy a
   expect(await server.prepareReset(agent, MARK, signal)).toEqual({ ok: true, way: 'muster' })
 })
 
-it('shutdown and reset RPCs from a non-member get no answer, and the caller’s error hint suggests another way', async () => {
+it('shutdown and reset RPCs from a non-member get no answer, and the reset error suggests using the target machine’s boot menu', async () => {
   const { server, agent, signal } = await pair()
   members.shift()
   expect(await server.shutdown(agent.id, ORDER, signal)).toBeNull()
@@ -149,7 +149,7 @@ describe.each([
   })
 })
 
-it('a long-running RPC between machines sends keepalives, may be called only by servers, and can be cancelled', async () => {
+it('a long-running RPC from a server receives keepalives until it finishes or is cancelled, and the same RPC from an agent is refused', async () => {
   const { server, agent, signal } = await pair()
   const result = Promise.withResolvers<string>()
   work = () => result.promise

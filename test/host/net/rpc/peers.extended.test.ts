@@ -77,7 +77,7 @@ async function answered(from: Machine, to: string | null, asked = LOGS, follow =
 }
 
 describe('a peer RPC', () => {
-  it('is routed by machine name or ID, and to the local machine by default', async () => {
+  it('goes to the machine with the given name or ID, or to the local machine if no target is given', async () => {
     const one = await machine(words('I am one'))
     const two = await machine(words('I', 'am', 'two'))
     expect(await answered(one, 'rack-2')).toEqual(['I', 'am', 'two'])
@@ -86,14 +86,14 @@ describe('a peer RPC', () => {
     await expect(answered(one, 'rack-9')).rejects.toMatchObject({ code: 'MUSTER_E_NO_NODE' })
   })
 
-  it('is answered completely, however long the answer and however slow the reader', async () => {
+  it('delivers a 4 MB streamed response completely and in order', async () => {
     const long = Array.from({ length: 400 }, (_, n) => `${n} ${'x'.repeat(10_000)}`)
     const one = await machine(words())
     await machine(words(...long))
     expect(await answered(one, 'rack-2')).toEqual(long)
   })
 
-  it('to an unreachable machine fails with that machine’s name', async () => {
+  it('fails with an error that names the target machine if that machine is unreachable', async () => {
     const one = await machine(words())
     const two = await machine(words())
     await two.peer.network.stop()
@@ -112,7 +112,7 @@ describe('a peer RPC', () => {
     await expect(answered(agent, 'rack-1', secret)).rejects.toMatchObject({ code: 'MUSTER_E_NOT_SERVER' })
   })
 
-  it('that the peer does not know fails with a note that the peer runs an older muster', async () => {
+  it('fails with MUSTER_E_OLDER (the peer runs an older release) if the peer does not know the requested method', async () => {
     const one = await machine(words())
     await machine(words('something'))
     const later = call('weather')
@@ -122,7 +122,7 @@ describe('a peer RPC', () => {
     })
   })
 
-  it('from a non-member gets no answer, and a running RPC ends when the caller is removed', async () => {
+  it('is aborted if the calling machine is removed from the cluster, and that machine’s later calls get no answer', async () => {
     const one = await machine(words())
     let isAsked = false
     await machine(async function* (_, signal) {
@@ -166,7 +166,7 @@ describe('a peer RPC', () => {
     await eventually(() => expect(ended).toBe(true))
   })
 
-  it('is rate limited for each machine', async () => {
+  it('fails with MUSTER_E_BUSY if the calling machine exceeds its rate limit, while other machines still get answers', async () => {
     const one = await machine(words())
     await machine(words('two'))
     const three = await machine(words())
@@ -190,7 +190,7 @@ describe('a peer RPC', () => {
     expect(logged).toEqual(['inquiry.answered support', 'inquiry.failed the disk is gone'])
   })
 
-  it('times out, unless it streams a log continuously', async () => {
+  it('is aborted if its response exceeds the time limit, unless the caller asked to follow a log', async () => {
     const one = await machine(words())
     const [following, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
     await machine(async function* () {
@@ -210,7 +210,7 @@ describe('a peer RPC', () => {
     expect(await followed).toEqual(['first', 'last'])
   })
 
-  it('with a malformed request closes only its own stream', async () => {
+  it('has its stream closed if the request is malformed, and the same caller’s next RPC still succeeds', async () => {
     const one = await machine(words('one'))
     const two = await machine(words())
     for (const bytes of [Buffer.from([5, 1, 2, 3, 4, 5]), Buffer.alloc(100_000, 0xff), Buffer.from([0])]) {

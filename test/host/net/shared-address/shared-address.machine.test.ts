@@ -70,7 +70,7 @@ it('a server acquires the shared address even if each ip(8) call takes 0.3 s', a
   await expect(server.until(({ isSet }) => isSet)).resolves.toBe(true)
 }, 40_000)
 
-it('a server releases the shared address when its interface loses its own address', async () => {
+it('a server can no longer hold the shared address if the server’s regular IP is removed from the network interface', async () => {
   const server = startServer()
   await server.until(({ isSet }) => isSet)
   await server.ip('address', 'delete', '192.0.2.1/24', 'dev', 'eth0')
@@ -92,7 +92,7 @@ it('a server announces the shared address by gratuitous ARP', async () => {
   ])
 })
 
-it('without arping, a server repeatedly announces the shared address by ARP requests for a neighbour', async () => {
+it('if arping is not installed, a server announces the shared address by repeatedly sending ARP requests from that address for a neighbouring IP', async () => {
   const server = startServer({ hasArping: false })
   await server.until(({ isSet }) => isSet)
   const asked = expect.stringMatching(/who-has 192\.0\.2\.8 tell 192\.0\.2\.9/)

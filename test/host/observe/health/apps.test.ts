@@ -47,7 +47,7 @@ const SHOP = {
 }
 
 describe('the reported health of an app', () => {
-  it('counts ready pods directly instead of trusting the controller’s status', async () => {
+  it('takes the number of ready replicas from the pods, not from the status of the Deployment, StatefulSet or DaemonSet', async () => {
     const apps = await appsOf({
       deployments: [workload('till', 2), workload('off', 0), workload('till-db')],
       statefulsets: [workload('db')],
@@ -69,7 +69,7 @@ describe('the reported health of an app', () => {
     ])
   })
 
-  it('names a pod that is still terminating, and shows the app as starting only for ten minutes', async () => {
+  it('is "starting" while the app’s only pod is terminating, but not once the termination has taken more than ten minutes', async () => {
     for (const seconds of [5, 700]) {
       const pods = [pod('till', 'rack-1', { metadata: { deletionTimestamp: ago(seconds) } })]
       const why = expect.stringContaining('on rack-1 is terminating')
@@ -77,7 +77,7 @@ describe('the reported health of an app', () => {
     }
   })
 
-  it('derives the reason for unavailability from the pods', async () => {
+  it('explains why no pod is ready, such as a failed image pull, a crash loop or an unschedulable pod', async () => {
     expect(await whyOf()).toBe('it has no pods yet')
     expect(await whyOf(on1(waiting('ContainerCreating')))).toBe('it is starting on rack-1')
     expect(await whyOf(on1(waiting('ContainerCreating'), 5), on1(waiting('ImagePullBackOff')))).toBe(
@@ -91,7 +91,7 @@ describe('the reported health of an app', () => {
     )
   })
 
-  it('is "starting" during an update and in the first minutes, but not after a later failure', async () => {
+  it('is "starting" if a new pod is not ready yet or a new app crashes, but not if an hour-old app crashes', async () => {
     const isStarting = async (pods: object[], age = 3_600, ...unreachable: string[]) =>
       (await till({ deployments: [workload('till', 1, { age })], pods }, ...unreachable))?.isStarting
     expect(await isStarting([])).toBe(true)
@@ -120,7 +120,7 @@ describe('a pod on an unreachable machine', () => {
     expect(await till({ pods, leases: lease(8) }, 'rack-1')).toMatchObject({ ready: 1, why: null })
   })
 
-  it('is shown with an estimated time until rescheduling only if its Node’s taint and its toleration determine that time', async () => {
+  it('is shown with the time until Kubernetes reschedules the pod only if the pod tolerates the Node’s taint for a limited time', async () => {
     const why = async (options = {}) =>
       (await till({ nodes: tainted, pods: [pod('till', 'rack-1', options)] }, 'rack-1'))?.why
     expect(await why()).toBe('on rack-1, which is unreachable; Kubernetes starts it elsewhere in 4 min')
@@ -150,7 +150,7 @@ describe('the health of an app with a local volume', () => {
   const spec = claiming('data')
   const unplaced = { conditions: [{ type: 'PodScheduled', status: 'False', message: '0/3 nodes' }] }
 
-  it('names the machine that holds the volume, before and after the pod is evicted, and after that machine is removed', async () => {
+  it('names the volume’s machine as the cause of the outage if that machine is unreachable or no longer in the cluster', async () => {
     const why = async (own: object, home: string) =>
       (await till({ pods: [own], persistentvolumes: [localVolume('data', home)] }, 'rack-2'))?.why
     const evicted = pod('till', null, { spec, status: unplaced })
@@ -165,7 +165,7 @@ describe('the health of an app with a local volume', () => {
     )
   })
 
-  it('reports a missing volume directory', async () => {
+  it('names the volume’s directory as the cause of the outage if the mount fails because that directory is missing', async () => {
     const failed = (message: string, age: number) => ({
       involvedObject: { uid: 'till-rack-1' },
       reason: 'FailedMount',
@@ -249,7 +249,7 @@ describe('apps that would go down with a single machine', () => {
     ])
   })
 
-  it('are not listed if the only other machine is tainted against apps', async () => {
+  it('are not reported as a risk if the cluster’s only other machine has a NoSchedule taint', async () => {
     const nodes = [
       kubernetesNode('rack-2'),
       kubernetesNode('rack-3', 'True', [{ key: 'witness', effect: 'NoSchedule' }]),
@@ -258,7 +258,7 @@ describe('apps that would go down with a single machine', () => {
     expect(risksOf(await indexOf({ ...SHOP, nodes: [...nodes, kubernetesNode('rack-1')] }))).not.toEqual([])
   })
 
-  it('are not listed in a single-machine cluster', async () => {
+  it('are not reported as a risk if the cluster has only one machine', async () => {
     expect(risksOf(await indexOf({ ...SHOP, nodes: [kubernetesNode('rack-2')] }))).toEqual([])
   })
 })
@@ -273,11 +273,11 @@ describe('the check for apps that are unreachable from outside', () => {
   const PORT = { ...SHOP, services: [service('till', { type: 'NodePort' })] }
   const one = (words: string) => [expect.stringContaining(words)]
 
-  it('reports nothing with the k3s defaults', async () => {
+  it('reports no problem for a NodePort Service if k3s runs with its default settings', async () => {
     expect(await findings(PORT)).toEqual([])
   })
 
-  it('reports that an IPv6 shared address serves only the Kubernetes API', async () => {
+  it('warns that the shared address serves only the Kubernetes API if that address is IPv6', async () => {
     expect(await findings(SHOP, [], '2001:db8::10')).toEqual(
       one('an IPv6 address serves only Kubernetes’ API'),
     )
@@ -293,7 +293,7 @@ describe('the check for apps that are unreachable from outside', () => {
     expect(await findings(PORT, ['--disable-kube-proxy'])).toEqual(one('Cilium'))
   })
 
-  it('reports externalTrafficPolicy Local unless every server runs one of the pods', async () => {
+  it('reports a Service with externalTrafficPolicy Local unless every server runs one of the Service’s pods', async () => {
     const local = {
       ...SHOP,
       services: [service('till', { type: 'NodePort', externalTrafficPolicy: 'Local' })],
@@ -303,7 +303,7 @@ describe('the check for apps that are unreachable from outside', () => {
     expect(await findings({ ...local, pods: members().map(({ name }) => pod('till', name)) })).toEqual([])
   })
 
-  it('reports an Ingress without a controller, after a grace period', async () => {
+  it('reports an Ingress that no Ingress controller serves, unless the Ingress was only just created', async () => {
     const bare = { ...SHOP, deployments: [workload('till')] }
     expect(await findings(bare)).toEqual(
       one('shop/till: the cluster has no controller for the class traefik'),
@@ -319,7 +319,7 @@ describe('the check for apps that are unreachable from outside', () => {
     ).toEqual([])
   })
 
-  it('reports a LoadBalancer without an address', async () => {
+  it('reports a Service of type LoadBalancer that has no external address', async () => {
     const type = { type: 'LoadBalancer' }
     const served = service('stock', type, { loadBalancer: { ingress: [{ ip: '192.0.2.11' }] } })
     expect(await findings({ ...SHOP, services: [service('till', type), served] })).toEqual(
@@ -329,7 +329,7 @@ describe('the check for apps that are unreachable from outside', () => {
 })
 
 describe('the app health check', () => {
-  it('makes one request per 250 objects and keeps its report short, even with thousands of apps down', async () => {
+  it('needs fewer than 60 Kubernetes API requests for 3,000 unreachable apps, and keeps its list of risks short', async () => {
     const names = Array.from({ length: 3_000 }, (_, n) => `app${n}`)
     const api = apiOf({
       ...SHOP,
@@ -380,7 +380,7 @@ it.each([
   },
 )
 
-it('the status reports a machine’s disk pressure, when the pressure ends, the evicted pod, and the app that waits for that machine', async () => {
+it('if a machine is under disk pressure, the status names the evicted pod, and gives the pressure as the reason why an app with a volume there is down', async () => {
   const full = kubernetesNode('rack-1')
   full.status.conditions.push({ type: 'DiskPressure', status: 'True' })
   const lists = {

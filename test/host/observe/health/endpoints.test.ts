@@ -17,7 +17,7 @@ async function endpoints(lists: Lists, shared?: string): Promise<string[] | unde
   return endpointsOf(index, shared).get('shop/till Deployment')
 }
 
-it('an app gets a URL for each Ingress rule, with HTTPS if a certificate covers the host', async () => {
+it('an app’s reported endpoints include a URL for each Ingress rule that routes a host to the app, with HTTPS if the Ingress has TLS for that host', async () => {
   const rules = [
     rule('a.example', '/pay'),
     rule('b.shop.example'),
@@ -51,7 +51,7 @@ it.each([
   expect(await endpoints(lists, shared)).toEqual([`http://${host}/`, `http://${host}:8080/`])
 })
 
-it('app endpoints use the address of a third-party load balancer, with URLs only for HTTP ports', async () => {
+it('the endpoints of an app behind a third-party load balancer use the balancer’s IP, as a URL for HTTP(S) ports and as IP:port for other ports', async () => {
   const ports = [{ port: 443 }, { port: 8123, name: 'http' }, { port: 5432 }, { port: 443, protocol: 'UDP' }]
   expect(await endpoints({ services: [balancer('2001:db8::5', ...ports)] }, SHARED)).toEqual([
     'https://[2001:db8::5]/',
@@ -61,7 +61,7 @@ it('app endpoints use the address of a third-party load balancer, with URLs only
   ])
 })
 
-it('app endpoints are limited in length and number, so that peers accept the health report', async () => {
+it('an app’s reported endpoints are limited in length and number, so that other machines accept the health report', async () => {
   const paths = ['x'.repeat(600), ...'abcdefghij']
   const rules = paths.map((path) => rule('a.example', `/${path}`))
   expect(await endpoints({ ingresses: ingresses({ rules }) })).toEqual(

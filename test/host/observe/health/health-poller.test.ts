@@ -26,7 +26,7 @@ function cluster(answers: Readonly<Record<string, Partial<Record<PeerRequest['ab
   return { asked, health, status }
 }
 
-it('health reports are fetched from other machines only on demand, and are cached', async () => {
+it('the health poller fetches no reports until they are requested, and answers an immediate second request from its cache', async () => {
   const { asked, health } = cluster({})
   expect(asked).toEqual([])
   await health.poll()
@@ -35,7 +35,7 @@ it('health reports are fetched from other machines only on demand, and are cache
   expect(asked).toHaveLength(count)
 })
 
-it('the health poller returns partial results if machines with an older release cannot answer', async () => {
+it('the health poller returns the reports of the machines that answer, even if other machines do not support health requests', async () => {
   const at = Date.parse('2026-01-02T00:04:05.678Z')
   const { health } = cluster({
     [node(2).id]: { health: [{ ...MACHINE, backup: { at } }], apps: [STOCK] },
@@ -53,7 +53,7 @@ it('the health poller returns partial results if machines with an older release 
   })
 })
 
-it('the health poller drops cached app health as soon as a machine becomes unreachable', async () => {
+it('the health poller fetches app health again instead of using its cache if a machine has become unreachable', async () => {
   const apps = [STOCK]
   const remarks = { unanswered: [], risks: ['rack-3 alone runs shop/stock'], volumes: 1 }
   const { health, status } = cluster({ [node(0).id]: { apps, 'app-remarks': [remarks] } })
@@ -63,7 +63,7 @@ it('the health poller drops cached app health as soon as a machine becomes unrea
   expect((await health.poll()).apps).toEqual(apps)
 })
 
-it('the health poller ignores malformed reports, and distinguishes "no backup yet" from "unknown"', async () => {
+it('the health poller ignores one machine’s malformed report, and still passes on another machine’s report that no backup exists yet', async () => {
   const { health } = cluster({
     [node(0).id]: { health: [{ ...MACHINE, memory: 'much' }] },
     [node(1).id]: { health: [{ ...MACHINE, backup: { at: null } }] },
@@ -73,7 +73,7 @@ it('the health poller ignores malformed reports, and distinguishes "no backup ye
   expect(backup).toEqual({ at: null })
 })
 
-it('the health poller reports a backup problem that only another server has', async () => {
+it('the health poller’s result includes a backup problem that a remote server reports', async () => {
   const backupProblems = [{ code: 'backup.not-copied.s3', severity: 'warning', message: 'denied', hint: '' }]
   const { health } = cluster({ [node(2).id]: { health: [{ ...MACHINE, backupProblems }] } })
   expect(await health.poll()).toMatchObject({ backupProblems })

@@ -14,7 +14,7 @@ it('disk monitoring lists each disk once, and skips loop images, pod mounts and 
   expect(disksOf(mounts, '/var/lib/muster')).toEqual(['/', '/boot/efi', '/mnt/with blank'])
 })
 
-it('disk monitoring covers the writable partition of an immutable OS, and the root of a container', () => {
+it('disk monitoring selects the writable partition on an immutable OS, and the root file system inside a container', () => {
   const kairos = parseMountInfo(`22 1 7:0 / / ro,relatime - ext2 /dev/loop0 ro
 23 22 8:5 / /usr/local rw - ext4 /dev/sda5 rw
 24 22 8:5 /.state/var-lib.bind /var/lib rw - ext4 /dev/sda5 rw`)
@@ -24,7 +24,7 @@ it('disk monitoring covers the writable partition of an immutable OS, and the ro
   expect(disksOf(container, '/var/lib/muster')).toEqual(['/'])
 })
 
-it('machineHealth reports load, memory usage and disk usage', async () => {
+it('a machine’s health report contains its CPU load, memory usage and disk usage', async () => {
   const { load, memory, disks } = await machineHealth('/')
   expect(load).toBeGreaterThanOrEqual(0)
   expect(memory).toBeGreaterThan(0)

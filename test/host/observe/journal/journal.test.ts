@@ -61,7 +61,7 @@ describe('the log reader', () => {
     expect([kept.length, kept[0], kept.at(-1)]).toEqual([1_000, 'event.1501', 'event.2500'])
   })
 
-  it('adds lines from before the daemon’s last restart if more lines are requested than it has in memory', async () => {
+  it('adds lines from before the daemon’s last restart if the in-memory buffer has fewer lines than were requested', async () => {
     const ring = startLogRingBuffer(log, 3)
     for (let n = 1; n <= 9; n++) log.write('info', `event.${n}`)
     const at = '2020-01-01T00:00:00.000Z'
@@ -80,13 +80,13 @@ describe('the log reader', () => {
     expect(await texts({ lines: 0 })).toEqual([])
   })
 
-  it('truncates long lines, even if redaction made them longer', async () => {
+  it('truncates a line to the length limit even if redacting secrets has made the line longer', async () => {
     writeFileSync(file, `${'password=a '.repeat(1_000)}\n`)
     const [line] = await read({ of: 'program' })
     expect(logLineSchema.parse(line).text).toMatch(/^(?:password=\[secret\] ){200}/)
   })
 
-  it('merges the muster and k3s logs by time, and keeps untimed lines after their predecessor', async () => {
+  it('merges the muster and k3s logs by timestamp, and keeps a line without a timestamp after the line that preceded it', async () => {
     writeFileSync(
       file,
       `${k3s('2020-01-01T00:00:01Z', 'first')}a stack trace\n${k3s('2999-01-01T00:00:00Z', 'last')}`,
@@ -102,13 +102,13 @@ describe('the log reader', () => {
     expect(await texts({ ageMs: 60_000 })).toHaveLength(2)
   })
 
-  it('includes the rotated log file', async () => {
+  it('returns the lines of the rotated k3s log file before the lines of the current file', async () => {
     writeFileSync(`${file}.1`, 'older\n')
     writeFileSync(file, 'newer\nhalf a li')
     expect(await texts({ of: 'program' })).toEqual(['older', 'newer'])
   })
 
-  it('redacts secrets from both logs', async () => {
+  it('redacts secrets from both the muster log and the k3s log', async () => {
     writeFileSync(file, `password ${SECRET} refused\n`)
     log.write('info', 'program.said', { text: `it is ${SECRET}` })
     const shown = JSON.stringify(await read())

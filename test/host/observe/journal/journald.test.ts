@@ -34,7 +34,7 @@ afterEach(() => {
   process.env.PATH = PATH
 })
 
-it('the journald reader parses muster events and plain lines, and follows from the last cursor', async () => {
+it('the journald reader returns both muster’s JSON events and plain text lines, and then streams the entries that are added later', async () => {
   const event = { level: 'warn', at: '2026-01-02T03:04:05.000Z', event: 'store.failed', tries: 2 }
   const long = 'x'.repeat(5_000)
   const lines = [entry('c0', long), entry('c1', JSON.stringify(event)), entry('c2', [104, 105]), 'no JSON']
@@ -55,7 +55,7 @@ it('the journald reader parses muster events and plain lines, and follows from t
   expect(later).toMatch(/--follow --after-cursor=c2$/)
 })
 
-it('the journald reader serialises concurrent requests', async () => {
+it('the journald reader handles concurrent read requests one at a time', async () => {
   const program = `#!/bin/sh\necho begin >>${directory}/asked; sleep 0.1; echo end >>${directory}/asked\n`
   writeFileSync(join(directory, 'journalctl'), program, { mode: 0o755 })
   const journal = startJournal({

@@ -69,7 +69,7 @@ describe('redaction of known secrets', () => {
     )
   })
 
-  it('covers a password in plain, URL-encoded and base64 form', () => {
+  it('replaces a password with "[secret]" whether it appears as plain text, URL-encoded or in base64', () => {
     const redactor = new Redactor(encodingsOfText('p@ss "word" 1'))
     for (const form of ['p@ss "word" 1', 'p%40ss%20%22word%22%201', 'cEBzcyAid29yZCIgMQ'])
       expect(redactor.redact(`user=k3s pw ${form}`)).toBe('user=k3s pw [secret]')

@@ -11,7 +11,7 @@ const figures = (status: StatusDocument, traffic: readonly PeerTraffic[] = []) =
   traffic,
 })
 
-it('an error in one metric does not affect the other metrics', async () => {
+it('if computing one Prometheus metric throws an error, the other metrics are still exported', async () => {
   const parts: string[] = []
   const broken = figures({ ...readyStatus(), problems: null as never })
   const text = await createMetrics().text(broken, (part) => parts.push(part))
@@ -35,7 +35,7 @@ describe('Prometheus counters', () => {
     expect(metrics.value('message.refused', { what: 'nothing' })).toBe(0)
   })
 
-  it('have bounded label cardinality', async () => {
+  it('count further names and label values under "other" once the cardinality limit is reached', async () => {
     const metrics = createMetrics()
     for (let n = 0; n < 10_000; n++) metrics.count('invented', { peer: `peer-${n}` })
     for (let n = 0; n < 10_000; n++) metrics.count(`invented.${n}`)
@@ -54,7 +54,7 @@ describe('Prometheus counters', () => {
 })
 
 describe('Prometheus gauges', () => {
-  it('reflect the cluster status', async () => {
+  it('report readiness, leadership, and the numbers of machines and problems from the cluster status', async () => {
     const metrics = createMetrics()
     const ready = await metrics.text(figures(readyStatus()))
     expect(ready).toContain('muster_ready 1\n')

@@ -45,7 +45,7 @@ async function takenUdpPort(): Promise<number> {
   return socket.address().port
 }
 
-describe('the preflight checks report', () => {
+describe('a machine’s preflight checks report', () => {
   it('missing WireGuard if there is neither kernel support nor wireguard-go', {
     tags: ['iproute2'],
   }, async ({ skip }) => {
@@ -91,7 +91,7 @@ describe('the preflight checks report', () => {
 })
 
 describe('the firewall probe', () => {
-  it('concludes that UDP is not blocked if a closed port on the peer refuses the packet', async () => {
+  it('detects that a UDP packet was refused if the target port is closed, but not if the port is open', async () => {
     const port = await takenUdpPort()
     expect(await isUdpRefused('127.0.0.1', port)).toBe(false)
     for (const close of closing.splice(0)) close()

@@ -38,11 +38,11 @@ it('the environment check reports a clock that is far in the past or not synchro
   expect(await codes()).toEqual([])
 })
 
-it('the environment check treats a configured peer that refuses the connection as reachable', async () => {
+it('the preflight environment check reports no problem if a configured peer’s host is reachable but refuses the TCP connection', async () => {
   expect(await codes(TODAY, [`127.0.0.1:${await freePort()}`])).toEqual([])
 })
 
-it('the environment check reports a missing, software-only or unused watchdog', async () => {
+it('the preflight environment check reports a problem unless the machine has an active hardware watchdog', async () => {
   const watchdog = (number: number, identity: string, state: string): void => {
     write(`sys/class/watchdog/watchdog${number}/identity`, `${identity}\n`)
     write(`sys/class/watchdog/watchdog${number}/state`, `${state}\n`)

@@ -9,7 +9,7 @@ async function* pieces(text: string, size = 7) {
   for (let at = 0; at < text.length; at += size) yield Buffer.from(text.slice(at, at + size))
 }
 
-it('a peer’s preflight report is parsed from chunks, and unknown fields are ignored', async () => {
+it('a peer’s preflight report is parsed correctly even if it arrives in several chunks and has unknown fields', async () => {
   expect(await readReport(pieces(JSON.stringify({ ...WORD, more: true })))).toEqual(WORD)
 })
 

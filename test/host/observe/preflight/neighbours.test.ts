@@ -15,7 +15,7 @@ describe('the firewall and clock checks between machines', () => {
     expect(problemsOf(withReport({}))).toEqual([])
   })
 
-  it('report a firewall on both sides after probes have been lost for a while', () => {
+  it('report a firewall problem on the sending and the receiving machine once probe packets have been lost for 30 s', () => {
     const sender = withReport({})
     for (const now of [0, 10_000, 20_000]) sender.tried('peer', 'udp', false, now)
     expect(sender.lostTo('peer', 20_000)).toEqual([])
@@ -50,7 +50,7 @@ describe('the firewall and clock checks between machines', () => {
     expect(neighbours.lostTo('peer', FORGET_MS + 1)).toEqual([])
   })
 
-  it('report a persistent clock skew and its direction, but not a brief one after a boot', () => {
+  it('report how far a peer’s clock is ahead only if the skew persists in a later measurement', () => {
     const neighbours = withReport({ now: 1_300_000 })
     expect(problemsOf(neighbours)).toEqual([])
     expect(neighbours.isDoubted('peer')).toBe(true)
@@ -63,7 +63,7 @@ describe('the firewall and clock checks between machines', () => {
     expect(neighbours.isDoubted('peer')).toBe(false)
   })
 
-  it('show a peer’s preflight problem until that peer stops reporting', () => {
+  it('show a peer’s preflight problem as a local warning, which expires if the peer sends no further reports', () => {
     const problem = { code: 'mesh.no-wg', message: 'no wg', hint: 'install wireguard-tools' }
     const neighbours = withReport({ problems: [problem] })
     expect(problemsOf(neighbours)).toEqual([

@@ -59,7 +59,7 @@ const ownRange = (): string =>
     .flat()
     .find((info) => info?.family === 'IPv4' && !info.internal)?.cidr ?? ''
 
-it('a machine whose network comes up late and overlaps the pod CIDR reports it and does not bootstrap', {
+it('a machine reports a problem and does not bootstrap if its LAN comes up after muster has started and overlaps the pod CIDR', {
   tags: ['network'],
 }, async () => {
   const { preflight, told, holds, getNetwork } = lateMachine(ownRange())
@@ -70,7 +70,7 @@ it('a machine whose network comes up late and overlaps the pod CIDR reports it a
   expect(preflight.problems()).toMatchObject([{ code: 'k3s.range-overlap' }])
 })
 
-it('a machine whose network comes up late bootstraps only after that network has been checked', async () => {
+it('a machine whose LAN comes up after muster has started bootstraps only after the preflight checks have examined that LAN', async () => {
   const { preflight, told, holds, getNetwork } = lateMachine('198.18.0.0/24')
   preflight.connected(PEER, [])
   expect(told).toEqual([])
@@ -80,7 +80,7 @@ it('a machine whose network comes up late bootstraps only after that network has
   await eventually(() => expect(holds()).toBe(false))
 })
 
-it('a member reports a new local network that overlaps the mesh CIDR, without a reboot', {
+it('a running member reports a problem if a newly added local network overlaps the mesh CIDR', {
   tags: ['network', 'iproute2'],
 }, async () => {
   const { preflight, told, getNetwork } = lateMachine('198.18.0.0/24', ownRange())

@@ -33,7 +33,7 @@ it.each<[string, () => FakeOs, string]>([
   },
 )
 
-it('an OCI archive is unpacked into a private directory that is removed afterwards', {
+it('an OS upgrade from an OCI archive unpacks the archive into a private directory, and removes that directory afterwards', {
   tags: ['root'],
 }, async () => {
   const directory = testDirectory()

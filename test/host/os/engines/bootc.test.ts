@@ -3,7 +3,7 @@ import type { SlotEngine } from '../../../../src/host/os/slot-engine.ts'
 import { BootcFake } from './deployments.ts'
 import { named } from './fake.ts'
 
-it('bootc does not treat a downloaded-only image as the next boot', async () => {
+it('the bootc upgrade backend does not report an image as booting next if the image was downloaded but not staged', async () => {
   const machine = new BootcFake()
   onTestFinished(() => machine.remove())
   machine.fetched = named('v3')

@@ -80,7 +80,7 @@ describe('detecting the OS update mechanism', () => {
     expect(await detectSlots(machine(shellOf(files, programs)), AUTO)).toBe(kind)
   })
 
-  it('prefers bootc unless packages are layered or bootc does not manage the host', async () => {
+  it('selects bootc if bootc and rpm-ostree are both installed, unless the host has layered packages or bootc does not manage it', async () => {
     const programs = ['bootc', 'rpm-ostree']
     const by = (stdout: string) => detectSlots(machine(shellOf(ostree, programs, { stdout })), AUTO)
     const booted = (entry: unknown) => by(JSON.stringify({ status: { staged: null, booted: entry } }))

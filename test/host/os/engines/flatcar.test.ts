@@ -29,7 +29,7 @@ describe.each(disks)('an OS upgrade of Flatcar on %s', (name, make) => {
 
   slotContract({ name: `Flatcar on ${name}`, death: 'died', machine: async () => new FlatcarFake(make()) })
 
-  it('reports a never-used partition as empty, not bad', async () => {
+  it('reports the slot USR-B as "empty" if no image has ever been written to that partition', async () => {
     const { slots, next } = await (await start().engine()).status()
     expect(slots.map(({ slot, state }) => [slot, state])).toEqual([
       ['USR-A', 'good'],
@@ -47,7 +47,7 @@ describe.each(disks)('an OS upgrade of Flatcar on %s', (name, make) => {
     expect(await machine.boot()).toBe('v2')
   })
 
-  it('refuses to roll back if an automatic update overwrote the previous system during the trial', async () => {
+  it('refuses to roll back if Flatcar’s own updater has overwritten the previous image during the trial boot', async () => {
     const machine = start()
     const { digest } = machine.target('v2')
     await (await machine.engine()).stage(machine.target('v2'))
@@ -85,7 +85,7 @@ describe.each(disks)('an OS upgrade of Flatcar on %s', (name, make) => {
     expect(await machine.boot()).toBe('v1')
   })
 
-  it('can rely on cgpt to print and change the partitions’ boot attributes as muster expects', () => {
+  it('uses cgpt commands that correctly read and set a partition’s priority, tries and successful attributes', () => {
     const disk = make()
     start(disk)
     const at = (number: number): string => partitionOn(disk, number)

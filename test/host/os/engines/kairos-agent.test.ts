@@ -60,7 +60,7 @@ if (real === null)
   leaveOut('the real kairos-agent behaves like the fake that the tests use', 'KAIROS_AGENT_BIN')
 
 describe.each(agents)('%s', (_, make) => {
-  it('prints its state and configuration without extra output, and accepts only existing GRUB entries', async () => {
+  it('prints only the requested value for `state get` and `config get`, and refuses to select a GRUB entry that does not exist', async () => {
     const agent = make()
     const asked = (...args: readonly string[]) => {
       const output = agent.run(args)

@@ -43,7 +43,7 @@ it('after a power cut while the OS update tool writes an image, the partial imag
   expect(await machine.boot()).toBe('v1')
 })
 
-it('a rollback that was interrupted before the update tool ran completes when retried', async () => {
+it('an OS rollback succeeds on retry if the daemon died before the OS update tool had switched slots', async () => {
   await (await machine.engine()).stage(machine.target('v2'))
   await (await machine.engine()).arm({ attempt: 1, digest })
   expect(await machine.boot()).toBe('v2')
@@ -66,14 +66,14 @@ it('a rollback that was interrupted before the update tool ran completes when re
   expect(fallback).toMatchObject({ attempt: 1, reason: 'unhealthy', evidence: 'sick' })
 })
 
-it('a slot that another program overwrote after staging cannot be set to boot next', async () => {
+it('muster refuses to select an OS slot for the next boot if another program has overwritten the image that muster staged there', async () => {
   await (await machine.engine()).stage(machine.target('v2'))
   await machine.shell.run('rauc', ['install', '/bundles/v3.raucb'])
   const arm = (await machine.engine()).arm({ attempt: 1, digest })
   await expect(arm).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_NOT_STAGED' })
 })
 
-it('a corrupt OS upgrade state file fails with MUSTER_E_SLOT_LAYOUT', async () => {
+it('the OS upgrade backend fails with MUSTER_E_SLOT_LAYOUT if its state file is corrupt', async () => {
   writeFileSync(machine.record, '{"version":1')
   await expect((await machine.engine()).status()).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_LAYOUT' })
 })

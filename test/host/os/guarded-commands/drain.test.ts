@@ -46,7 +46,7 @@ it('a machine stays drained across its reboot, and is uncordoned when it release
   await expect.poll(() => node.isCordoned).toBe(false)
 })
 
-it('a failed drain for a guarded command reports the remaining pods and a hint', async () => {
+it('if the drain before a guarded command fails, the caller gets an error that names the pod that was not evicted and suggests a fix', async () => {
   const { start } = machine(() =>
     Promise.reject(new DrainError('shop/till-0 did not leave', 'mend its budget')),
   )
@@ -56,7 +56,7 @@ it('a failed drain for a guarded command reports the remaining pods and a hint',
     .toEqual({ ok: false, later: false, message: 'shop/till-0 did not leave', hint: 'mend its budget' })
 })
 
-it('a drain is cancelled when the disruption lock is released', async () => {
+it('an unfinished drain for a guarded command is cancelled and the Node is uncordoned if the disruption lock is released', async () => {
   const { node, start } = machine(
     (signal) => new Promise((_, reject) => signal.addEventListener('abort', () => reject(signal.reason))),
   )

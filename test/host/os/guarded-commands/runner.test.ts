@@ -60,7 +60,7 @@ function start(options: Partial<GuardedCommandRunnerOptions> = {}) {
   return { part, verdicts, asked }
 }
 
-it('a guarded command runs exactly once after the cluster allows it, and its success is reported', async () => {
+it('a guarded command runs only once and is reported as successful, even if the plan changes after the command was started', async () => {
   const { part, verdicts, asked } = start()
   part.apply(order(`echo "$DEBIAN_FRONTEND" >>${note()}`))
   // The plan changed for another reason, and names the process.
@@ -87,7 +87,7 @@ it.each([
   expect(verdicts[0]?.[1]).toMatch(/x E: disk full$/)
 })
 
-it('a guarded command does not start before the cluster allows it, or after the rollout has moved past this machine', async () => {
+it('a guarded command never runs if the rollout withdraws the command while the machine is still waiting for the cluster’s permission', async () => {
   const { part, verdicts, asked } = start({
     begin: async ({ process: name }) => {
       asked.push(name)
@@ -134,7 +134,7 @@ it.each([
   expect(next.verdicts[0]?.[1]).toEqual(fault === null ? null : expect.stringContaining(fault))
 })
 
-it('a guarded command succeeds only once the health checks pass, and a failing check is named', async () => {
+it('a guarded command is reported as successful only once the user’s health checks pass, and otherwise fails with an error that names the failing check', async () => {
   const watch = () =>
     startHealthChecks({ commands: [`test -e ${note('up')}`], timeoutMs: 5_000, env: {}, pauseMs: 10 })
   const { part, verdicts } = start({ watchHealth: watch })
@@ -152,7 +152,7 @@ it('a guarded command succeeds only once the health checks pass, and a failing c
   await expect.poll(() => unhealthy.verdicts).toEqual([[8, expect.stringContaining('test -e')]])
 })
 
-it('a guarded command drains the machine first if requested', async () => {
+it('a machine is drained before a guarded command runs if the rollout requests a drain', async () => {
   const did: string[] = []
   const { part, verdicts } = start({
     drain: async () => void did.push(existsSync(note()) ? 'too late' : 'empty'),

@@ -58,7 +58,7 @@ describe('the process of a guarded command', () => {
     }
   })
 
-  it('is recorded with the exit code that is reported for it, whether that report arrives before or after the process exits', async () => {
+  it('has its exit code recorded, whether the daemon receives the code before or after the process exits', async () => {
     runs(7, 1_000)
     const one = watching()
     one.watch('7 1000')

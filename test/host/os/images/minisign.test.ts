@@ -40,12 +40,12 @@ function keyOf(text: string): MinisignKey {
 }
 
 describe('a minisign signature', () => {
-  it('verifies the signed file and returns the trusted comment', async () => {
+  it('is accepted, and its trusted comment is returned, if one of the trusted keys signed the file', async () => {
     const keys = [keyOf(OTHER_KEY), keyOf(KEY)]
     expect(await verifySignature(image, parseSignature(SIGNATURE), keys)).toBe('muster test image 1.2')
   })
 
-  it('can have CRLF line endings, and its key can include a comment', () => {
+  it('is parsed even with CRLF line endings, and a public key is parsed even with a leading comment line', () => {
     expect(parseSignature(SIGNATURE.replaceAll('\n', '\r\n')).keyId).toBe('3BF73F814AA1148D')
     expect(keyOf(`untrusted comment: minisign public key 3BF73F814AA1148D\n${KEY}\n`).id).toBe(
       '3BF73F814AA1148D',
@@ -65,7 +65,7 @@ describe('a minisign signature', () => {
     await expect(verified).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_SIGNATURE' })
   })
 
-  it('in the legacy format is rejected with a specific error', () => {
+  it('is rejected with an error that mentions "legacy" if the signature uses minisign’s legacy format', () => {
     expect(() => parseSignature(LEGACY)).toThrow(/legacy/)
   })
 

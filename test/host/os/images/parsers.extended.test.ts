@@ -60,7 +60,7 @@ describe('the container image reference', () => {
     expect(parseReference(text)).toBeNull()
   })
 
-  it('cannot escape its repository path in the registry URL', () => {
+  it('parser accepts no input that would make the manifest URL point outside the repository’s path', () => {
     fc.assert(
       fc.property(fc.string({ unit: fc.constantFrom(...'ab./:@-_?#%0A\\ ') }), (text) => {
         const reference = parseReference(text)
@@ -104,7 +104,7 @@ describe('parsing OCI documents', () => {
   const descriptor: OciDescriptor = { digest: `sha256:${HEX}`, size: 3 }
   const bytes = (value: unknown): Uint8Array => Buffer.from(JSON.stringify(value))
 
-  it('recognises an index, a manifest and a configuration', () => {
+  it('accepts a valid image index, image manifest and image configuration', () => {
     expect(parseDocument(bytes({ manifests: [descriptor] }), 'it').kind).toBe('index')
     expect(parseDocument(bytes({ config: descriptor, layers: [descriptor] }), 'it').kind).toBe('manifest')
     const config = { architecture: 'amd64', os: 'linux', rootfs: { diff_ids: [`sha256:${HEX}`] } }
@@ -138,7 +138,7 @@ describe('parsing OCI documents', () => {
     )
   })
 
-  it('selects the manifest for the architecture, or lists the available platforms', () => {
+  it('selects the manifest for the requested CPU architecture from an index, and fails with a list of the available platforms if none matches', () => {
     const of = (architecture: string): OciDescriptor => ({
       ...descriptor,
       platform: { os: 'linux', architecture },
@@ -162,7 +162,7 @@ describe('extracting a container image layer over its lower layers', () => {
   })
   const through = new Map()
 
-  it('removes whited-out paths and paths that change their type', async () => {
+  it('first removes each existing path that the layer deletes by a whiteout or replaces with another file type', async () => {
     const tree = below({ etc: 'directory', 'etc/a': 'other', lib: 'directory', run: 'symlink' })
     const entries = [
       directory('etc'),
@@ -178,7 +178,7 @@ describe('extracting a container image layer over its lower layers', () => {
     })
   })
 
-  it('needs no prior deletion when a file replaces a file', async () => {
+  it('deletes nothing beforehand if the layer only replaces a regular file with another regular file', async () => {
     expect(await planLayer([file('a')], below({ a: 'other' }))).toEqual({ remove: [], empty: [], through })
   })
 

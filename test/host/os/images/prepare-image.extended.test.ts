@@ -114,7 +114,7 @@ describe('a bootable OS image is prepared', () => {
     },
   )
 
-  it('after removing the leftovers of a killed daemon', async () => {
+  it('even if a killed daemon left a partly extracted image behind, and that leftover directory is removed', async () => {
     const left = join(work, 'images/container-killed')
     mkdirSync(join(left, 'root/usr'), { recursive: true })
     const layout = writeLayout(join(work, 'layout'), built, built.manifest)
@@ -170,7 +170,7 @@ describe('a bootable OS image is prepared', () => {
     expect(readdirSync(join(work, 'images'))).toHaveLength(1)
   })
 
-  it('with the mount points that containers lack, without replacing existing paths', async () => {
+  it('with missing mount points such as /proc and /dev added, and with existing directories and symlinks unchanged', async () => {
     const root = rootTree(join(work, 'root'))
     const outside = join(work, 'outside')
     mkdirSync(outside)
@@ -350,7 +350,7 @@ describe('OS image preparation rejects', () => {
   })
 })
 
-describe('pulling an OS image over TLS', () => {
+describe('pulling an OS image from a container registry over TLS', () => {
   async function registries(...names: string[]): Promise<{ all: Registry[] } & AsyncDisposable> {
     const all = await Promise.all(names.map((name) => startRegistry(work, name)))
     return {
@@ -380,7 +380,7 @@ describe('pulling an OS image over TLS', () => {
     return { registry, [Symbol.asyncDispose]: end }
   }
 
-  it('works by tag through an index, and verifies a digest', async () => {
+  it('succeeds by tag or by digest, but fails if the registry’s manifest does not match the requested digest', async () => {
     await using running = await one()
     const { registry } = running
     const image = await prepareImage(source(registry), options(reaching(registry)))
@@ -402,7 +402,7 @@ describe('pulling an OS image over TLS', () => {
     expect(registry.asked).toEqual([])
   })
 
-  it('exchanges credentials for a token, and reports a wrong password', async () => {
+  it('obtains a registry access token with the configured credentials, and fails if the password is wrong or missing', async () => {
     await using running = await one()
     const { registry } = running
     registry.credentials = { username: 'shop', password: 'right' }
@@ -438,7 +438,7 @@ describe('pulling an OS image over TLS', () => {
     expect(registry.sent).toBe(layerBytes(built))
   })
 
-  it('downloads a layer again if a power cut corrupted it', async () => {
+  it('downloads a layer again if a power cut has corrupted the cached copy', async () => {
     await using running = await one()
     const { registry } = running
     const { layers } = JSON.parse(built.manifest.toString()) as { layers: [{ digest: string }] }
@@ -448,7 +448,7 @@ describe('pulling an OS image over TLS', () => {
     expect(read(image.path, '/etc/os-release')).toContain('NAME=test')
   })
 
-  it('removes the cached layers of an abandoned image', async () => {
+  it('first deletes cached layers that do not belong to the requested image', async () => {
     await using running = await one()
     const { registry } = running
     const layers = join(work, 'images/layers')
@@ -498,7 +498,7 @@ describe('pulling an OS image over TLS', () => {
     expect(store.asked.every((line) => line.endsWith(' open'))).toBe(true)
   })
 
-  it('explains "not found" and "access denied" responses', async () => {
+  it('fails with "there is no such image" for an unknown tag, and with "access is denied" for HTTP 403', async () => {
     await using running = await one()
     const { registry } = running
     await expect(prepareImage(source(registry, ':v9'), options(reaching(registry)))).rejects.toThrow(

@@ -57,7 +57,7 @@ it('the UKI reader finds files at any position in the initrd of a unified kernel
   expect([...(await namesInUki(path, ['usr/bin/sh']))]).toEqual(['usr/bin/sh'])
 })
 
-it('a unified kernel image is rejected if it lacks muster while the running image contains it', {
+it('a new unified kernel image is rejected if muster is in the running image but not in the new image', {
   tags: ['busybox-static'],
 }, async () => {
   const check = async (path: string, here: readonly string[]): Promise<string | undefined> => {

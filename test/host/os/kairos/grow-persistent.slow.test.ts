@@ -70,7 +70,7 @@ it.each([512, 4_096])(
   },
 )
 
-it('the kernel’s size of the persistent partition and its file system are both grown if Kairos has grown only the partition table entry', async () => {
+it('if Kairos has grown the persistent partition only in the partition table, muster makes the kernel apply the new size and grows the file system', async () => {
   const { grow, sizes, sfdisk } = machine({ table: ',2G' })
   sfdisk(', +', '-N', '2')
   expect(sizes()).toEqual({ table: ALL_MIB, kernel: 2_048, isResized: false })
@@ -104,7 +104,7 @@ it('the persistent partition is not grown over a partition that the kernel has n
   expect(sizes()).toEqual({ table: 256, kernel: 256, isResized: false })
 })
 
-it('growing the persistent partition reports a failed step, and resumes at the next start', async () => {
+it('growing the persistent partition reports disk.not-grown if the kernel does not apply the new size, and completes on the next attempt', async () => {
   const { grow, sizes, replace, restore } = machine()
   replace('partx', 'exit 0')
   expect(await grow()).toMatchObject([

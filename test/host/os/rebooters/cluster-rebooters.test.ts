@@ -59,7 +59,7 @@ it.each(['muster run', 'muster act run'])(
   },
 )
 
-it('the leader reports reboot operators together with local auto-reboot services, with a removal command for each', async () => {
+it('the leader reports both Kubernetes operators and local services that reboot machines on their own, each with a command that removes or disables it', async () => {
   await using api = await ApiServerFake.start()
   const { spec } = DEFINITION
   const names = { plural: 'plans', singular: 'plan', kind: 'Plan', listKind: 'PlanList' }

@@ -170,13 +170,13 @@ describe('a service that reboots the machine on its own', () => {
     expect(problems[0]?.hint).toContain('`systemctl mask --now locksmithd.service`')
   })
 
-  it('is disabled if the configuration allows it', async () => {
+  it('is masked with systemctl instead of being reported if the configuration allows muster to disable such services', async () => {
     const { problems, ran } = await watch(made, true)
     expect(ran).toEqual(['systemctl mask --now locksmithd.service'])
     expect(problems).toEqual([])
   })
 
-  it('is still reported if it cannot be disabled', async () => {
+  it('is reported as a problem if muster’s attempt to disable the service fails', async () => {
     const { problems, log } = await watch({ ...made, refuses: true }, true)
     expect(problems).toHaveLength(1)
     expect(log).toHaveBeenCalledWith('warn', 'rebooter.stays', {

@@ -12,7 +12,7 @@ const startWithoutNode = (): void => {
 }
 beforeEach(startWithoutNode)
 
-test('a new OS image that booted before the rollout asked for a reboot is rejected without another reboot', async () => {
+test('if a new OS image boots before the rollout asked for a reboot and is then rejected, muster selects the previous image but does not reboot', async () => {
   machine.armed = { attempt: 7, digest: NEW }
   await expectFacts({ armed: 7, trial: null })
   machine.boot()
@@ -58,7 +58,7 @@ test('cancelling an OS upgrade makes the current image boot next again, even if 
   expect(machine.calls).toEqual(['unstage'])
 })
 
-test('a cancelled OS upgrade reports that its image still boots next if undoing that would need a reboot', async () => {
+test('after an OS upgrade is cancelled, the machine reports that the new image still boots next if the update tool cannot deselect the image without rebooting', async () => {
   machine.declares = { ...NO_TRAITS, stageArms: true, rollbackReboots: true }
   machine.armed = { attempt: 7, digest: NEW }
   slots.apply(order({ kind: 'rest' }))

@@ -30,7 +30,7 @@ async function runs(word: string): Promise<boolean> {
 }
 
 describe('user-defined health checks', () => {
-  test('count as passed if none are configured, and otherwise not before they have run', async () => {
+  test('pass immediately if the list of checks is empty, and otherwise count as failing until their first run has finished', async () => {
     expect(start([]).failure()).toBeNull()
     expect(start(['true', 'true']).failure()).toBe('its checks have not run yet')
     await expectFailure(null)
@@ -41,7 +41,7 @@ describe('user-defined health checks', () => {
     await expectFailure('echo some; echo words >&2; exit 3 exited with code 3: some words')
   })
 
-  test('run repeatedly', async () => {
+  test('are run repeatedly, so the reported result changes when a check starts or stops failing', async () => {
     const directory = testDirectory()
     start([`test -e ${directory}/well`])
     await expectFailure(`test -e ${directory}/well exited with code 1`)
@@ -66,25 +66,25 @@ describe('user-defined health checks', () => {
     await eventually(async () => expect(await runs(mark)).toBe(false))
   })
 
-  test('do not wait for background processes, and kill them', async () => {
+  test('finish as soon as the check command exits, and any background process that the command started is killed', async () => {
     const mark = `32${process.pid}.5`
     start([`sleep ${mark} & true`], { pauseMs: 60_000 })
     await expectFailure(null)
     await eventually(async () => expect(await runs(mark)).toBe(false))
   })
 
-  test('report a short message regardless of the output size', async () => {
+  test('report a failure message of under 400 characters even if the failing check prints 3 MB', async () => {
     start(['yes a long line of words | head -c 3000000; exit 1'])
     await vi.waitFor(() => expect(health?.failure()).toMatch(/exited with code 1/), { timeout: 60_000 })
     expect(health?.failure()?.length).toBeLessThan(400)
   })
 
-  test('do not wait for a child that leaves the process group', async () => {
+  test('report their result without waiting for a child process that was detached with setsid', async () => {
     start(['setsid sleep 3 & echo gone; exit 1'], { pauseMs: 60_000 })
     await expectFailure('setsid sleep 3 & echo gone; exit 1 exited with code 1: gone')
   })
 
-  test('are reported and retried if they cannot be spawned', async () => {
+  test('fail with the spawn error if the check command cannot be started, and pass once a retry can start the command', async () => {
     const env: Record<string, string> = { LARGE: 'x'.repeat(4_000_000) }
     start(['true'], { env })
     await expectFailure(expect.stringMatching(/^true does not run: .*E2BIG/))

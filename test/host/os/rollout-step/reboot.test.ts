@@ -30,7 +30,7 @@ it.each([
   },
 )
 
-it('rebootMachine reboots Talos through talosctl', async () => {
+it('muster reboots a Talos machine by running `talosctl reboot`', async () => {
   const machine = new TalosFake()
   const engine = await machine.engine()
   machine.called.length = 0

@@ -60,7 +60,7 @@ describe('an OS image that fills the disk', () => {
     rmdirSync(full)
   })
 
-  test('does not get muster’s reserved disk space, which is freed only once the previous image has booted again', async () => {
+  test('cannot use muster’s reserved disk space, because the reserve file is deleted only after the rollback has rebooted the machine', async () => {
     const bytes = 3 * 1024 * 1024
     await restart({ reserveBytes: bytes })
     machine.armed = { attempt: 7, digest: NEW }

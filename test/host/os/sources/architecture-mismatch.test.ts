@@ -26,7 +26,7 @@ const upgrade = (...arches: (string | null)[]): Command => ({
 })
 const self = (slot: string | null) => () => ({ os: { slot, version: null, digest: null } })
 
-it('an upgrade with images only for other architectures is refused', () => {
+it('an OS upgrade is refused on an amd64 machine if the upgrade has only an arm64 image', () => {
   expect(architectureMismatch(upgrade('arm64'), self('a'), 'amd64')).toMatchObject({
     ok: false,
     message: expect.stringMatching(/needs .*amd64.* only .*arm64/),

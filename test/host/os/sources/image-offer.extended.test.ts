@@ -219,7 +219,7 @@ describe('an OS container image in a registry', () => {
     expect(files.size).toBe(0)
   })
 
-  it('that the OS’s own update tool pulls needs a signature over its digest, which every machine verifies', async () => {
+  it('needs a signature of its digest, which each machine verifies, if signing keys are configured and bootc pulls the image', async () => {
     const source = `docker://${registry.host}/os/test:v1`
     const keys = [SIGNER.key]
     const asking = offerImage(wanted(source, { architectures: ['amd64'] }), options({ kind: 'bootc', keys }))
@@ -331,7 +331,7 @@ describe('an OS container image from an offline bundle', () => {
 })
 
 describe('the OS images that a machine keeps for its peers to download', () => {
-  it('are those that were submitted on this machine and those of the latest rollout, even after a restart', async () => {
+  it('are the images that a user submitted on that machine plus the images of the latest rollout, even after a daemon restart', async () => {
     const reported: string[][] = []
     const start = (): KeptImages =>
       new KeptImages(join(work, 'kept.json'), (sums) => void reported.push([...sums]))

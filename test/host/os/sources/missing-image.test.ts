@@ -31,7 +31,7 @@ test('an OS image download that no peer can serve is reported as a problem only 
   expect(reported.at(-1)).toBe(wrong.message)
 })
 
-test('the delay before reporting that no peer has an OS image restarts when a peer has it, and is cancelled when the download ends', () => {
+test('the grace period before muster reports that no peer has an OS image starts over if a peer briefly has the image, and is cancelled when the download ends', () => {
   const reported: (string | null)[] = []
   const delayed = delayMissingImage(({ problem }) => void reported.push(problem))
   delayed.onProgress(progress(scarce))

@@ -115,7 +115,7 @@ it('an OSTree branch is pinned to its commit when the rollout starts', async () 
   await machine.remove()
 })
 
-it('an rpm-ostree branch is deployed at its pinned commit', async () => {
+it('an OS upgrade to an rpm-ostree branch deploys the commit to which the rollout pinned that branch', async () => {
   const machine = new RpmOstreeFake()
   const pin = async (words: string) => `${words}@${COMMIT}`
   const target = osReleaseSchema.parse(await offer('ref:fedora:stable', 'rpm-ostree', { pin }))
@@ -164,7 +164,7 @@ it('an up-to-date MicroOS finishes its upgrade without a reboot', async () => {
 })
 
 describe('an OS-specific upgrade source (`ref:`)', () => {
-  it('serves as the image’s ID if it names a fixed version, and gets a timestamp added if its target can change', async () => {
+  it('is identified by its version if the version is fixed, and by its name plus a timestamp if it is a moving target such as a branch', async () => {
     const named = async (source: string, kind: SlotKind) => (await offer(source, kind)).images[0]?.digest
     expect(await named('ref:pc-kernel=2', 'snap')).toBe('pc-kernel=2')
     expect(await named(`ref:debian:stable@${COMMIT}`, 'ostree')).toBe(COMMIT)
@@ -187,7 +187,7 @@ describe('an OS-specific upgrade source (`ref:`)', () => {
     },
   )
 
-  it('is rejected if signatures are required', async () => {
+  it('is rejected if the configuration requires signed OS images', async () => {
     const asking = offer('ref:dup', 'transactional-update', { keys: [newSigner().key] })
     await expect(asking).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_SIGNATURE' })
   })

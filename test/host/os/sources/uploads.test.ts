@@ -73,11 +73,11 @@ describe('a file that a user uploads to a machine in chunks', () => {
     expect(await content.isShared(file.sha256)).toBe(true)
   })
 
-  it('is skipped if another member already has it', async () => {
+  it('counts as fully uploaded without any transfer if another member already has the same file', async () => {
     expect(await newFile().begin(true)).toBe(100)
   })
 
-  it('is thrown away if its checksum is wrong', async () => {
+  it('is discarded if its content does not match the declared checksum', async () => {
     const file = newFile()
     await file.begin()
     await expect(file.add(0, randomBytes(100))).rejects.toMatchObject({ code: 'MUSTER_E_CONTENT_CHECKSUM' })
@@ -85,7 +85,7 @@ describe('a file that a user uploads to a machine in chunks', () => {
     expect(await content.find(file.sha256)).toBeNull()
   })
 
-  it('is rejected unless its size was declared first, and if it exceeds that size or the maximum chunk size', async () => {
+  it('is rejected if a chunk arrives before the upload was started, exceeds the declared file size, or exceeds the maximum chunk size', async () => {
     const file = newFile()
     await expect(file.add(0)).rejects.toMatchObject({
       code: 'MUSTER_E_CONTENT_FILE',
@@ -110,7 +110,7 @@ describe('a file that a user uploads to a machine in chunks', () => {
     expect(kept).toEqual([file.sha256])
   })
 
-  it('evicts older uploads, so that at most four are in progress', async () => {
+  it('replaces an older incomplete upload if four uploads are already in progress', async () => {
     for (let i = 0; i < 6; i++) await newFile().begin()
     expect(await parts()).toHaveLength(4)
   })

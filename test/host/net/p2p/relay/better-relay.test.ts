@@ -25,7 +25,7 @@ function relaysOver(
 const first = { relay: 'first', ms: 180 }
 const near = { relay: 'near', ms: 20 }
 
-it('a relayed connection switches to the lowest-latency relay once that relay has been stable for a while', () => {
+it('a relayed connection switches to another relay once that relay has consistently had the lowest latency', () => {
   const middle = { relay: 'middle', ms: 60 }
   expect(relaysOver(2, () => [first, near])).toEqual(['first'])
   expect(relaysOver(100, () => [first, middle, near])).toEqual(['first', 'near'])
@@ -48,7 +48,7 @@ it('relay selection does not flap when round-trip times jitter or differ only sl
   ).toEqual(['first'])
 })
 
-it('a relayed connection leaves a relay that cannot forward UDP, even for a relay with higher latency', () => {
+it('a relayed connection switches to a relay with higher latency if its current relay cannot forward UDP', () => {
   const far = { relay: 'far', ms: 300 }
   expect(
     relaysOver(

@@ -49,11 +49,11 @@ async function askedAfter(
   return asked
 }
 
-it('no relay is used before a direct dial has been tried', async () => {
+it('a machine does not connect to a peer through a relay before it has tried to dial the peer directly', async () => {
   expect(await askedAfter(() => false, false)).toBe(Number.POSITIVE_INFINITY)
 })
 
-it('a relay is tried quickly if a peer does not answer, and later if a direct handshake is in progress', async () => {
+it('a machine tries a relay within 2 s if a dialled peer does not answer, but waits up to about 10 s for a direct handshake in progress', async () => {
   expect(await askedAfter(() => false)).toBeLessThanOrEqual(2)
   expect(await askedAfter((ip, seconds) => ip === IP && seconds < 5)).toBe(5)
   // A handshake that never finishes delays the relay only for a limited time.
@@ -61,7 +61,7 @@ it('a relay is tried quickly if a peer does not answer, and later if a direct ha
   expect(await askedAfter((ip) => ip === IP)).toBeLessThanOrEqual(11)
 })
 
-it('the lowest-latency relay is tried first, and every other relay eventually', () => {
+it('a machine always tries the lowest-latency relay first, and tries each of the other relays over repeated connection attempts', () => {
   const relays = [180, 90, null, 12, 200, 70, 60, 95].map((ms) => ({ isDialled: true, ms }))
   const near = { isDialled: false, ms: 1 }
   const tries = Array.from({ length: 500 }, () => rankRelays(shuffled([...relays, near])))

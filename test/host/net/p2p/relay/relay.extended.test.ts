@@ -41,7 +41,7 @@ describe('two peers that accept no inbound connections', () => {
     await vi.waitFor(() => expect(a.network.routeTo(relay.id)).toEqual({ via: null, rttMs: measured }), SOON)
   })
 
-  it('relay bulk data completely and in order', async () => {
+  it('transfer 3 MB through a relay without loss or reordering', async () => {
     const relay = await peers.start()
     const [a, b] = await meet(relay)
     await vi.waitFor(() => expect(isConnected(a, b)).toBe(true), SOON)
@@ -65,7 +65,7 @@ describe('two peers that accept no inbound connections', () => {
     expect(sum).toBe(expected)
   })
 
-  it('leave the relay as soon as one can dial the other', async () => {
+  it('switch from a relay to a direct connection once one of them can be dialled after all', async () => {
     const relay = await peers.start()
     const a = await behind(relay)
     const b = await peers.start({ peers: [relay.address], isInside: () => false })
@@ -79,7 +79,7 @@ describe('two peers that accept no inbound connections', () => {
     await deliver(a, b, 'directly')
   })
 
-  it('find another relay when theirs is gone', async () => {
+  it('keep exchanging messages through a second relay if the first relay stops', async () => {
     const [first, second] = [await peers.start(), await peers.start()]
     const both = { peers: [first.address, second.address] }
     const [a, b] = [await behind(first, both), await behind(first, both)]
@@ -115,7 +115,7 @@ describe('a peer that is banned from the p2p network', () => {
     await vi.waitFor(() => expect(isConnected(a, b)).toBe(false), SOON)
   })
 
-  it('does not get in through a relay that still accepts the former token', async () => {
+  it('cannot reach a member after a token rotation, even through a relay that still accepts the old token', async () => {
     const [OLD, NEW] = [1, 2]
     const relay = await peers.start({ token: OLD })
     const members = new Set<string>([relay.id])

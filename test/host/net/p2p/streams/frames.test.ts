@@ -24,7 +24,7 @@ describe('a p2p frame', () => {
     expect(came.slice(0, 8)).toEqual([3, 97, 98, 99, 0, 0xac, 0x02, 1])
   })
 
-  it('is reassembled from single bytes', async () => {
+  it('is read correctly if it arrives one byte at a time', async () => {
     const [one, other] = await streamPair()
     const sent = [Buffer.alloc(900, 1), Buffer.alloc(0), Buffer.alloc(5, 2)]
     for (const byte of Buffer.concat(sent.flatMap((frame) => [lengthOf(frame), frame])))
@@ -58,7 +58,7 @@ describe('a p2p frame', () => {
   })
 })
 
-it('a slow frame reader applies backpressure and loses nothing', async () => {
+it('a p2p stream is paused while its frames are not being read, and then delivers every frame in order', async () => {
   const [one, other] = await streamPair()
   const frames = new Frames(other, LIMITS)
   const writing = new Frames(one, LIMITS)
@@ -72,7 +72,7 @@ it('a slow frame reader applies backpressure and loses nothing', async () => {
   await all
 })
 
-it('a p2p stream that exceeds its rate limit is paused immediately, and resumed after the delay', async () => {
+it('a p2p stream is paused as soon as a rate-limit delay starts, and delivers frames again when the delay ends', async () => {
   const [one, other] = await streamPair()
   const frames = new Frames(other, LIMITS)
   const sleeping = frames.rest(1)

@@ -26,7 +26,7 @@ describe('the send queue of a peer', () => {
     )
   })
 
-  it('drops frames that are too old', () => {
+  it('drops a frame that has been queued for longer than the maximum age, and keeps newer frames', () => {
     const outbox = new SendQueue()
     outbox.add(new Uint8Array(1), 0)
     outbox.add(new Uint8Array(2), 3_000)

@@ -24,8 +24,8 @@ async function upgrade(machine: GrubMachine, image: typeof v1, attempt: number):
   return started
 }
 
-describe('an active slot that fails to boot', () => {
-  it('falls back to the passive slot after three failed boots, is retried once, and after that once per power-on', async () => {
+describe('a Kairos machine’s active slot that fails to boot', () => {
+  it('is tried three times before GRUB boots the passive slot, and is then retried once immediately and once at each power-on', async () => {
     await using machine = await upgraded()
     machine.broken.add('active')
     expect(await machine.powerOn()).toBe('active active active passive active passive')
@@ -36,7 +36,7 @@ describe('an active slot that fails to boot', () => {
     expect(machine.commandLine).not.toContain('muster.fell')
   })
 
-  it('is rewritten by an upgrade, even to the same image', async () => {
+  it('is marked as good again after an upgrade reinstalls the same image in that slot', async () => {
     await using machine = await fresh()
     await machine.powerOn()
     await upgrade(machine, v2, 1)
@@ -148,7 +148,7 @@ describe('the GRUB menu', () => {
     expect(await machine.powerOn()).toBe('active')
   })
 
-  it('offers the Kairos reset entry only for the boot that requested it', async () => {
+  it('boots the Kairos reset entry only if next_entry in grubenv requests that entry, and only once', async () => {
     await using machine = await upgraded()
     expect(await machine.grub('statereset')).toBe('active')
     writeFileSync(machine.files.layout.grubenv, formatEnvBlock(new Map([['next_entry', 'statereset']])))

@@ -65,7 +65,7 @@ describe.each<Grub>(['muster', 'kairos'])('a Kairos OS upgrade with the GRUB con
     expect((await machine.engine().status()).fallback).toMatchObject({ reason: 'died' })
   })
 
-  it('falls back from an unloadable image, and reports the cause if GRUB records it', async () => {
+  it('boots the previous image if GRUB cannot load the new image, and reports the cause only with muster’s own GRUB configuration', async () => {
     const machine = await machineOn(grub)
     expect(await upgrade(machine, unreadable)).toEqual({ slot: 'passive', version: 'v1' })
     const { fallback } = await machine.engine().status()
@@ -117,7 +117,7 @@ describe.each<Grub>(['muster', 'kairos'])('a Kairos OS upgrade with the GRUB con
 it('a Kairos machine boots a working image after a power cut during any step of an upgrade', () =>
   cutInEveryStep(() => machineOn('muster'), { image: v2, good: v2, isTorn: true }))
 
-describe('the recovery image', () => {
+describe('the recovery image of a Kairos machine', () => {
   const renewed = async (machine: KairosTestMachine): Promise<boolean> => machine.engine().renewRecovery()
 
   it('is replaced by the running OS image only after that image has passed its trial boot', async () => {
@@ -143,7 +143,7 @@ describe('the recovery image', () => {
     expect(await renewed(machine)).toBe(false)
   })
 
-  it('is unchanged after a failed upgrade', async () => {
+  it('is not replaced if an OS upgrade fails', async () => {
     const machine = await machineOn('muster')
     await upgrade(machine, panics)
     expect(await renewed(machine)).toBe(false)
@@ -219,7 +219,7 @@ describe('before it changes any slot, the Kairos upgrade backend rejects', () =>
   })
 })
 
-it('every operation of the Kairos upgrade backend is idempotent', async () => {
+it('a Kairos machine ends up on its previous image if staging, activating, confirming and rolling back an image are each run twice', async () => {
   const machine = await machineOn('muster')
   for (let i = 0; i < 2; i++) await machine.engine().stage(v2)
   for (let i = 0; i < 2; i++) await machine.engine().arm({ attempt: 1, digest: v2.digest })

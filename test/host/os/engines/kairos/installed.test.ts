@@ -40,7 +40,7 @@ function setUp(): Fixture {
   return { disk, path: here, visits: () => visits }
 }
 
-it('a normally unmounted OS slot partition is mounted for one read at a time, and results are cached', async () => {
+it('a normally unmounted OS slot partition is mounted separately for each read, but not for a repeated read whose result is cached', async () => {
   const { disk, path, visits } = setUp()
   const [text, size, digest] = await Promise.all([disk.read(path), disk.size(path), disk.digest(path)])
   expect([String(text), size, digest.length]).toEqual(['one', 3, 64])
@@ -49,7 +49,7 @@ it('a normally unmounted OS slot partition is mounted for one read at a time, an
   expect(visits()).toBe(3)
 })
 
-it('a normally unmounted OS slot partition is mounted once for a batch of writes, which clears the cache', async () => {
+it('a normally unmounted OS slot partition is mounted once for a batch of writes, and later reads return the new data instead of cached data', async () => {
   const { disk, path, visits } = setUp()
   expect(await disk.size(path)).toBe(3)
   await disk.writable(async () => {
@@ -86,7 +86,7 @@ describe('an installed Kairos machine', () => {
     expect((await installedSlots(root)).layout.grubenv).toBe(join(root, path))
   })
 
-  it('rejects an image without the bootargs.cfg that its GRUB needs', {
+  it('rejects a new OS image that lacks bootargs.cfg if the machine’s GRUB configuration needs that file', {
     tags: ['e2fsprogs'],
   }, async () => {
     const root = machine()

@@ -7,7 +7,7 @@ import { testDirectory } from '../../../../directories.ts'
 
 const SEAL = { label: 'COS_ACTIVE', uuid: '01234567-89ab-cdef-0123-456789abcdef' }
 
-test('an ext4 image that was mounted after its last fsck can still be relabelled', async () => {
+test('muster can change the file system label of an ext4 OS image even if the image was mounted after its last fsck', async () => {
   const directory = testDirectory()
   const at = (name: string): string => join(directory, name)
   const image = at('image.img')

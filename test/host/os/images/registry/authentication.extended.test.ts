@@ -81,7 +81,7 @@ it('the registry client retries if the token server is briefly unavailable', asy
   expect(mirror.limit.times).toBe(0)
 })
 
-it('the registry client explains an unsupported authentication challenge', async () => {
+it('the registry client fails with the reason if a registry offers only Negotiate authentication or a token server without HTTPS', async () => {
   registry.logins = ['Negotiate']
   await expect(get({ [registry.host]: as(ROBOT) })).rejects.toThrow(
     /does not support password authentication \(neg/,
@@ -100,7 +100,7 @@ it.each([[['Basic realm="a"']], [['Bearer realm="REALM"']]])(
   },
 )
 
-it('the registry client renews an expired token', async () => {
+it('the registry client requests a new access token if its current token has expired', async () => {
   const blobs = reach({ [registry.host]: as(ROBOT) })
   await blobs.root()
   registry.token = 'another'
@@ -125,7 +125,7 @@ it('the registry client logs in to a mirror with the mirror’s own credentials'
   expect(registry.asked).toEqual([])
 })
 
-it('the registry client sends the ns parameter to a mirror, but not to the registry', async () => {
+it('the registry client adds the query parameter ns=<registry host> to requests to a mirror, but not to requests to the registry itself', async () => {
   mirror.manifests.clear()
   await get({ [registry.host]: { ...as(ROBOT), mirror: mirror.host } })
   expect(mirror.asked).toEqual([`/v2/os/test/manifests/v1?ns=${registry.host} open`])

@@ -21,14 +21,14 @@ function ask(image = `${registry.host}/os/test:v1`, mirror: string | null = null
   return registryBlobs({ reference, registries, work: directory, env: {}, signal, backoffMs: 1 }).root()
 }
 
-it('the registry client waits for a short Retry-After', async () => {
+it('the registry client waits one second and retries if a rate-limited response has "Retry-After: 1"', async () => {
   registry.limit = { times: 1, retryAfter: '1' }
   const began = performance.now()
   expect(Buffer.from(await ask()).toString()).toBe('{}')
   expect(performance.now() - began).toBeGreaterThan(990)
 })
 
-it('the registry client fails with a hint instead of waiting for a Retry-After of hours', async () => {
+it('the registry client fails with a hint instead of waiting if the registry’s Retry-After header asks for a delay of hours', async () => {
   registry.limit = { times: 9, retryAfter: new Date(Date.now() + 6 * 3_600_000).toUTCString() }
   await expect(ask()).rejects.toMatchObject({
     message: expect.stringMatching(/too many requests, ask again in 3[56]\d min/),
