@@ -53,12 +53,12 @@ describe('the table of status problem codes', () => {
     ).toEqual([])
   })
 
-  it('counts a code as used only if the source reports it, not if the source merely compares or lists it', () => {
+  it('is checked by a source scan that finds codes that are reported as problems, and ignores codes in comparisons or sets', () => {
     expect(valuesIn("failure(\n  'mesh.no-wg',")).toEqual(['mesh.no-wg'])
     expect(valuesIn("code === 'mesh.no-wg' || new Set(['mesh.no-ip']).has(code)")).toEqual([])
   })
 
-  it('makes an unlisted code a type error, even in a template string', () => {
+  it('defines the ProblemCode type, so that TypeScript rejects a code that is not in the table, even in a template string', () => {
     expectTypeOf<'mesh.no-wg' | 'k0s.no-binary' | `node.silent.${string}`>().toExtend<ProblemCode>()
     expectTypeOf<'mesh.invented'>().not.toExtend<ProblemCode>()
     expectTypeOf<'etcd.no-binary'>().not.toExtend<ProblemCode>()

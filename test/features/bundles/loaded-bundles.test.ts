@@ -72,7 +72,7 @@ async function bundleOf(directory: string, name: string, size = SIZE): Promise<s
   return path
 }
 
-it('the oldest offline bundle is evicted to make space for a new one, unless the new one still would not fit', async () => {
+it('if a new offline bundle does not fit in the cache, muster evicts the oldest bundle, but evicts nothing if that would not free enough space', async () => {
   const { directory, content, bundles } = await startSmall(2.5 * SIZE)
   const load = async (name: string, size?: number) =>
     await bundles.load(await bundleOf(directory, name, size), new AbortController().signal)
@@ -85,7 +85,7 @@ it('the oldest offline bundle is evicted to make space for a new one, unless the
   expect(await content.find(sumOf(textOf('second')))).not.toBeNull()
 })
 
-it('a partly loaded offline bundle keeps its files while a file of another bundle is fetched', async () => {
+it('the files of an offline bundle that is still being loaded stay in the cache if a file of another bundle is fetched at the same time', async () => {
   const signal = new AbortController().signal
   const { directory, content, bundles } = await startSmall(3 * SIZE, (bundles) =>
     bundles.get({ name: 'first', sha256: sumOf(textOf('first')) }, signal),

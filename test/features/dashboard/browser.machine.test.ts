@@ -39,14 +39,14 @@ async function serve(daemon: FakeDaemon): Promise<number> {
 }
 
 describe('in a real browser, the dashboard', () => {
-  it('renders, and escapes user-supplied HTML', async () => {
+  it('shows the cluster’s name and state in the page title, and displays user-supplied HTML as plain text', async () => {
     const port = await serve(new FakeDaemon(busyStatus()))
     const shown = await lookAt(port, 500)
     expect(shown).toContain('<title>shop-12 (degraded)</title>')
     expect(shown).toContain('&lt;img src=x')
   })
 
-  it('updates without a page reload', async () => {
+  it('shows a change of the cluster’s status without a page reload', async () => {
     const daemon = new FakeDaemon(busyStatus())
     const { status } = daemon
     let asked = 0
@@ -62,7 +62,7 @@ describe('in a real browser, the dashboard', () => {
   })
 })
 
-it('in a browser, the cluster list does not break its headings, and the dashboard reports a removed operator key', async () => {
+it('in a real browser, the dashboard does not wrap the headings of its cluster list, and tells the user if their operator key is removed', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'muster-laptop-'))
   const { type, newKey } = laptop(directory)
   const key = await newKey('me.pem')

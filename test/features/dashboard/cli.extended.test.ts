@@ -74,7 +74,7 @@ describe('muster dashboard', () => {
     },
   )
 
-  it('asks for an action’s missing arguments, and shows a refusal with its hint', async () => {
+  it('prompts for the missing arguments of an action, and shows the daemon’s error and hint if the daemon refuses the action', async () => {
     const { home, read, send } = await open()
     expect(await read(`${home}do/node-replace?old=rack-1`)).toMatch(/new the new node.* Next/)
     lab().daemon.answer = {
@@ -88,7 +88,7 @@ describe('muster dashboard', () => {
     expect(wordsOf(answer)).toContain('see the list')
   })
 
-  it('can control rollouts, break the disruption lock, and save backups', async () => {
+  it('sends the matching request to the daemon when the user rolls back a rollout, breaks the disruption lock or saves a backup', async () => {
     const { home, read, send } = await open()
     lab().daemon.current = busyStatus()
     expect(await read(home)).toMatch(/break the lock Rollout 3 .* resume abort roll back/)
@@ -103,7 +103,7 @@ describe('muster dashboard', () => {
     )
   })
 
-  it('previews an upgrade’s order and blockers before starting it', async () => {
+  it('shows the result of a dry run on the upgrade form, and starts the upgrade only when the user submits the form', async () => {
     const { home, read, send } = await open()
     const image = `https://files.example/os.img@sha256:${'ab'.repeat(32)}`
     const path = `${home}do/upgrade?${new URLSearchParams({ image, named: 'v2', canary: '1' })}`
@@ -148,7 +148,7 @@ describe('muster dashboard', () => {
     expect(lab().daemon.backupsAsked).toEqual(['before-the-move', null])
   })
 
-  it('cancels an upgrade’s image conversion on Ctrl-C', async () => {
+  it('cancels the running conversion of a container image into an OS image if the user stops the dashboard with Ctrl-C', async () => {
     const { home, send } = await open()
     const asked = Promise.withResolvers<void>()
     const givenUp = Promise.withResolvers<void>()
@@ -170,7 +170,7 @@ describe('muster dashboard', () => {
     ])
   })
 
-  it('turns the commands in a hint into buttons if they change the cluster', async () => {
+  it('shows a button for each command in a problem’s hint that changes the cluster, but not for read-only commands', async () => {
     const { home, read, get } = await open()
     const hint = 'see `muster status`; `muster node approve rack-9 --server` or `muster rollout resume --os`'
     const problem = {
@@ -230,7 +230,7 @@ describe('muster dashboard', () => {
     expect(await read(`${home}in/shop-2/`)).toMatch(/^There is no such page/)
   })
 
-  it('opens the local cluster if there is one and no context is selected', async () => {
+  it('opens the local machine’s cluster instead of the cluster list if a local daemon runs and no context is selected', async () => {
     const here = () => connectTo(lab().socket)
     expect(await showsClusterList(1, null, here)).toBe(true)
     await lab().start()
@@ -293,11 +293,11 @@ describe('muster dashboard rejects', () => {
   })
 })
 
-it('muster dashboard exits with 3 and prints no URL if no daemon responds', async () => {
+it('`muster dashboard` exits with code 3 and prints no URL if no daemon responds', async () => {
   expect(await run(['page', '--socket', lab().socket])).toMatchObject({ code: 3, stdout: '' })
 })
 
-it('the dashboard asks again if another machine has taken the target machine’s name since the form was opened', async () => {
+it('the dashboard removes nothing and asks for confirmation again if another machine has taken the target’s name since the removal form was opened', async () => {
   const { home, fill } = await open()
   const submit = await fill(`${home}do/node-remove?node=rack-4`)
   lab().daemon.current = { ...readyStatus(), nodes: [node(0), node(3, { id: 'successor', role: 'agent' })] }

@@ -37,7 +37,7 @@ describe('the dashboard', () => {
     expect(words(text, 'machines')).toBe(words(await page(), 'machines'))
   })
 
-  it('starts with a summary of the cluster’s health', async () => {
+  it('shows the cluster’s state, the number of live machines and the leader at the top of the page', async () => {
     expect(words(await page(), 'head')).toBe(
       'shop-12 formed The cluster works. 4 of 4 machines alive rack-2 is the leader. Reported by rack-1, which is ready.',
     )
@@ -70,7 +70,7 @@ describe('the dashboard', () => {
     expect(words(busy, 'work')).toContain('waiting for rack-2 to answer, for 2 min')
   })
 
-  it('shows app health, and reveals app names only to authenticated users', async () => {
+  it('shows every visitor how many apps are up, but shows the apps’ names only to authenticated users', async () => {
     const shown = { status: readyStatus(), health: healthOf(TILL_DOWN, STOCK), history: [] }
     const all = String(await renderDashboard(shown, NOW))
     expect(words(all, 'head')).toContain(
@@ -147,7 +147,7 @@ describe('the dashboard', () => {
     )
   })
 
-  it('escapes user-supplied HTML', async () => {
+  it('escapes HTML markup that appears in the cluster’s status or history', async () => {
     const text = await page(busyStatus(), longHistory())
     expect(text).not.toContain('<img')
     expect(

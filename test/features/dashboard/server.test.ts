@@ -30,8 +30,8 @@ const opened = (address: string, port: number) =>
 const closed = (address: string, port: number) =>
   eventually(async () => expect(await statusAt(address, port)).toBeNull())
 
-describe('the daemon’s public dashboard', () => {
-  it('listens on the mesh address, and follows changes to it', async () => {
+describe('the unauthenticated dashboard that the daemon serves', () => {
+  it('listens on the machine’s mesh address, and moves to the new address if the mesh address changes', async () => {
     const port = await freePort()
     const page = open(port)
     await closed('127.0.0.1', port)
@@ -51,7 +51,7 @@ describe('the daemon’s public dashboard', () => {
     await opened('127.0.0.1', port)
   })
 
-  it('hides command lines, manifest text, and tokens quoted in problems', async () => {
+  it('omits a rollout’s command line, error details of apps and volumes, and network tokens from its responses', async () => {
     const [port, view] = [await freePort(), new FakeDaemon()]
     const rollout = {
       kind: 'os',
@@ -100,7 +100,7 @@ describe('the daemon’s public dashboard', () => {
     expect(reset.status).toBe(404)
   })
 
-  it('rejects requests by host name, to prevent DNS rebinding', async () => {
+  it('returns HTTP 421 if the Host header is a DNS name instead of an IP address, to prevent DNS rebinding', async () => {
     const port = await freePort()
     open(port, ['127.0.0.1'])
     await opened('127.0.0.1', port)
@@ -115,7 +115,7 @@ describe('the daemon’s public dashboard', () => {
     expect(answer.statusCode).toBe(421)
   })
 
-  it('reports that its port is in use, and starts once the port is free', async () => {
+  it('reports a warning while another program uses the dashboard’s port, and starts listening once the port is free', async () => {
     const other = createServer()
     const port = await listenOnLoopback(other)
     const page = open(port, ['127.0.0.1'])

@@ -39,7 +39,7 @@ const [B, C, ROUTER] = [bound(8, 'b'), bound(9, 'c'), bound(10, TANG.id)]
 const left = (id: string, why: 'revoked' | 'removed' | 'dead') => ({ departed: [{ id, why }] })
 
 describe('an encrypted disk', () => {
-  it('uses the servers and three agents as unlock servers, preferring those that it already uses and then nearby encrypted machines', () => {
+  it('uses the cluster’s servers and three agents as unlock servers, preferring agents that already unlock the disk and then low-latency encrypted agents', () => {
     const agents = [{ isUnencrypted: true }, { isAlive: false }, {}, {}, {}, {}].map((more, rttMs) =>
       member(`${rttMs}`, { isServer: false, rttMs, ...more }),
     )
@@ -47,12 +47,12 @@ describe('an encrypted disk', () => {
     expect(wanted.map(({ id }) => id)).toEqual(['b', '5', '2', '3'])
   })
 
-  it('uses only the configured Tang server as its unlock server if there is one, and none once its machine is revoked', () => {
+  it('uses a configured Tang server as the only unlock server, and uses no unlock server once the disk’s machine is revoked', () => {
     expect(wantedUnlockServers(around({ tang: [TANG] }), [B])).toEqual([TANG])
     expect(wantedUnlockServers(around({ tang: [TANG], ...left('a', 'revoked') }), [])).toEqual([])
   })
 
-  it('keeps its plain-text key until it has a tested binding to an unlock server that is still a member', () => {
+  it('keeps its plain-text key until a test unlock has succeeded through an unlock server that is still a cluster member', () => {
     const header = { bindings: [B], hasClearKey: true }
     expect(settle(around(), header, []).hasClearKey).toBe(true)
     expect(settle(around(left('b', 'removed')), header, [B]).hasClearKey).toBe(true)
@@ -98,7 +98,7 @@ describe('an encrypted disk', () => {
     ],
     ['gets no plain-text key after leaving the cluster', left('a', 'removed'), [], [], [], false],
     [
-      'keeps its bindings to machines until a configured Tang server works',
+      'stays bound to other cluster members while the configured Tang server cannot unlock the disk yet',
       { tang: [TANG] },
       [B],
       [],
@@ -126,7 +126,7 @@ describe('an encrypted disk', () => {
   })
 })
 
-it('an unlock server deletes a key when the key’s owner is revoked, or when the server itself is removed', () => {
+it('an unlock server deletes the key for another machine’s disk if that machine is revoked, or if the unlock server is removed from the cluster', () => {
   const cases = [
     left('b', 'revoked'),
     left('a', 'removed'),

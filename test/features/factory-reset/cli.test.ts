@@ -37,7 +37,7 @@ describe('muster node reset', () => {
     expect([code, marks, lab().daemon.orders]).toEqual([1, [], []])
   })
 
-  it('sends the machine an ID for this factory reset, and records the same ID in the reason for the machine’s removal', async () => {
+  it('records the ID of the factory reset request in the reason for the machine’s removal from the cluster', async () => {
     expect((await reset(['rack-2', '--why', 'full'], 'y\n')).code).toBe(0)
     expect(lab().daemon.orders).toMatchObject([
       { command: { verb: 'remove', node: id }, by: { why: `factory reset ${marks[0]}: full` } },
@@ -51,7 +51,7 @@ describe('muster node reset', () => {
     expect(daemon.orders).toMatchObject([{ command: { reset: marks[0] }, by: { why: 'factory reset' } }])
   })
 
-  it('does not remove a machine that refuses the reset, and suggests `node remove`', async () => {
+  it('fails, suggests `node remove` and leaves the machine in the cluster if the machine refuses the factory reset', async () => {
     lab().daemon.prepareResetOf = async () => ({
       ok: false,
       message: 'it cannot',
@@ -65,7 +65,7 @@ describe('muster node reset', () => {
     expect(lab().daemon.orders).toEqual([])
   })
 
-  it('needs a terminal or --yes, and a machine that exists', async () => {
+  it('fails without sending a reset request if there is neither a terminal nor --yes, or if the machine name is unknown', async () => {
     expect((await reset(['rack-2'])).code).toBe(2)
     expect((await reset(['rakc-2', '--yes'])).stderr).toContain('no machine is called rakc-2')
     expect(lab().daemon.questions).toEqual([])

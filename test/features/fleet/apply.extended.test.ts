@@ -137,7 +137,7 @@ it('`fleet apply` replaces the stuck pod of a StatefulSet whose revert to an ear
   expect(a.unblocked).toEqual([{ name: 'db', keepCurrent: true }])
 })
 
-it('`fleet apply` retries a failed OS image only with --retry, and replaces the failed rollout once the fleet file is reverted', async () => {
+it('if an OS rollout has halted at a site, `fleet apply` retries the same image only with --retry, but rolls out the old image if the fleet file is reverted', async () => {
   const { a, b, write, apply } = await setUp()
   a.nextRollout = { state: 'halted', reason: 'no disk' }
   write('fleet.yaml', FLEET.replace(V1, V2))
@@ -177,7 +177,7 @@ it('`fleet apply` skips an offline site and updates it in a later run, but halts
   expect([await running, verbs(b)]).toEqual([exits(0), 'manifest'])
 })
 
-it('`fleet apply` refuses a site that turns out to be a different cluster, and needs explicit flags to delete a volume or the caller’s operator key', async () => {
+it('`fleet apply` fails if a site has an unexpected network ID, or if a change would delete a volume or the caller’s operator key without the flag that allows this', async () => {
   const { a, b, write, apply } = await setUp()
   a.setApp('till', APP.replace('ConfigMap', 'PersistentVolumeClaim'))
   expect([await apply(), verbs(a)]).toEqual([exits(1, 'add --delete-volumes'), ''])

@@ -49,7 +49,7 @@ function kubernetes(objects: Record<string, object>) {
   return { request, deletions }
 }
 
-it('a rollout waits for a degraded Longhorn volume that is in use, but not for replicas that Longhorn is not rebuilding', async () => {
+it('a rollout waits for a degraded Longhorn volume that is in use, but not for a healthy or detached volume', async () => {
   expect(
     await lackingIn(kubernetes(longhorn('degraded', ['good', 'failed', 'rebuilding'])), readLonghornVolumes),
   ).toEqual({
@@ -103,7 +103,7 @@ it.each([
   },
 )
 
-it('a shutdown waits for a volume to detach after its pod has stopped, unless its machine is unreachable', async () => {
+it('a cluster shutdown waits for the volume of a stopped pod to detach only if the volume is attached to a reachable machine', async () => {
   const objects = {
     volumeattachments: [{ spec: { nodeName: 'rack-1', source: { persistentVolumeName: 'pvc-1' } } }],
     persistentvolumes: [{ metadata: metadata('pvc-1'), spec: { claimRef: metadata('till') } }],
@@ -115,7 +115,7 @@ it('a shutdown waits for a volume to detach after its pod has stopped, unless it
   ).toEqual([])
 })
 
-it('existing and new Longhorn replica files get synchronous writes once the file system supports that', {
+it('muster enables synchronous writes for existing and new Longhorn replica files once the file system supports synchronous writes', {
   tags: ['root'],
 }, async () => {
   const scratch = mkdtempSync('/var/tmp/muster-longhorn-')

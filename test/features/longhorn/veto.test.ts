@@ -85,7 +85,7 @@ it.each(['remove rack-2', 'replace rack-2 rack-4', 'reset rack-2'])(
   },
 )
 
-it('while Kubernetes does not answer, a machine that never ran Longhorn can be removed but not erased', async () => {
+it('if the Kubernetes API does not respond, muster allows the removal of a machine that never ran Longhorn, but refuses a factory reset of that machine', async () => {
   await post(REMOVE)
   answers.longhorn = [false]
   await post(ERASE)
@@ -94,7 +94,7 @@ it('while Kubernetes does not answer, a machine that never ran Longhorn can be r
   expect((await post(REMOVE)).ok).toBe(true)
 })
 
-it('a machine with the last Longhorn replica can be revoked, and can be removed if it is unreachable', async () => {
+it('muster allows revoking a machine that has a volume’s last Longhorn replica, and allows removing that machine once the machine is unreachable', async () => {
   replicasOn('rack-2')
   expect((await post({ verb: 'revoke', node: 'rack-2' })).ok).toBe(true)
   lab().daemon.current = { ...lab().daemon.current, nodes: [node(0), node(1, { alive: false })] }

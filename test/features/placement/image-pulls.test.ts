@@ -30,7 +30,7 @@ const tillWith = (imagePullPolicy: string, more = {}) => ({
 })
 const TILL = tillWith('IfNotPresent')
 
-it('an app’s image is pre-pulled on a machine that lacks it, and retried after an hour', async () => {
+it('muster pre-pulls an app’s container image onto a machine that lacks the image, and tries again an hour later if the image is still missing', async () => {
   const index = await indexOf(TILL)
   let tried: TriedPulls = new Map()
   const machines = [0, 1, 59, 60].map((minutes) => {

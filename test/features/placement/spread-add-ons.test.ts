@@ -43,7 +43,7 @@ describe('k3s’ bundled Traefik, as configured by muster,', () => {
   const spec = { failurePolicy: 'retry', valuesContent: JSON.stringify({ tolerations }) }
   const withChart = (more = {}) => kubernetes({ [CHART]: { metadata: ownedBy('traefik'), spec }, ...more })
 
-  it('scales with the number of servers, and is updated only when that changes', async () => {
+  it('gets two replicas with three servers and three with five servers, and is not updated when only agents are added', async () => {
     const api = withChart()
     expect(await spreadIngress(api, nodes(1, 4))).toEqual([])
     expect(await spreadIngress(api, nodes(3))).toEqual([{ name: 'traefik', replicas: 2 }])
@@ -66,7 +66,7 @@ describe('k3s’ bundled Traefik, as configured by muster,', () => {
     expect(values()).toContain('initialDelaySeconds: 8')
   })
 
-  it('keeps a user’s HelmChartConfig, whether it predates or replaces muster’s', async () => {
+  it('does not have a user’s HelmChartConfig overwritten, whether the user wrote that object before or after muster created its own', async () => {
     const own = { spec: { valuesContent: 'logs: {access: {enabled: true}}' } }
     const [first, later] = [withChart({ [CONFIG]: own }), withChart()]
     await spreadIngress(later, nodes(3))
@@ -116,7 +116,7 @@ describe('k3s’ bundled Traefik, as configured by muster,', () => {
     }
   })
 
-  it('is not configured if it is disabled or no server has a kubelet', async () => {
+  it('gets no additional replicas if Traefik is disabled or no server runs a kubelet', async () => {
     expect(await spreadIngress(kubernetes({}), nodes(3))).toEqual([])
     expect(await spreadIngress(withChart(), nodes(0, 3))).toEqual([])
   })
@@ -129,7 +129,7 @@ describe('CoreDNS', () => {
   const withDns = (replicas: number, owner = 'coredns') =>
     kubernetes({ [COREDNS]: { metadata: ownedBy(owner), spec: { replicas, template } } })
 
-  it('gets a second replica with a second machine, and short HTTP/2 health-check timeouts', async () => {
+  it('is scaled by muster to two replicas when a second machine joins, and is given HTTP/2 health-check timeouts', async () => {
     const api = withDns(1)
     expect(await spreadDns(api, nodes(1))).toEqual([])
     expect(await spreadDns(api, nodes(1, 1))).toEqual([{ name: 'coredns', replicas: 2 }])
@@ -140,7 +140,7 @@ describe('CoreDNS', () => {
     })
   })
 
-  it('gets no replica that could not be scheduled', async () => {
+  it('is not scaled up by muster if the only other Node has a taint that CoreDNS does not tolerate', async () => {
     expect(await spreadDns(withDns(1), [...nodes(1), ...tainted(nodes(0, 1), 'gpu')])).toEqual([])
     expect(await spreadDns(withDns(1), tainted(nodes(3), CONTROL_PLANE))).toMatchObject([{ replicas: 2 }])
   })
@@ -156,7 +156,7 @@ describe('CoreDNS', () => {
     }
   })
 
-  it('is left alone if a user has scaled or replaced it', async () => {
+  it('is not scaled by muster if a user has changed the replica count or replaced the Deployment', async () => {
     const back = withDns(1)
     await spreadDns(back, nodes(3))
     back.change(COREDNS, { spec: { replicas: 1 } })

@@ -56,7 +56,7 @@ it('if both replicas of an app run on one machine, muster evicts one once anothe
   expect(await leader.sees(600, { pods: [replica('shop', 1), replica('shop', 3, 'rack-2')] })).toEqual([])
 })
 
-it('when muster evicts pods to spread replicas over machines, it waits a limited time for each replacement before the next app, and never evicts an app’s second pod', async () => {
+it('after evicting a pod to spread an app over machines, muster waits a limited time for the replacement pod, and then moves on to the next app instead of evicting another replica', async () => {
   const leader = new Leader()
   expect(await leader.sees(70, { pods: [...pair('shop'), ...pair('till')] })).toEqual(['evict shop-2'])
   const pods = [replica('shop', 1), replica('shop', 3, 'rack-2', { status: UNREADY }), ...pair('till')]
@@ -64,7 +64,7 @@ it('when muster evicts pods to spread replicas over machines, it waits a limited
   expect(new Set(await leader.sees(600, { pods }))).toEqual(new Set(['evict till-2']))
 })
 
-it('an eviction that a PodDisruptionBudget refuses is retried, and does not block other apps', async () => {
+it('if a PodDisruptionBudget blocks an eviction that would spread an app’s replicas, muster continues with other apps and retries the eviction later', async () => {
   const pods = [...pair('shop', noted('refused')), ...pair('till')]
   expect(await new Leader().sees(140, { pods })).toEqual(['evict shop-2', 'evict till-2', 'evict shop-2'])
 })

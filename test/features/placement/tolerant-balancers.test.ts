@@ -4,7 +4,7 @@ import { letBalancersTolerate, repellingKeys } from '../../../src/features/place
 
 const TOLERATIONS = 'svccontroller.k3s.cattle.io/tolerations'
 
-it('k3s’ load balancer needs extra tolerations only for permanent taints that it does not already tolerate', () => {
+it('muster adds tolerations to k3s’ load balancer for custom Node taints, but not for temporary taints or taints that k3s already tolerates', () => {
   const keys = [
     'witness',
     'CriticalAddonsOnly',
@@ -19,7 +19,7 @@ it('k3s’ load balancer needs extra tolerations only for permanent taints that 
   ])
 })
 
-it('LoadBalancer Services get tolerations for the nodes’ taints, unless the user has set their own', async () => {
+it('muster annotates a LoadBalancer Service with tolerations for the Nodes’ taints, unless the user has already set that annotation', async () => {
   const service = (name: string, type: string, annotations = {}): [string, unknown] => [
     `/api/v1/namespaces/shop/services/${name}`,
     { metadata: { name, namespace: 'shop', resourceVersion: '1', annotations }, spec: { type } },

@@ -48,7 +48,7 @@ function running(version: string): void {
   daemon.current = { ...daemon.current, distribution: { ...daemon.current.distribution, version } }
 }
 
-it('`snapshot recover` lists what will and will not be restored before it prompts', async () => {
+it('`snapshot recover` lists the settings and images that will and will not be restored before asking for confirmation', async () => {
   running('v1.33.10+k3s1')
   expect(await recover(await preview(), { stdin: 'n\n' })).toMatch(
     /address: not set → 192\.0\.2\.10.*shop:1.*Will not come back:.*till:1.*Continue\?/s,
@@ -60,11 +60,11 @@ it('`snapshot recover` refuses a backup that this version of Kubernetes cannot r
   expect(await recover(await preview(), { stdin: 'y\n' })).toContain('upgrade this cluster')
 })
 
-it('`snapshot recover` fails with a list of what was not restored if an app stays down', async () => {
+it('`snapshot recover` reports an incomplete recovery and lists what is missing if a restored app keeps crashing', async () => {
   expect(await recover(null)).toMatch(/is incomplete.*shop\/till: it crashes.*till:1: it is lost/s)
 })
 
-it('`snapshot recover` shows the age and origin of each volume’s backup, and which volume waits for a decision', async () => {
+it('`snapshot recover` shows the age and origin of each volume’s backup, and says why a volume will not be restored automatically', async () => {
   running('v1.33.10+k3s1')
   const shown = await preview()
   const made = {

@@ -31,13 +31,13 @@ const merge = (oldFile: Some, backup: Some, newFile: Some, more: Partial<MergeIn
 describe('in a disaster recovery, the cluster settings', () => {
   const [one, two] = [{ address: '192.0.2.1' }, { address: '192.0.2.2' }]
 
-  it('come from the backup if the configuration file is unchanged or does not set them', () => {
+  it('take their values from the backup if the new cluster’s configuration file is unchanged or omits those settings', () => {
     expect(merge(one, two, one)).toEqual({ wanted: { ...CLUSTER, ...two }, missing: [] })
     expect(merge(one, one, {}, { unset: ['address'] }).wanted).toMatchObject(one)
     expect(merge(one, {}, one).wanted).toStrictEqual(CLUSTER)
   })
 
-  it('keep a value that was chosen for the new cluster, or that cannot be restored, and say why', () => {
+  it('keep the new cluster’s value if the user changed the value or the backup’s value cannot be used, and the backup’s value is listed as not restored', () => {
     expect(merge(one, one, two)).toMatchObject({
       wanted: two,
       missing: [{ what: 'the setting address (192.0.2.1)' }],
@@ -46,7 +46,7 @@ describe('in a disaster recovery, the cluster settings', () => {
     expect([wanted.address, missing[0]?.why]).toEqual([undefined, 'it is in use'])
   })
 
-  it('include the arguments of k3s, but not its version', () => {
+  it('take the k3s arguments from the backup, but keep the k3s version of the new cluster', () => {
     const k3s = plainKubernetes()
     const server = { ...k3s.server, args: ['--disable=traefik'] }
     const { wanted, missing } = merge({ k3s }, { k3s: { ...k3s, server, version: 'v1.36.3+k3s1' } }, { k3s })
@@ -145,7 +145,7 @@ it.each([
   expect(lastRestore({ history, settings: CLUSTER })?.state).toBe(state)
 })
 
-it('disaster recovery does not prefer a backup that is dated in the future, unless all backups of its cluster are', () => {
+it('disaster recovery treats a backup dated hours in the future as misdated, unless all backups of the same cluster are dated in the future', () => {
   const dated = (minutes: number, cluster = 'lost') => ({
     id: '',
     about: { at: minutes * 60_000, cluster, isScheduled: true },
@@ -155,7 +155,7 @@ it('disaster recovery does not prefer a backup that is dated in the future, unle
   expect(isMisdated(dated(600), [dated(600), dated(300), dated(0, 'new')], 0)).toBe(false)
 })
 
-it('disaster recovery treats an unreadable backup as much newer than the chosen one only if the date in its name says so', () => {
+it('disaster recovery uses the date in an unreadable backup’s name to decide whether that backup is much newer than the backup selected for the restore', () => {
   const names = ['shop-20261221-073018', 'shop-20261220-080000', 'last']
   expect(names.filter((name) => isNamedMuchNewer(name, Date.UTC(2026, 11, 20, 7)))).toEqual([names[0]])
 })

@@ -3,7 +3,7 @@ import { Progress } from '../../../src/features/recovery/cli/progress.ts'
 
 const MINUTE = 60_000
 
-it('`snapshot recover` waits for the app after a volume transfer that outlasts the timeout, even if a poll failed meanwhile', async () => {
+it('`snapshot recover` keeps waiting for an app to start if restoring the app’s volume took longer than the command’s timeout, even if one progress request failed', async () => {
   vi.useFakeTimers({ now: 0, fakeNodeBuiltins: true })
   onTestFinished(() => void vi.useRealTimers())
   const minute = () => Math.floor(Date.now() / MINUTE)

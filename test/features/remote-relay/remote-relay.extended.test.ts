@@ -127,7 +127,7 @@ async function setUp(limits: Partial<Limits> = {}) {
 const failure = (code: number, text: RegExp) => ({ code, stderr: expect.stringMatching(text) })
 const SUCCESS = { code: 0, stderr: '' }
 
-it('a CLI context from `image build` reaches its site after a token rotation, and then trusts only members', async () => {
+it('a CLI context created by `image build` reaches its cluster even after a token rotation, and trusts only cluster members after the first connection', async () => {
   const { startServer, status, context, token } = await setUp()
   expect(await status()).toMatchObject(
     failure(3, /shop is offline or was reinstalled: its known servers are not connected/),
@@ -173,7 +173,7 @@ it('the remote CLI prefers a direct connection, falls back to the rendezvous, an
   expect(context()?.reached).toBe(server.address)
 })
 
-it('`context add` needs only a rendezvous and the ID of a server', async () => {
+it('`context add` creates a working context from a rendezvous address and a server’s ID, without the address of any machine', async () => {
   const { startServer, type, address, me } = await setUp()
   const { id } = await startServer()
   const add = (...more: string[]) => type(['context', 'add', 'other', '--key', me.file, ...more])
@@ -184,7 +184,7 @@ it('`context add` needs only a rendezvous and the ID of a server', async () => {
   expect(await type(['--cluster', 'other', 'history'])).toMatchObject(SUCCESS)
 })
 
-it('remote CLI errors distinguish a removed key from a cluster that has not formed', async () => {
+it('the remote CLI prints different errors for an operator key that was removed and for machines that have not formed a cluster yet', async () => {
   const { startServer, status } = await setUp()
   const server = await startServer()
   server.lets({})
@@ -247,7 +247,7 @@ it('the remote CLI rejects a machine that a malicious rendezvous presents as one
   expect(await status()).toMatchObject(failure(1, /the request was not sent.*not a known member/))
 })
 
-it('a server that registers under a second address of the rendezvous keeps its first registration', async () => {
+it('if a server registers twice at the same rendezvous, the connection of the first registration stays usable', async () => {
   const { at } = await setUp()
   const { credentials } = await newIdentity()
   const register = async () => {
@@ -312,7 +312,7 @@ it('a remote command other than `status` also refreshes an outdated member list 
   expect(context()?.members).toHaveProperty(id)
 })
 
-it('the rendezvous limits connections per key, and names the limit in its refusal', async () => {
+it('the rendezvous refuses a connection if the client’s key has reached --max-connections-per-key, and the error names that limit', async () => {
   const { startServer, status, connect, at, warnings } = await setUp({ maxConnectionsPerKey: 4 })
   const reader = await newIdentity()
   const { id } = await startServer([reader.id])
@@ -332,7 +332,7 @@ it('a site stays reachable while another site uses all connections of the rendez
   expect((await connect(limited.id)).readyState).toBe('open')
 })
 
-it('a server reports the rendezvous limit that blocks its registration, until the limit is raised', async () => {
+it('if the rendezvous refuses to register a server because of a limit, the server reports a problem that names the limit until the limit is raised', async () => {
   const { startServer, stopRendezvous, startRendezvous, connect } = await setUp({ maxMachinesPerAddress: 1 })
   await startServer()
   const { registration, id } = await startServer()
@@ -347,7 +347,7 @@ it('a server reports the rendezvous limit that blocks its registration, until th
   await eventually(() => expect(registration.problems()).toEqual([]))
 })
 
-it('a rendezvous with --operator admits that operator’s site even if other networks have filled it', async () => {
+it('a rendezvous with --operator registers the servers of that operator’s cluster even if other clusters have used up --max-machines', async () => {
   const { startServer, status, registerFrom, operators, me } = await setUp({ maxMachines: 3 })
   for (const host of [1, 2, 3]) expect(await registerFrom(`127.0.0.${host}`)).toEqual({ kind: 'ok' })
   const server = await startServer()

@@ -114,7 +114,7 @@ async function untilPhase(api: ApiServerFake, name: string, phase: string): Prom
 }
 
 describe('the Rollout controller', () => {
-  it('installs the CRD, and runs each Rollout once, even across a leader change', async (test) => {
+  it('installs the Rollout CRD, and starts only one upgrade for a Rollout resource even if the leader changes', async (test) => {
     await using api = await ApiServerFake.start()
     const cluster = new Cluster()
     const lines = serverOf(cluster, api, 'a', test)
@@ -170,7 +170,7 @@ describe('muster’s watch on Kubernetes objects', () => {
   }
   const event = (type: string) => ({ value: { type, object: { metadata: { name: 'os' } } } })
 
-  it('yields every change since the initial list request, until it is aborted', async (test) => {
+  it('yields an event for each object that is added, modified or deleted after the initial list request, until the caller aborts the watch', async (test) => {
     await using server = await ApiServerFake.start()
     const { watch, leaving } = await listed(server, test)
     const events = watch()
@@ -185,7 +185,7 @@ describe('muster’s watch on Kubernetes objects', () => {
     expect(await Array.fromAsync(watch())).toEqual([])
   })
 
-  it('caches the listed objects until one of them changes or the watch breaks', async (test) => {
+  it('returns a cached object list until an object changes or the watch connection breaks', async (test) => {
     await using server = await ApiServerFake.start()
     await listed(server, test)
     const item = z.unknown()
@@ -203,7 +203,7 @@ describe('muster’s watch on Kubernetes objects', () => {
       .not.toBe(kept)
   })
 
-  it('ends if the connection breaks, the API server refuses, or the resourceVersion is too old', async (test) => {
+  it('ends without an error if the connection breaks, the API server rejects the request, or the resourceVersion is too old', async (test) => {
     await using server = await ApiServerFake.start()
     const { watch } = await listed(server, test)
     const events = watch()

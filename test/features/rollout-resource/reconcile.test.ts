@@ -174,7 +174,7 @@ describe('a new Rollout resource', () => {
     expect(world.settle().next?.kind).toBe('order')
   })
 
-  it('shows the reason for a permanent refusal, and does not retry', () => {
+  it('gets the phase Refused with the reason if muster permanently refuses the upgrade, and the controller does not retry', () => {
     const world = new Fixture()
     world.settle()
     const answer = {
@@ -199,7 +199,7 @@ describe('a new Rollout resource', () => {
     expect(world.settle().next).toBeNull()
   })
 
-  it('retries the same command after a temporary refusal', () => {
+  it('stays Pending if muster temporarily refuses the upgrade, and the controller sends the same upgrade command again', () => {
     const world = new Fixture()
     const first = world.settle().next
     world.known = { ...NOTHING, answer: { ok: false, message: 'no leader', hint: null, later: true } }
@@ -220,7 +220,7 @@ describe('a new Rollout resource', () => {
     expect(status).toMatchObject({ phase: 'Refused', message: expect.stringMatching(words) })
   })
 
-  it('in state Paused starts nothing until it is set to Running', () => {
+  it('whose spec.state is Paused starts no upgrade until spec.state is set to Running', () => {
     const world = new Fixture({ state: 'Paused' })
     expect(world.settle()).toMatchObject({ status: { phase: 'Paused', observedGeneration: 1 }, next: null })
     world.change({ state: 'Running' })
@@ -229,7 +229,7 @@ describe('a new Rollout resource', () => {
 })
 
 describe('a running Rollout resource', () => {
-  it('shows its progress, with unfinished nodes first', () => {
+  it('shows in its status how many machines are upgraded, and lists unfinished machines first', () => {
     const { status } = begun()
     expect(status).toMatchObject({ phase: 'Running', done: '1/2', rollout: 4, target: 'the image v2' })
     expect(status.nodes).toEqual([
@@ -248,7 +248,7 @@ describe('a running Rollout resource', () => {
     expect(status.conditions?.[0]).toMatchObject({ type: 'Ready', status: 'True' })
   })
 
-  it('updates lastTransitionTime only when a condition changes', () => {
+  it('gets a new lastTransitionTime on a status condition only when that condition changes', () => {
     const world = begun()
     const since = (): (string | undefined)[] =>
       world.status.conditions?.map(({ lastTransitionTime }) => lastTransitionTime) ?? []
@@ -293,7 +293,7 @@ describe('a running Rollout resource', () => {
     },
   )
 
-  it('shows the reason for a halt, and resumes when `resume` is incremented', () => {
+  it('shows the reason in its status if the rollout halts, and resumes the rollout when spec.resume is incremented', () => {
     const world = begun()
     world.see(rolloutOf(4, { state: 'halted', reason: 'rack-2: died' }))
     expect(world.settle().status).toMatchObject({
@@ -305,7 +305,7 @@ describe('a running Rollout resource', () => {
     expect(world.settle().next).toMatchObject({ command: { verb: 'rollout', to: 'resume' } })
   })
 
-  it('updates the rollout when its limits change, and starts a new one when its images change', () => {
+  it('updates the current rollout if spec.maxUnavailable and spec.window change, and starts a new rollout if spec.images changes', () => {
     const world = begun()
     world.change({ maxUnavailable: 3, window: '02:00-05:00' })
     const limits = {
@@ -321,7 +321,7 @@ describe('a running Rollout resource', () => {
     expect(world.settle().next).toMatchObject({ command: { verb: 'upgrade' }, once: { name: 'u-1 3' } })
   })
 
-  it('becomes Superseded by a later rollout, and does not affect that rollout', () => {
+  it('gets the phase Superseded if another rollout starts, after which changes to spec.state do not affect the other rollout', () => {
     const world = begun()
     world.see(rolloutOf(5))
     expect(world.settle().status).toMatchObject({ phase: 'Superseded', nodes: [] })
@@ -338,7 +338,7 @@ describe('a running Rollout resource', () => {
     expect(world.settle().next).toMatchObject({ command: { verb: 'upgrade' } })
   })
 
-  it('reports an invalid spec change while its rollout continues', () => {
+  it('gets the phase Refused if spec.images is changed to an invalid value, while the rollout that already started continues', () => {
     const world = begun()
     world.change({ images: ['nonsense'] })
     expect(world.settle().status).toMatchObject({ phase: 'Refused', rollout: 4, done: '1/2' })
@@ -391,7 +391,7 @@ describe('a halted or paused Rollout resource', () => {
     expect(orderedBy(world, { state: 'Running' })).toBe('resume')
   })
 
-  it('that failed is not resumed by toggling `state`, unless `resume` was incremented too', () => {
+  it('whose rollout failed does not resume when spec.state is set to Paused and back to Running, unless spec.resume was also incremented', () => {
     const world = begun()
     world.see(rolloutOf(4, HALTED))
     expect(orderedBy(world, { state: 'Paused' })).toBeNull()
@@ -400,7 +400,7 @@ describe('a halted or paused Rollout resource', () => {
     expect(orderedBy(world, { state: 'Running' })).toBe('resume')
   })
 
-  it('restarts after an abort through its own spec, but not after an external abort', () => {
+  it('whose rollout was aborted outside Kubernetes starts a new upgrade only after spec.state is set to Aborted and back to Running', () => {
     const world = begun()
     world.see(rolloutOf(4, { state: 'aborted' }))
     expect(orderedBy(world, { why: 'a better text' })).toBeNull()
@@ -408,7 +408,7 @@ describe('a halted or paused Rollout resource', () => {
     expect(orderedBy(world, { state: 'Running' })).toBe('upgrade')
   })
 
-  it('resumes a rollback when `resume` is incremented, and restarts it after an abort through its spec', () => {
+  it('resumes a halted rollback when spec.resume is incremented, and restarts an aborted rollback when spec.state returns to RolledBack', () => {
     const world = begun()
     expect(orderedBy(world, { state: 'RolledBack' })).toBe('rollback')
     world.applied(rolloutOf(5, { ...HALTED, isBack: true }))
@@ -423,7 +423,7 @@ describe('a halted or paused Rollout resource', () => {
   })
 })
 
-it('the history names the Rollout resource and its generation, truncated to 64 characters', () => {
+it('the cluster history attributes a Rollout resource’s commands to the resource’s name and generation, in at most 64 characters', () => {
   const { resource } = new Fixture()
   expect(orderedBy(resource)).toBe('Kubernetes, Rollout os (1)')
   const long = { ...resource, metadata: { ...resource.metadata, name: 'x'.repeat(253) } }

@@ -28,7 +28,7 @@ function kubernetes(nodes: readonly Partial<KubernetesNode>[], pods: Record<stri
 }
 
 describe('in a cluster shutdown, apps', () => {
-  it('are stopped after all Nodes are cordoned, except system pods and pods on dead machines', async () => {
+  it('have their pods deleted after all Nodes are cordoned, but system pods and pods on unreachable machines are not deleted', async () => {
     const { api, changes } = kubernetes(
       [{ name: 'on' }, { name: 'dead' }, { name: 'kept', isCordoned: true }],
       {
@@ -57,7 +57,7 @@ describe('in a cluster shutdown, apps', () => {
     expect(await stopApps(api, ['on'], asked)).toEqual([])
   })
 
-  it('restart when all previously running machines are ready, or after two minutes', () => {
+  it('are started again after power-on once all previously running machines are ready, or after two minutes of waiting for those machines', () => {
     const status = {
       ...readyStatus(),
       nodes: [node(0), node(1, { stage: 'meshing' }), node(2, { alive: false })],

@@ -51,7 +51,7 @@ describe('muster shutdown', () => {
     expect((await type(['--yes', '--timeout', timeout])).code).toBe(2)
   })
 
-  it('fails if a machine stays on, but only notes an unreachable machine', async () => {
+  it('exits with code 1 if a machine is known to stay on, but exits with code 0 and a note if a machine is unreachable', async () => {
     lab().daemon.shutdownProgress = [progress('off', 'older')]
     expect(await type(['--yes'])).toMatchObject({
       code: 1,
@@ -65,7 +65,7 @@ describe('muster shutdown', () => {
     })
   })
 
-  it('fails if the server refuses, or stops responding too early', async () => {
+  it('exits with code 1 if the server refuses the request, or stops responding while the agents are still powering off', async () => {
     lab().daemon.shutdownProgress = [progress('agents', 'going')]
     expect(await type(['--yes'])).toMatchObject({
       code: 1,
@@ -78,7 +78,7 @@ describe('muster shutdown', () => {
     })
   })
 
-  it('works with --cluster for an operator, and not for a reader', async () => {
+  it('shuts down a remote cluster (--cluster) with an operator key, but is refused with a reader key', async () => {
     const [member, here] = [await startMember(), laptop(lab().directory)]
     const key = await here.newKey('key.pem')
     member.daemon.shutdownProgress = [progress('off', 'off')]

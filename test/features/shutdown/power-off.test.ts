@@ -14,7 +14,7 @@ beforeEach(() => {
 const ran = (): string => readFileSync(join(root, 'ran'), 'utf8')
 const limits = (): string[] => globSync(join(root, 'run/**/*.conf')).map((path) => readFileSync(path, 'utf8'))
 
-it('powering off caps systemd’s stop timeouts at the remaining time, and reverts that if the machine stays on', async () => {
+it('before powering off, muster lowers systemd’s stop timeouts to fit the shutdown deadline, and restores the timeouts if the machine stays on', async () => {
   mkdirSync(join(root, 'run/systemd/system'), { recursive: true })
   const power = powerSwitch({ PATH: root }, root)
   expect(await power.off(30_000)).toBeNull()
@@ -26,7 +26,7 @@ it('powering off caps systemd’s stop timeouts at the remaining time, and rever
   expect(limits()).toEqual([])
 })
 
-it('without systemd, powering off runs `poweroff` or MUSTER_POWEROFF, and reports a failure', async () => {
+it('on a machine without systemd, muster powers off by running `poweroff` or the program in MUSTER_POWEROFF, and returns an error if the program is missing', async () => {
   await powerSwitch({ PATH: root }, root).off(30_000)
   await powerSwitch({ PATH: root, MUSTER_POWEROFF: 'own' }, root).off(30_000)
   expect(ran()).toBe('poweroff\nown\n')

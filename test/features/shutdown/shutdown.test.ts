@@ -162,7 +162,7 @@ describe('a cluster shutdown', () => {
     expect(happened).toHaveLength(5)
   })
 
-  it('runs only once if every server’s UPS requests it', async () => {
+  it('makes one backup and powers off each machine once if all three servers request the shutdown at the same time', async () => {
     cluster()
     await Promise.all([0, 1, 2].map((index) => shutDown(at(index))))
     await expect.poll(isAllOff).toBe(true)
@@ -177,7 +177,7 @@ describe('a cluster shutdown', () => {
     expect(happened).toEqual(['rack-4', 'rack-1'])
   })
 
-  it('reserves the last quarter of the timeout for the servers, even if the backup hangs', async () => {
+  it('abandons a hanging datastore backup after three quarters of the shutdown timeout, and powers off the servers', async () => {
     cluster()
     await untilBackupHangs()
     pass(0.75 * TIMEOUT_MS)
@@ -185,7 +185,7 @@ describe('a cluster shutdown', () => {
     expect(at(0).disk?.remarks.backup).toBe('no backup was complete in time')
   })
 
-  it('is shortened by a second request with a lower timeout', async () => {
+  it('adopts the shorter timeout if a second shutdown request with a shorter timeout arrives', async () => {
     cluster()
     await untilBackupHangs()
     void shutDown(at(2), 10_000)
@@ -194,7 +194,7 @@ describe('a cluster shutdown', () => {
     await expect.poll(isAllOff).toBe(true)
   })
 
-  it('continues without the server that started it, and across a daemon restart', async () => {
+  it('completes even if the server that started the shutdown fails and another server’s daemon restarts', async () => {
     cluster()
     await untilBackupHangs()
     for (const each of machines) each.backUp = async () => 'the-second'
@@ -204,7 +204,7 @@ describe('a cluster shutdown', () => {
     expect(at(2).disk?.remarks.backup).toBe('the backup is the-second')
   })
 
-  it('names machines that refuse to power off', async () => {
+  it('lists a machine that fails to power off as staying on, together with that machine’s error', async () => {
     cluster()
     at(0).fault = 'Access denied'
     expect((await shutDown(at(0)))?.machines).toMatchObject([
@@ -227,7 +227,7 @@ describe('a cluster shutdown', () => {
 })
 
 describe('an outdated cluster shutdown request', () => {
-  it('is ignored after a reboot or after its deadline', () => {
+  it('is ignored by a machine that has rebooted since the request was made, or that receives the request after its deadline', () => {
     cluster()
     boot(at(3))
     expect(at(3).daemon?.answer(ORDER, idOf(0)).stage).toBeNull()
@@ -249,7 +249,7 @@ describe('an outdated cluster shutdown request', () => {
     expect(at(3).daemon?.isQuiet('machines')).toBe(true)
   })
 
-  it('is dropped by a server that was frozen until long after the deadline', async () => {
+  it('does not power off a server that was frozen until long after the shutdown deadline', async () => {
     cluster()
     await untilBackupHangs()
     pass(TIMEOUT_MS + OVERDUE_MS)
@@ -258,7 +258,7 @@ describe('an outdated cluster shutdown request', () => {
   })
 })
 
-describe('alert suppression after a shutdown', () => {
+describe('the suppression of alerts while a cluster restarts after a shutdown', () => {
   const areQuiet = (): boolean[] => machines.flatMap(({ daemon }) => daemon?.isQuiet('machines') ?? [])
 
   it('ends for machine alerts once all machines are back, and for app alerts only after a further grace period', async () => {

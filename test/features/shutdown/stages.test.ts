@@ -69,7 +69,7 @@ describe('during a cluster shutdown (phases: announce, stop apps, power off agen
     },
   )
 
-  test('skips stopping apps and the backup without a majority of the servers', () => {
+  test('neither stops the apps nor backs up the datastore if no majority of the servers is reachable', () => {
     expect(from('apps', 0, [server(GONE), server()]).stage).toBe('apps')
     expect(from('apps', 0, [server(GONE), agent(STAYS)])).toMatchObject({
       stage: 'off',
@@ -92,7 +92,7 @@ describe('during a cluster shutdown (phases: announce, stop apps, power off agen
   )
 })
 
-test('in a cluster shutdown, an agent powers off when it is the agents’ turn, or when the time allowed for stopping apps has run out', () => {
+test('in a cluster shutdown, an agent powers off when the phase for powering off agents begins, or when the time allowed for stopping apps has run out', () => {
   const self = { id: 'm', role: 'agent', isServing: false } as const
   const records = [
     from('apps', 39, [], { self }),
@@ -102,15 +102,15 @@ test('in a cluster shutdown, an agent powers off when it is the agents’ turn, 
   expect(records.map(({ stage }) => stage)).toEqual(['apps', 'off', 'off'])
 })
 
-describe('in a shutdown, apps are stopped', () => {
-  test('by the first server that is reachable, has received the request and is serving', () => {
+describe('in a cluster shutdown, the apps are stopped', () => {
+  test('by the server with the lowest ID among those that have accepted the shutdown request and serve the Kubernetes API', () => {
     const unfit = [{ id: 'z' }, { answer: 'none' } as const, STAYS, reported('apps', { isServing: false })]
     expect(isWorker(viewOf(unfit.map(server)))).toBe(true)
     expect(isWorker(viewOf([server()]))).toBe(false)
     expect(isWorker(viewOf([], { self: { id: 'm', role: 'server', isServing: false } }))).toBe(false)
   })
 
-  test('once all machines have responded, or after a tenth of the timeout', () => {
+  test('only once all machines have acknowledged the shutdown request, or a tenth of the shutdown timeout has passed', () => {
     const may = (peer: ShutdownPeer, now: number): boolean => mayStopApps(GOING, viewOf([peer]), now)
     expect([may(agent(), 0), may(agent(UNTOLD), 10_000)]).toEqual([true, true])
     expect([may(server(), 0), may(agent(UNTOLD), 9_999)]).toEqual([false, false])

@@ -33,7 +33,7 @@ it.each([
   },
 )
 
-it('a ConfigMap that keeps changing triggers one datastore backup per ten minutes, and annotation changes trigger none', async () => {
+it('a ConfigMap whose data changes every minute triggers one datastore backup per ten minutes, and changes to only its annotations trigger no backup', async () => {
   const world = await settledWorld()
   world.every(MINUTE, () =>
     world.kubernetes.put('configmaps', {
@@ -45,7 +45,7 @@ it('a ConfigMap that keeps changing triggers one datastore backup per ten minute
   expect(world.datastoreBackups).toHaveLength(3)
 })
 
-it('a changed custom resource triggers a datastore backup even if another kind cannot be listed, but a generated one does not', async () => {
+it('a change to a custom resource triggers a datastore backup unless a controller generated the resource, even if listing another resource type fails', async () => {
   const world = await settledWorld()
   const { kubernetes } = world
   const groups = { 'helm.cattle.io': ['broken', 'helmcharts'], 'k3s.cattle.io': ['etcdsnapshotfiles'] }

@@ -101,7 +101,7 @@ it('after a PVC is deleted and re-created, a volume restore skips the new volume
   expect(backupsOfFreshVolume(all, volumeWith({ id: 'save', ok: true }))).toEqual([])
 })
 
-it('a deleted claim that waits for its pod becomes a problem after two minutes, which names the machine', async () => {
+it('if a pod has blocked the deletion of a PVC for two minutes, the status reports a problem that names the pod’s machine', async () => {
   vi.useFakeTimers({ fakeNodeBuiltins: true })
   onTestFinished(() => void vi.useRealTimers())
   const metadata = { namespace: 'shop', name: 'books', deletionTimestamp: '2026-01-01T00:00:00Z' }

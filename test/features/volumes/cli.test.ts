@@ -55,7 +55,7 @@ it('`volume list` flags backups that were taken without pausing the app, and nam
   )
 })
 
-it('`volume restore` shows the backup’s age, and restores exactly the confirmed backup', async () => {
+it('`volume restore` shows a backup’s age in the confirmation prompt, and restores exactly that backup if the user confirms', async () => {
   expect((await muster('volume restore shop/till', 'n\n')).stderr).toMatch(
     /^The backup is \d+ days old.*\nThe backup is a live copy/,
   )
@@ -87,7 +87,7 @@ it('the --at option, which selects a volume backup, accepts relative ages and ab
     expect(() => read(text)).toThrow('is not a time')
 })
 
-it('`volume list` marks the backups of a deleted PVC with the same name, and those of a volume that has shrunk', async () => {
+it('`volume list` labels a backup "earlier claim" if it is from a deleted PVC of the same name, and "shrunk" if the volume had become much smaller', async () => {
   const old = {
     ...BACKUP,
     id: 'a'.repeat(64),

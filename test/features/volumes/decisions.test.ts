@@ -86,7 +86,7 @@ describe('a volume backup', () => {
     ])
   })
 
-  it('stays on the same backup server while that is alive, and uses the volume’s machine only as a last resort', () => {
+  it('goes to the same server as the previous backup while that server is reachable, and to the volume’s own machine only if no other server is reachable', () => {
     expect(
       ['', 'b', 'ab'].map((unreachable) => backupServerOf(on('c', savedAgo(1)), view('c', unreachable))?.id),
     ).toEqual(['b', 'a', 'c'])
@@ -100,12 +100,12 @@ describe('a volume backup', () => {
     expect([backupServer(''), backupServer('c')]).toEqual(['c', 'b'])
   })
 
-  it('is made ahead of schedule if the last one failed, is dated in the future, or is on a server that has left', () => {
+  it('is made ahead of schedule if the previous backup failed, is dated in the future, or is stored on a server that has left the cluster', () => {
     for (const more of [{ fault: { message: '', hint: '' } }, { keeper: 'gone' }, savedAgo(-48)])
       expect(jobs(on('a', { ...savedAgo(0.1), ...more }))).toBe('b: back up')
   })
 
-  it('is skipped if backups are disabled or the machine is unreachable', () => {
+  it('is not made if backups are disabled for the volume or the cluster, or if the volume’s machine is unreachable', () => {
     expect(
       jobs(on('a', null, { [HOW]: 'none' })) +
         jobs(on('d'), 'd') +
@@ -156,7 +156,7 @@ it.each([
   expect(jobs(on('d', { order }), unreachable, {}, hours * HOUR)).toBe(expected)
 })
 
-it('volumes of one lost machine are restored together, and volumes of different machines separately', () => {
+it('muster restores volumes from the same lost machine onto one machine, and volumes from different lost machines onto different machines', () => {
   const [second, other] = [on('x'), on('y')]
   const all = [on('a', { cameFrom: 'x' }), second, other]
   expect([second, other].map((one) => homeFor(one, all, ['a', 'b']))).toEqual(['a', 'b'])
@@ -189,7 +189,7 @@ it.each([
   expect(policyOf(annotations)).toEqual({ method, mistake: isMistake ? expect.any(String) : null })
 })
 
-describe('among a volume’s backups', () => {
+describe('if a volume has several backups,', () => {
   const made = (hours: number, more: Partial<Snapshot> = {}): Snapshot => ({
     id: '',
     at: NOW - hours * HOUR,
@@ -203,7 +203,7 @@ describe('among a volume’s backups', () => {
   const hourly = (count: number, more: Partial<Snapshot> = {}) =>
     Array.from({ length: count }, (_, hours) => made(hours, more))
 
-  it('a restore picks this cluster’s newest consistent backup by default', () => {
+  it('a restore by default picks the newest consistent backup that the current cluster made', () => {
     const all = [made(4), made(3), made(2, { kind: 'unfit' }), made(1, { cluster: 'drill' })]
     const chosen = (hours: number | null, live = false) =>
       chooseSnapshot(all, { at: hours && NOW - hours * HOUR, live }, 'ours', NOW)
@@ -220,7 +220,7 @@ describe('among a volume’s backups', () => {
     expect(ages).toEqual([...Array(24).keys(), 37, 61, 85, 109, 133, 253, 421, 589, 757, 925, 1_093])
   })
 
-  it('pruning never deletes a consistent backup in favour of inconsistent ones, nor for eight weeks in favour of backups of a re-created volume', () => {
+  it('pruning keeps the last consistent backup despite newer inconsistent backups, and keeps a deleted volume’s last backup for eight weeks after the PVC is re-created', () => {
     const [old, recent] = [made(3_000), made(30.5)]
     expect(expiredSnapshots([old, ...hourly(2_000, { kind: 'unfit' })])).not.toContain(old)
     expect(expiredSnapshots([recent, ...hourly(31, { volume: 'pvc-2' })])).not.toContain(recent)
@@ -279,7 +279,7 @@ describe('among a volume’s backups', () => {
     expect(alternativesTo(good, [odd, good]).doubts).toEqual([expect.stringContaining(doubt)])
   })
 
-  it('a restore names the last backup of an earlier claim of the same name, and warns about an empty backup from 0.3.0', () => {
+  it('a restore of a nearly empty backup warns that a much larger backup exists from an earlier PVC of the same name', () => {
     const [former, fresh] = [made(1, large), made(0, { volume: 'pvc-2' })]
     expect(alternativesTo(fresh, [former, fresh])).toEqual({
       doubts: ['there is a much larger backup, which --at 2026-12-20T11:00:00Z restores'],
@@ -322,7 +322,7 @@ it('each volume backup problem is reported in the status with its own problem co
   expect(volumeProblems([], view('a', '', { everyMs: null }))).toEqual([])
 })
 
-it('a volume counts as backed up off site only if one location has an intact copy and a backup of its app, and an overdue copy is reported', () => {
+it('the status warns that a volume has no off-site backup unless one off-site location holds both an intact copy of the volume and a backup of the volume’s app', () => {
   const copy = (place: string, damage: string | null = null) => ({
     place,
     fault: null,
@@ -361,7 +361,7 @@ it('the status reports a volume backup that is stored on the volume’s own mach
   expect(['', 'b'].map((off) => otherServerOf(storedOn('b', 1), view('a', off)))).toEqual(['b', null])
 })
 
-describe('a volume operation with the coordinating server b, the source machine d and the target machine c', () => {
+describe('a running move, restore or backup of a volume', () => {
   const running = (kind: Order['kind'], step: Order['step']): LocalVolume => {
     const backup = { id: '', at: 0, kind: 'live', bytes: 1, machine: 'd', volume: '', cluster: '' } as const
     const snapshot =
@@ -371,11 +371,23 @@ describe('a volume operation with the coordinating server b, the source machine 
   }
 
   it.each([
-    ['c and d while a move is stopping the app', 'move', 'stop', '', 'cd'],
-    ['c and d while a move is stopping the app, even if d is unreachable', 'move', 'stop', 'd', 'cd'],
-    ['only d if c is unreachable while a move puts the data in place', 'move', 'swap', 'c', 'd'],
-    ['b, c and d while a restore is being prepared', 'restore', 'prepare', '', 'bcd'],
-    ['only b and c if d is unreachable while a restore is being prepared', 'restore', 'prepare', 'd', 'bc'],
+    ['the source and target machines while a move is stopping the app', 'move', 'stop', '', 'cd'],
+    ['a move’s source and target machines, even if the source is unreachable', 'move', 'stop', 'd', 'cd'],
+    [
+      'only the source machine if the target is unreachable while a move puts the data in place',
+      'move',
+      'swap',
+      'c',
+      'd',
+    ],
+    ['the backup server and the source and target machines of a restore', 'restore', 'prepare', '', 'bcd'],
+    [
+      'only the backup server and the target machine of a restore if the volume’s old machine is unreachable',
+      'restore',
+      'prepare',
+      'd',
+      'bc',
+    ],
     ['no machine if the operation is a backup', 'save', 'prepare', '', ''],
   ] as const)('blocks the removal of %s', (_, kind, step, off, blocked) => {
     const isBlocked = (node: string) =>
@@ -383,7 +395,7 @@ describe('a volume operation with the coordinating server b, the source machine 
     expect([...'abcd'].filter(isBlocked).join('')).toBe(blocked)
   })
 
-  it('is reported as stalled after 2 minutes if it has stopped the app, and otherwise after 30 minutes', () => {
+  it('is reported as stalled after 2 minutes without progress while stopping the app, or 30 minutes without progress while copying data', () => {
     const problemsAfter = (minutes: number, step: Order['step']) =>
       stalledJobProblems(running('move', step), view('a'), minutes * 60_000)
     expect([...problemsAfter(1, 'stop'), ...problemsAfter(29, 'prepare')]).toEqual([])

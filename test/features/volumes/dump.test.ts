@@ -2,7 +2,7 @@ import { expect, it, vi } from 'vitest'
 import { dump } from '../../../src/features/volumes/backup-server/dump.ts'
 import { COMMAND, CONTAINER, policyOf } from '../../../src/features/volumes/core/policy.ts'
 
-it('a volume backup runs its dump command in the container that the annotation names', async () => {
+it('a volume backup runs the user’s database dump command in the container that an annotation on the PVC names', async () => {
   const containers = ['web', 'postgres'].map((name) => ({ name, volumeMounts: [{ name: 'data' }] }))
   const volumes = [{ name: 'data', persistentVolumeClaim: { claimName: 'till' } }]
   const pod = {

@@ -40,7 +40,7 @@ async function exec(
 const result = (status: string, message = ''): Buffer =>
   Buffer.from(`\x03${JSON.stringify({ status, message })}`)
 
-it('pod exec runs the command with pipefail, counts its output, and reads a fragmented result', async () => {
+it('muster’s pod exec client runs a command with pipefail, returns the number of stdout bytes, and accepts an exit status split over WebSocket frames', async () => {
   let request: string[] = []
   const printed = await exec((socket, url) => {
     request = [socket.protocol, ...new URLSearchParams(url.split('?')[1]).getAll('command')]
@@ -73,7 +73,7 @@ it('pod exec rejects an oversized WebSocket message', async () => {
   await expect(exec((socket) => socket.send(Buffer.alloc(1024 ** 2 + 1)))).rejects.toThrow('payload size')
 })
 
-it('pod exec disconnects when it is aborted, before or after the handshake', async () => {
+it('muster’s pod exec client fails with an abort error if the caller aborts, whether before or after the WebSocket handshake', async () => {
   const controller = new AbortController()
   const { signal } = controller
   await expect(exec(() => controller.abort(), { signal })).rejects.toThrow('aborted')

@@ -19,7 +19,7 @@ function maintainBucket(tools: Partial<BackupServer['tools']>) {
   )
 }
 
-it('volume backup maintenance records damage that restic finds in the bucket, but not a failed connection', async () => {
+it('volume backups in an S3 bucket are recorded as damaged if restic finds corrupt data, but not if the connection to the bucket fails', async () => {
   const failingWith = (error: Error) => maintainBucket({ readBack: () => Promise.reject(error) })
   expect(await failingWith(new DamagedRepository('bad pack'))).toMatchObject({ damage: 'bad pack' })
   await expect(failingWith(new Error('connection refused'))).rejects.toThrow('could not be checked')

@@ -3,7 +3,7 @@ import { S3_REGION } from '../../../lab/s3/bucket.ts'
 import { bucketStore } from '../../../src/features/volumes/backup-server/stores.ts'
 import { bucketAt } from '../backups/served-bucket.ts'
 
-it('listing the volume backups in an S3 bucket follows pagination, and omits another cluster’s claims', async () => {
+it('listing the volume backups in an S3 bucket returns the PVCs from all result pages, and omits the PVCs of another cluster', async () => {
   const { bucket, port, keys } = await bucketAt()
   bucket.page = 1
   for (const path of ['2c70e12b/a/one', '2c70e12b/a/two', '2c70e12b/b/one', 'ffffffff/c/one'])

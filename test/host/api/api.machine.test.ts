@@ -119,7 +119,7 @@ describe('the local API', () => {
     expect(daemon.errands).toHaveLength(3)
   })
 
-  it('rejects a backup request with a missing name or an invalid token, and gives the reason', async () => {
+  it('returns 400 for a backup request with a missing or invalid name, and 409 with a reason for an unreadable network token', async () => {
     await start()
     expect(await send('POST', '/v1/backups/open', '{}')).toMatchObject({ status: 400 })
     expect(await send('POST', '/v1/backups', '{"name": 7}')).toMatchObject({ status: 400 })
@@ -308,7 +308,7 @@ describe('the Unix socket of the daemon’s local API', () => {
     expect((await connectTo(socketPath).status()).self.name).toBe('rack-1')
   })
 
-  it('never replaces a file that is not a socket', async () => {
+  it('is not created if a regular file exists at the socket path, and that file is left intact', async () => {
     writeFileSync(socketPath, 'precious')
     await expect(start()).rejects.toMatchObject({ code: 'MUSTER_E_SOCKET' })
     expect(statSync(socketPath).size).toBe(8)
@@ -325,7 +325,7 @@ describe('the Unix socket of the daemon’s local API', () => {
     await eventually(() => expect(daemon.listeners).toBe(0))
   })
 
-  it('fails with a hint about --socket if it cannot be created', async () => {
+  it('causes a start-up error that suggests --socket if no socket can be created at the configured path', async () => {
     socketPath = '/proc/muster.sock'
     await expect(start()).rejects.toMatchObject({
       code: 'MUSTER_E_SOCKET',
@@ -334,8 +334,8 @@ describe('the Unix socket of the daemon’s local API', () => {
   })
 })
 
-describe('the API client', () => {
-  it('reports that no daemon is running, and suggests `muster up`', async () => {
+describe('the client of the daemon’s local API', () => {
+  it('fails with an error that names the socket path and suggests `muster up` if no daemon is running', async () => {
     const error = await connectTo(socketPath)
       .status()
       .catch((reason: unknown) => reason)
@@ -346,7 +346,7 @@ describe('the API client', () => {
     })
   })
 
-  it('reports missing permission on the socket', async () => {
+  it('fails with MUSTER_E_API_DENIED if the user has no permission to open the daemon’s socket', async () => {
     await start()
     chmodSync(directory, 0o755)
     const script = `
@@ -361,7 +361,7 @@ describe('the API client', () => {
     expect(String(output).trim()).toBe('MUSTER_E_API_DENIED')
   })
 
-  it('rejects a response that does not match the schema', async () => {
+  it('fails with MUSTER_E_API_ANSWER if the daemon’s status response does not match the expected schema', async () => {
     let answer = ''
     const server = createServer((_, response) => response.end(answer)).listen(socketPath)
     await once(server, 'listening')

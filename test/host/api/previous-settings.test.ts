@@ -70,7 +70,7 @@ it('an unrelated plan change does not overwrite the settings that are saved for 
   expect(before()).toEqual(first)
 })
 
-it('the settings saved for a rollback keep the current manifests, and a manifest change does not count as a settings change', () => {
+it('a settings rollback targets the previous cluster settings combined with the current manifests, even if the last change affected only a manifest', () => {
   const before = remember()
   const shop = (digit: string) => [{ name: 'shop', url: null, sha256: digit.repeat(64) }]
   for (const [settings, digit] of [

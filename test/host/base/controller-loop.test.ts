@@ -37,7 +37,7 @@ describe.each([false, true])(
       expect((await pass(3)).woken.aborted).toBe(false)
     })
 
-    it('notifies a running reconciliation of new triggers, and runs only once more for all of them', async () => {
+    it('signals the running reconciliation if several wake-up requests arrive, and then runs exactly one more reconciliation', async () => {
       const { loop, passes, pass } = start()
       const first = await pass(1)
       loop.wake()
@@ -50,7 +50,7 @@ describe.each([false, true])(
       expect(passes).toHaveLength(2)
     })
 
-    it('retries a failed reconciliation, and resets the failure count after a success or a wake-up', async () => {
+    it('retries a failed reconciliation, and resets the count of consecutive failures after a success or a wake-up request', async () => {
       const counts: number[] = []
       const onError = (_: unknown, failures: number): number => (counts.push(failures) === 3 ? HOUR_MS : 0)
       const { loop, passes, pass } = start({ onError })
@@ -76,13 +76,13 @@ describe.each([false, true])(
       expect(onError).not.toHaveBeenCalled()
     })
 
-    it('propagates an unhandled error', async () => {
+    it('rethrows a reconciliation’s error from stop() if the loop has no error handler', async () => {
       const { loop, pass } = start()
       ;(await pass(1)).reject(new Error('a bug'))
       await expect(loop.stop()).rejects.toThrow('a bug')
     })
 
-    it('waits for the running reconciliation when it is stopped, and starts no further one', async () => {
+    it('returns from stop() only after the running reconciliation has ended, and starts no further reconciliation', async () => {
       const { loop, passes, pass } = start()
       const first = await pass(1)
       const ended = vi.fn()
@@ -102,7 +102,7 @@ describe.each([false, true])(
       expect(passes).toHaveLength(1)
     })
 
-    it('never reconciles if it is stopped before its start-up has finished', async () => {
+    it('runs no reconciliation if stop() is called before the loop’s start-up has finished', async () => {
       const ready = Promise.withResolvers<void>()
       const { loop, passes } = start({}, ready.promise)
       const stopped = loop.stop()

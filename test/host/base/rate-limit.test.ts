@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { KeyedRateLimits, RateLimit, rateLimitKey } from '../../../src/host/base/rate-limit.ts'
 
 describe('a token bucket', () => {
-  it('never allows more than its burst plus the refill', () => {
+  it('never grants more tokens than the burst size plus the tokens refilled over the elapsed time', () => {
     const steps = fc.array(fc.record({ wait: fc.nat(2_000), amount: fc.integer({ min: 1, max: 50 }) }))
     fc.assert(
       fc.property(steps, (taken) => {
@@ -19,7 +19,7 @@ describe('a token bucket', () => {
     )
   })
 
-  it('that was overdrawn allows requests again after the waiting time that it reported', () => {
+  it('reports a waiting time if a caller spends more tokens than are available, and refuses requests during that time', () => {
     const budget = new RateLimit(100, 200, 0)
     const debtMs = budget.spend(500, 0)
     expect(debtMs).toBe(3_000)
@@ -30,13 +30,13 @@ describe('a token bucket', () => {
 })
 
 describe('the rate-limit key of a client', () => {
-  it('is the IPv6 prefix, regardless of the zone ID', () => {
+  it('is the same for IPv6 addresses with the same network prefix, regardless of the zone ID', () => {
     for (const zone of ['', '%eth0', '%br-lan', '%eth0.20', '%my_lan'])
       expect(rateLimitKey(`fe80::1${zone}`)).toBe(rateLimitKey('fe80::2'))
     expect(rateLimitKey('2001:db8::1')).not.toBe(rateLimitKey('fe80::1'))
   })
 
-  it('is the IPv4 address, also for an IPv4-mapped address', () => {
+  it('is the client’s IPv4 address, even if that address is given in IPv4-mapped IPv6 form', () => {
     expect(rateLimitKey('192.0.2.7')).toBe('192.0.2.7')
     expect(rateLimitKey('::ffff:192.0.2.7')).toBe('192.0.2.7')
   })

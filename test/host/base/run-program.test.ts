@@ -11,7 +11,7 @@ it('runProgram returns the output of a successful program, even if it writes to 
   expect(outcome).toMatchObject({ ok: true, exitCode: 0, stdout: 'out', stderr: 'warning', why: '' })
 })
 
-it('runProgram explains a failure with stderr, or else with the exit code or signal', async () => {
+it('runProgram returns a failed program’s stderr as the failure reason, or the exit code or signal if stderr is empty', async () => {
   expect(await shell('echo full >&2; exit 3')).toMatchObject({ ok: false, exitCode: 3, why: 'full' })
   expect((await shell('exit 3')).why).toContain('exit code 3')
   expect(await shell('kill -9 $$')).toMatchObject({ exitCode: null, why: expect.stringContaining('SIGKILL') })
@@ -45,7 +45,7 @@ it('runProgram can run a program without inheriting the environment', async () =
   expect((await runProgram('/usr/bin/env', [], { env, isEnvWhole: true })).stdout).toBe('OWN=1')
 })
 
-it('runProgram with latin1 preserves the bytes of stdout, while stderr stays UTF-8', async () => {
+it('runProgram with the latin1 encoding returns the bytes of stdout unchanged, and still decodes stderr as UTF-8', async () => {
   const options = { cwd: '/', input: Uint8Array.of(0xff, 0), encoding: 'latin1' } as const
   const { stdout, stderr } = await runProgram('sh', ['-c', 'pwd; cat; echo é >&2'], options)
   expect([stdout, stderr]).toEqual(['/\n\xff\0', 'é'])
@@ -66,7 +66,7 @@ it.each([
   expect(await ended).toMatchObject({ exitCode: 3, stdout: '', stderr })
 })
 
-it('streamProgram ends the stream of a missing or stopped program', async () => {
+it('streamProgram ends the output stream and reports a failure if the program does not exist or the caller stops the program', async () => {
   const missing = streamProgram('/no/such/program', [], { mergesStderr: true })
   expect([await text(missing.output), (await missing.ended).errno]).toEqual(['', 'ENOENT'])
   const sleeping = streamProgram('sleep', ['3600'])

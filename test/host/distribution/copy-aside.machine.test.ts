@@ -4,7 +4,7 @@ import { execa } from 'execa'
 import { expect, it } from 'vitest'
 import { testDirectory } from '../../directories.ts'
 
-it('a safety copy of the datastore fails without using space if the disk is too full, and reports the space needed', async () => {
+it('if the disk is too full for a safety copy of the datastore, muster leaves no partial copy and reports how much space is needed', async () => {
   const directory = testDirectory()
   const module = join(import.meta.dirname, '../../../src/host/distribution/data-directory.ts')
   const work = `

@@ -109,7 +109,7 @@ describe('the failover of an unreachable machine’s workloads', () => {
     'kube-node-lease/leases/rack-1': { metadata: { name: 'rack-1', resourceVersion } },
   })
 
-  it('is not repeated if the kubelet has since renewed its lease', async () => {
+  it('changes nothing in a second run if the machine’s kubelet has renewed its Node Lease since the first run', async () => {
     const api = kubernetes({ 'rack-1': TAINTED, ...leased('8'), ...heldBy('rack-1_5c2f') })
     await markAsFailed(api, machine, true, noVolumes)
     expect(api.changes).toEqual([])
@@ -258,7 +258,7 @@ describe('the failover of an unreachable machine’s workloads', () => {
     expect(api.changes).toContain('PATCH kube-scheduler')
   })
 
-  it('changes only the Ready condition of a pod, and only if it is True', async () => {
+  it('sets a pod’s Ready condition from True to False, keeps the other conditions, and does not patch a pod that is already not ready', async () => {
     const ready = (status: string) => ({
       status: {
         conditions: [
@@ -341,7 +341,7 @@ it.each([
   expect(readFileSync(knob, 'utf8')).toBe(after)
 })
 
-it('a rollout waits for the workloads that lack ready replicas', async () => {
+it('the list of apps that a rollout waits for contains exactly the Deployments, StatefulSets and DaemonSets with fewer ready pods than desired', async () => {
   const workload = (name: string, spec: object, status: object) => ({
     metadata: metadata(name),
     spec,

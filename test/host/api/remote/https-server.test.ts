@@ -103,7 +103,7 @@ describe('remote API clients', () => {
     expect(await clientOver(way).routes(APP_ROUTES).apps({})).toEqual([])
   })
 
-  it('get 401 with a reason, before any request is read, if their key is not authorized', async () => {
+  it('get HTTP 401 with a reason right after the TLS handshake if the client’s key is not authorized', async () => {
     const member = await startMember()
     const stranger = await newKey()
     // The client gets a response although it sends nothing.
@@ -117,7 +117,7 @@ describe('remote API clients', () => {
     expect(await readAll(await secured(member, {}))).toMatch(/ 401 /)
   })
 
-  it('must use TLS 1.3', async () => {
+  it('are rejected if they use plain HTTP or TLS 1.2 instead of TLS 1.3', async () => {
     const member = await startMember()
     const plain = connectPlainly(portOf(member), '127.0.0.1')
     sockets.push(plain)
@@ -178,7 +178,7 @@ describe('remote API clients', () => {
     await eventually(() => expect(sockets[0]?.closed).toBe(true))
   })
 
-  it('have a connection limit per source address', async () => {
+  it('have their excess connections closed if they open more than 64 unauthenticated connections from one IP address', async () => {
     const member = await startMember()
     const opened = Array.from({ length: 100 }, () => connectPlainly(portOf(member), '127.0.0.1'))
     sockets.push(...opened)
@@ -187,7 +187,7 @@ describe('remote API clients', () => {
     expect(opened.some(({ closed }) => !closed)).toBe(true)
   })
 
-  it('get a higher connection limit once authenticated', async () => {
+  it('can keep 80 connections open from one IP address if they authenticate with an operator key', async () => {
     const member = await startMember()
     const operator = await newKey()
     member.lets({ operators: [operator.id] })
@@ -220,7 +220,7 @@ describe('remote API clients', () => {
     await remote.close()
   })
 
-  it('cause no warning if the listen address is the shared address and another server holds it', async () => {
+  it('see no status warning about an unavailable listen address if that address is the cluster’s shared address, which another server may hold', async () => {
     const { daemon: view } = await startMember()
     const planned = defined(view.planSettings)
     const [{ credentials }, port] = [await newKey(), await freePort()]

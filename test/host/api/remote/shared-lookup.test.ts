@@ -11,7 +11,7 @@ it('concurrent DNS lookups of one name share a query, and a later lookup queries
   expect(await lookup('node-1', {})).toEqual(at('192.0.2.1'))
 })
 
-it('a DNS lookup follows an address change, and returns the last address while the resolver hangs', async () => {
+it('a repeated DNS lookup returns a host’s new address after a change, and returns the last known address if the resolver hangs', async () => {
   const answers = [at('192.0.2.1'), at('192.0.2.2')]
   const lookup = promisify(sharedLookup(async () => answers.shift() ?? new Promise(() => undefined)))
   for (const address of ['192.0.2.1', '192.0.2.2', '192.0.2.2'])

@@ -40,7 +40,7 @@ describe('a log line', () => {
     expect(line).toMatch(/^\d\d:\d\d:\d\d\.\d{3} warn {2}store\.failed message="no space left" tries=2\n$/)
   })
 
-  it('stays on one line for any peer name', () => {
+  it('contains no embedded newline or control character, whichever characters a logged peer name contains', () => {
     fc.assert(
       fc.property(fc.string({ unit: 'binary' }), (name) => {
         for (const format of ['json', 'text'] as const) {
@@ -59,7 +59,7 @@ describe('a log line', () => {
     expect(JSON.parse(line).name).toBe(name)
   })
 
-  it('is omitted below the configured log level', () => {
+  it('is not written if its level is below the configured log level', () => {
     expect(logged({ level: 'warn' }, (log) => log.write('info', 'small.talk'))).toEqual([])
     expect(logged({ level: 'debug' }, (log) => log.write('debug', 'small.talk'))).toHaveLength(1)
   })
@@ -71,7 +71,7 @@ describe('a secret in the log', () => {
   const SWARM =
     '/key/swarm/psk/1.0.0/\n/base16/\n0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef'
 
-  it('is redacted based on its type, field name or pattern', () => {
+  it('is replaced with [secret] if the value is a Secret object, is in a field such as privateKey, or looks like a token or key', () => {
     for (const format of ['json', 'text'] as const) {
       const events: LogEvent[] = []
       const lines = logged({ format }, (log) => {
@@ -143,13 +143,13 @@ function sizeAfterYears(flags: 'a' | 'w'): { readonly now: number; readonly befo
 }
 
 describe('a log file', () => {
-  it('is rotated at its size limit, and the previous part is kept', () => {
+  it('is rotated when the file reaches the size limit, and the older lines are kept in a second file', () => {
     const { now, before } = sizeAfterYears('a')
     expect(now).toBeLessThan(9 * MIB)
     expect(before?.endsWith(LINE)).toBe(true)
   })
 
-  it('is not truncated unless it was opened in append mode', () => {
+  it('that was not opened in append mode is never rotated, even above the size limit', () => {
     expect(sizeAfterYears('w')).toEqual({ now: 20 * MIB, before: null })
   })
 

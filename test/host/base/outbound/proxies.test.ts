@@ -54,7 +54,7 @@ it('each proxy or CA variable comes from the environment, or else from /etc/defa
   })
 })
 
-it('proxy variables are translated from curl’s syntax for Go programs, and a malformed proxy does not allow direct connections', () => {
+it('muster converts curl-style proxy variables for Go programs, and replaces a malformed proxy URL with an unresolvable URL so that the programs cannot connect directly', () => {
   expect(goVariables({ all_proxy: 'me:50%@proxy:1', http_proxy: 'proxy:x', no_proxy: '.a b' })).toEqual({
     HTTPS_PROXY: 'http://me:50%25@proxy:1/',
     HTTP_PROXY: 'http://malformed-proxy-setting.invalid',

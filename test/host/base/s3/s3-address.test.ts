@@ -23,7 +23,7 @@ it('an AWS S3 URL is parsed into its endpoint, bucket, prefix and region', () =>
   ).toEqual(['eu-central-1', 'us-gov-west-1', null])
 })
 
-it('a non-AWS S3 URL is read as path-style first, then as virtual-hosted-style', () => {
+it('parsing a non-AWS S3 URL returns the path-style interpretation first, followed by the virtual-hosted-style interpretations', () => {
   expect(readings('https://s3.example.org:9000/backups/shop%2012')).toEqual([
     'path https://s3.example.org:9000 backups shop 12/',
     'host https://s3.example.org:9000 backups shop 12/',
@@ -37,7 +37,7 @@ it('a non-AWS S3 URL is read as path-style first, then as virtual-hosted-style',
   expect(readings('https://s3.example.org/')).toEqual([])
 })
 
-it('a virtual-hosted S3 URL needs no prefix, but a bare endpoint names no bucket', () => {
+it('an S3 URL without a path is accepted if the host name includes a bucket, and is rejected if the host name is only an endpoint', () => {
   expect(readings('https://shop.fsn1.example.org')).toEqual(['host https://fsn1.example.org shop '])
   expect(
     ['fsn1.example.org', 's3.west.example.org', '192.0.2.1'].flatMap((host) => readings(`https://${host}`)),

@@ -37,21 +37,21 @@ describe('the command line of etcd', () => {
     expect(flags({ address: 'fd00::1' })).toContain('--listen-peer-urls=https://[fd00::1]:2380')
   })
 
-  it('lists all initial members and a cluster-specific token', () => {
+  it('lists all initial members in --initial-cluster, and sets a cluster-specific --initial-cluster-token', () => {
     expect(flags()).toContain(
       '--initial-cluster=node-1=https://10.86.0.1:2380,member-0=https://10.86.0.2:2380',
     )
     expect(flags()).toContain('--initial-cluster-token=g.1')
   })
 
-  it('uses longer timeouts for high-latency servers, without forcing a restart', () => {
+  it('has longer heartbeat and election timeouts for high-latency servers, and a change of only these timeouts requires no etcd restart', () => {
     expect(flags()).toEqual(expect.arrayContaining(['--heartbeat-interval=250', '--election-timeout=2500']))
     const far = flags({ heartbeatMs: 1_000 })
     expect(far).toEqual(expect.arrayContaining(['--heartbeat-interval=1000', '--election-timeout=10000']))
     expect(isSameMember(flags(), far)).toBe(true)
   })
 
-  it('of a running process is accepted as this machine’s member only if name, address, data directory and keys match', () => {
+  it('identifies a running process as this machine’s etcd member only if the name, address, ports, data directory and key files match', () => {
     expect(isSameMember([...flags(), '--experimental-more'], flags())).toBe(true)
     for (const change of [
       { name: 'other' },

@@ -99,7 +99,7 @@ it('the etcd client preserves 64-bit IDs', async () => {
   })
 })
 
-describe.concurrent('the etcd client reports an unreachable member for', () => {
+describe.concurrent('the etcd client reports a member as unreachable if a request meets', () => {
   const hello = Buffer.from([0, 0, 0, 4, 0, 0, 0, 0, 0])
   it.each<[string, () => Server, string]>([
     ['a frozen process', () => createServer(() => undefined), 'no answer in time'],
@@ -174,7 +174,7 @@ describe('the etcd client, against a real etcd,', () => {
     await api.linearizableRead(node.clientUrl)
   })
 
-  it('adds a learner, cannot promote it before it has caught up, and removes it', async () => {
+  it('adds and removes a learner, and returns false when asked to promote a learner that has not caught up', async () => {
     const api = await lab.api()
     const learners = async (): Promise<readonly string[]> =>
       (await api.members(node.clientUrl)).members.flatMap((one) => (one.isLearner ? one.peerUrls : []))
@@ -225,7 +225,7 @@ describe('an error response from etcd', () => {
       ask,
     )
 
-  it('is reported with etcd’s message', async () => {
+  it('makes muster’s etcd client throw MUSTER_E_ETCD_REFUSED with etcd’s own message', async () => {
     const ask = refusing('too many learner members in cluster', (client, url) =>
       client.addLearner(url, 'https://b:1'),
     )
@@ -235,7 +235,7 @@ describe('an error response from etcd', () => {
     })
   })
 
-  it('is tolerated when promoting a lagging learner or removing an already removed member', async () => {
+  it('does not make muster’s etcd client throw if the request promoted a lagging learner or removed an already removed member', async () => {
     const lags = 'can only promote a learner member which is in sync with leader'
     expect(await refusing(lags, (client, url) => client.promote(url, '7'))).toBe(false)
     await refusing('member not found', (client, url) => client.remove(url, '7'))

@@ -50,8 +50,8 @@ async function member(name: string) {
   return self
 }
 
-describe('an etcd restored twice at one address, while the former members still run,', () => {
-  it('is overwritten by those members unless it gets a new cluster ID', async () => {
+describe('an etcd member that is restored from a snapshot again while its former peers still run', () => {
+  it('has its restored data overwritten by the former members, unless muster assigns a new etcd cluster ID', async () => {
     const [a, b, c] = [await member('a'), await member('b'), await member('c')]
     await a.start(`--initial-cluster=${a.entry}`)
     await a.ctl('put', 'version', 'backup')
@@ -87,7 +87,7 @@ describe('an etcd restored twice at one address, while the former members still 
     await eventually(() => expect(a.output).toMatch(/became follower at term ([3-9]|\d\d)|out of range/))
   })
 
-  it('keeps its WAL unchanged, with an explanation, if muster cannot parse the WAL', async () => {
+  it('keeps its write-ahead log unchanged if the log has a bad checksum, and muster reports why the cluster ID was not replaced', async () => {
     const d = await member('d')
     await d.restore()
     const wal = join(d.data, 'member/wal')

@@ -40,7 +40,7 @@ export function formationContract(): void {
   const run = (member: EtcdLabMember, more: Partial<EtcdOrder> = {}): void =>
     member.apply('run', { ...known([a, b, c].filter((other) => other !== member)), ...more })
 
-  it('grow from one voter to three, one at a time', async () => {
+  it('form one etcd cluster of three healthy voters when two machines join the first machine', async () => {
     a.start().apply('initialise')
     await a.untilHealthy()
     expect(a.facts).toMatchObject({
@@ -69,7 +69,7 @@ export function formationContract(): void {
     expect(a.facts.members.map(({ name }) => name).sort()).toEqual(['node-1', 'node-2', 'node-3'])
   })
 
-  it('listen only on the address assigned in the plan', () => {
+  it('listen for etcd clients and peers only on the address that the plan assigns to their machine', () => {
     for (const member of [a, b, c]) {
       const listens = commandLine(member.etcdPid ?? 0)
         .split('\0')
@@ -128,7 +128,7 @@ export function formationContract(): void {
     }
   })
 
-  it('stay healthy with two of three, and the third rejoins from its own data', async () => {
+  it('stay healthy while one of three etcd members is stopped, and the stopped member later rejoins using its data on disk', async () => {
     await c.stop()
     expect(c.etcdPid).toBeNull()
     await a.until('node-3 seen as missing', ({ members }) =>
@@ -152,7 +152,7 @@ export function formationContract(): void {
     for (const member of [a, b, c]) run(member)
   })
 
-  it('remove the learner of an abandoned join, but never a voter', async () => {
+  it('remove an etcd learner whose machine never finished joining, but keep a voter that is also listed for eviction', async () => {
     const api = await lab.api()
     await until('etcd accepts a learner', () => api.addLearner(a.clientUrl, d.peerUrl))
     run(a, { evict: ['node-3', 'node-4'] })
@@ -195,7 +195,7 @@ export function formationContract(): void {
     expect(again?.id).not.toBe(stale?.id)
   })
 
-  it('report their own removal, keep their data, and move it aside before rejoining', async () => {
+  it('report a problem and keep their data if they are removed from the etcd cluster, and move that data to another directory before rejoining', async () => {
     d.apply('run', known([a, b, c]))
     await d.untilHealthy()
     const api = await lab.api()
@@ -219,7 +219,7 @@ export function formationContract(): void {
     await d.stop()
   })
 
-  it('report a NOSPACE alarm, and become healthy once it is cleared', async () => {
+  it('report datastore.no-space while etcd has a NOSPACE alarm, and become healthy once the alarm is cleared', async () => {
     await lab.raiseSpaceAlarm(a)
     for (const member of [a, b]) {
       expect(await member.untilProblem('datastore.no-space')).toContain('NOSPACE')
@@ -230,7 +230,7 @@ export function formationContract(): void {
     await a.until('no problem', ({ problems }) => problems.length === 0)
   })
 
-  it('name the missing members when quorum is lost, and recover with their data', async () => {
+  it('report which etcd members are missing if quorum is lost, and become healthy with their data intact once quorum returns', async () => {
     await Promise.all([b.stop(), c.stop()])
     const text = await a.untilProblem('datastore.no-quorum')
     expect(a.facts).toMatchObject({ healthy: false, voter: true, running: true })
@@ -265,7 +265,7 @@ export function formationContract(): void {
     for (const secret of [...secrets, 'PRIVATE KEY']) expect(visible).not.toContain(secret)
   })
 
-  it('stop on request or when the distribution becomes `none`, and keep their data', async () => {
+  it('stop without deleting their data if the desired state is "stop" or the distribution is changed to `none`', async () => {
     a.apply('stop')
     b.distribution.apply({ kind: 'none' })
     for (const member of [a, b]) {
@@ -282,7 +282,7 @@ export function formationContract(): void {
 export function machineContract(
   machine: () => { readonly lab: EtcdLab; readonly node: EtcdLabMember },
 ): void {
-  describe('etcd data', () => {
+  describe('an etcd data directory', () => {
     const put = (node: EtcdLabMember, marker: object | string, log = '0.wal'): string => {
       const wal = join(node.directory, 'data/etcd/member/wal')
       putFile(join(wal, log), 'precious')
@@ -313,7 +313,7 @@ export function machineContract(
       expect(node.etcdPid).toBeNull()
     })
 
-    it('that is missing for an existing member is reported and not recreated', async () => {
+    it('that is missing on an existing member causes the problem datastore.no-data, and muster does not start an empty etcd', async () => {
       const { node } = machine()
       node.start().apply('run')
       expect(await node.untilProblem('datastore.no-data')).toContain(node.directory)
@@ -339,7 +339,7 @@ export function machineContract(
       expect(node.etcdPid).toBeNull()
     })
 
-    it('with the wrong cluster ID is reported, and the member is unhealthy', async () => {
+    it('whose cluster ID differs from the expected ID causes the problem datastore.wrong-cluster, and the member is reported as unhealthy', async () => {
       const { node } = machine()
       node.start().apply('initialise')
       await node.untilHealthy()
@@ -381,21 +381,21 @@ export function machineContract(
       return node.start()
     }
 
-    it('restarts the initialisation if etcd had not yet written its membership', async () => {
+    it('makes muster move the data aside and initialise etcd again if etcd had not yet written its member list', async () => {
       const node = await cutOff(blankLog)
       node.apply('initialise')
       await node.untilHealthy()
       expect(node.facts).toMatchObject({ dataEpoch: 1, problems: [{ code: 'datastore.moved-aside' }] })
     })
 
-    it('keeps the data if etcd had written its membership', async () => {
+    it('lets muster continue with the existing data if etcd had already written its member list', async () => {
       const node = await cutOff(() => undefined)
       node.apply('initialise')
       await node.untilHealthy()
       expect(node.facts).toMatchObject({ dataEpoch: 1, problems: [] })
     })
 
-    it('does not restart the initialisation once the plan lists the datastore, so the data stays in place', async () => {
+    it('does not make muster move the data aside if the plan already records the datastore as initialised', async () => {
       const node = await cutOff(blankLog)
       node.apply('run')
       await node.until('it runs', ({ running }) => running)
@@ -403,7 +403,7 @@ export function machineContract(
     })
   })
 
-  describe('a problem is reported for', () => {
+  describe('when muster runs etcd, the machine’s status reports a problem for', () => {
     it('a missing etcd binary', async () => {
       const { lab, node } = machine()
       const path = join(lab.root, `${node.self.name}-later/etcd`)
@@ -491,7 +491,7 @@ export function machineContract(
     })
   })
 
-  it('applying the same desired state again does not restart etcd', async () => {
+  it('muster does not restart a healthy etcd if the same desired state is applied a second time', async () => {
     const { node } = machine()
     node.start().apply('initialise')
     await node.untilHealthy()

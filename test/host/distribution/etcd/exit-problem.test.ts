@@ -8,7 +8,7 @@ import { useEmptyDirectory } from '../../../directories.ts'
 const logLine = (level: string, msg: string, error?: string): string =>
   `${JSON.stringify({ level, ts: '2026-11-25T00:00:00Z', caller: 'x.go:1', msg, error })}\n`
 
-describe('the exit reason of etcd', () => {
+describe('the reason that muster reports for an exit of etcd', () => {
   it.each([
     [
       'port-taken',
@@ -35,14 +35,14 @@ describe('the exit reason of etcd', () => {
     ).toBe(cause)
   })
 
-  it('falls back to the most severe log message, not the last line or a stack trace', () => {
+  it('is the most severe log message, not the last line or a stack trace, if the log matches no known cause', () => {
     const output = `${logLine('panic', 'failed to open wal', 'file is corrupt')}goroutine 1 [running]:\nmain.go:3\n`
     expect(exitReason(output)).toEqual({ cause: 'other', text: 'failed to open wal: file is corrupt' })
     expect(exitReason('panic: runtime error\n\ngoroutine 1:\n').text).toBe('panic: runtime error')
     expect(exitReason('').text).toBe('nothing')
   })
 
-  it('ignores errors that describe another member', () => {
+  it('is not classified as "removed" if the logged removal error is about another etcd member', () => {
     const output = logLine(
       'warn',
       'lost the TCP streaming connection',
@@ -83,7 +83,7 @@ describe('the etcd log file', () => {
     expect(log.size()).toBe(0)
   })
 
-  it('is read from the offset at which the process started, or from the top after a rotation', () => {
+  it('is searched for an exit reason only in the lines of the latest etcd process, or from the beginning if the file was rotated', () => {
     const log = new OutputLog(join(directory, 'etcd.log'))
     const lastWords = (since: number): string => exitReason(log.tail(since)).text
     expect(lastWords(0)).toBe('nothing')

@@ -6,7 +6,7 @@ import {
 import { testDirectory } from '../../../directories.ts'
 import { k3sOrder, member } from '../k3s/fixtures.ts'
 
-it('a restore that kept the etcd cluster ID causes a warning until the other servers have rejoined', async () => {
+it('if a datastore restore could not assign a new etcd cluster ID, muster shows a warning until the other servers have rejoined', async () => {
   const state = testDirectory()
   const bob = member('bob', '10.86.0.2')
   const order = k3sOrder({ epoch: 2, servers: [k3sOrder().self, bob] })

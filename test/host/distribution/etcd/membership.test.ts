@@ -57,13 +57,13 @@ describe('a machine that joins the etcd cluster', () => {
     expect(done).toEqual(['add https://10.86.0.3:2380'])
   })
 
-  it('reuses the learner entry of an earlier attempt', async () => {
+  it('adds no second learner entry if an earlier join attempt left an entry that never started', async () => {
     const { api, done } = cluster([member(1), member(3, { name: '', isLearner: true })])
     expect(await addAsLearner(api, joining(3))).toEqual(['https://10.86.0.1:2380'])
     expect(done).toEqual([])
   })
 
-  it('replaces a learner whose data is gone, and never a voter', async () => {
+  it('replaces its old member entry if the entry is a learner that lost its data, but fails with datastore.stale-member if the entry is a voter', async () => {
     const { api, done } = cluster([member(1), member(3, { isLearner: true })])
     await addAsLearner(api, joining(3))
     expect(done).toEqual(['remove 3', 'add https://10.86.0.3:2380'])
@@ -74,7 +74,7 @@ describe('a machine that joins the etcd cluster', () => {
     expect(voters.done).toEqual([])
   })
 
-  it('changes nothing if the cluster ID differs from the plan', async () => {
+  it('fails with datastore.wrong-cluster and changes no member if etcd’s cluster ID differs from the ID in the plan', async () => {
     const { api, done } = cluster([member(1)])
     await expect(addAsLearner(api, { ...joining(3), clusterId: 'c2' })).rejects.toMatchObject({
       problem: { code: 'datastore.wrong-cluster' },
@@ -82,7 +82,7 @@ describe('a machine that joins the etcd cluster', () => {
     expect(done).toEqual([])
   })
 
-  it('waits while another learner is joining, and until the new learner has caught up', async () => {
+  it('reports datastore.change-refused while etcd has another learner, and is promoted to voter only after catching up', async () => {
     const refuse = async (): Promise<never> => {
       throw new EtcdError('MUSTER_E_ETCD_REFUSED', 'etcdserver: too many learner members in cluster')
     }
@@ -195,14 +195,14 @@ describe('the clean-up of etcd members that are not in the plan', () => {
     ).toEqual([])
   })
 
-  it('spares the local member, planned members, and voters that have not left the cluster', async () => {
+  it('never removes the local member, a member that the plan lists, or a voter whose machine has not left the cluster', async () => {
     const members = [1, 2, 4].map((n) => member(n, { isLearner: n < 3 }))
     const evict = ['node-1', 'node-2', 'node-4']
     const hour = [0, 3_600_000].map((now) => [now, members] as const)
     expect(await watch(hour, { evict })).toEqual([])
   })
 
-  it('removes a departed voter by name, but not a new member with the same name', async () => {
+  it('removes the voter of a machine that has left the cluster, but keeps a new member that has the same name', async () => {
     const others = [{ id: nodeId('id-2'), name: 'node-3', address: '10.86.0.2' }]
     const members = [member(1), member(2, { name: 'node-3' }), member(3), member(4)]
     const removed = await watch([[0, members]], { gone: ['node-1', 'node-3'], known: others })

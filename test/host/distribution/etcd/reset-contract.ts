@@ -14,7 +14,7 @@ export function resetContract(
   c: EtcdLabMember,
   run: (member: EtcdLabMember) => void,
 ): void {
-  it('recover from one member’s data after the others are lost, and admit members again', async () => {
+  it('form a new etcd cluster from one surviving member’s data after the other members are lost, and then accept new members', async () => {
     run(a)
     await a.untilHealthy()
     await a.etcdctl('put', 'last words', 'before the fire')

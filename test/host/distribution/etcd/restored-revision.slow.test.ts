@@ -8,7 +8,7 @@ import { until } from '../../../../lab/machines/until.ts'
 import { restoreSnapshot } from '../../../../src/host/distribution/etcd/etcdutl.ts'
 import { notApplicable } from '../../../left-out.ts'
 
-it('each etcd restore raises the revision, so that resumed watches fail as compacted', async (context) => {
+it('each restore of an etcd snapshot raises the etcd revision, so that a watch resumed from before the restore fails with a compaction error', async (context) => {
   const help = await execa('etcdutl', ['snapshot', 'restore', '--help'], { reject: false })
   if (!String(help.stdout).includes('--bump-revision'))
     notApplicable(context, 'an etcdutl with --bump-revision')
