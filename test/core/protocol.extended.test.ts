@@ -130,7 +130,7 @@ describe('decoding a peer message', () => {
     expect(() => decodeMessage(new Uint8Array(MESSAGE_BYTES_MAX + 1))).toThrow(/too large/)
   })
 
-  test('prevents prototype pollution', () => {
+  test('drops a `__proto__` key, so that the message cannot modify object prototypes', () => {
     const bytes = encode(JSON.parse('{"kind":"genesis.pull","__proto__":{"polluted":true}}'))
     expect(read(bytes)).toStrictEqual({ kind: 'genesis.pull' })
     expect(read(bytes)).not.toHaveProperty('polluted')

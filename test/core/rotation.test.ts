@@ -108,7 +108,7 @@ describe('a token rotation', () => {
     expect(refused).toMatchObject({ ok: false, message: expect.stringContaining('being rotated') })
   })
 
-  test('requires --accept-downtime with one server', async () => {
+  test('is refused in a single-server cluster unless the operator passes --accept-downtime', async () => {
     const world = await running({ count: 1 })
     expect(rotate(world)).toMatchObject({ ok: false, hint: expect.stringContaining('--accept-downtime') })
     expect(rotate(world, true).ok).toBe(true)

@@ -78,7 +78,7 @@ describe('extracting commands from Markdown', () => {
     ])
   })
 
-  it('throws for a missing command, an ambiguous prefix or a missing placeholder', () => {
+  it('throws if a requested prefix matches no command or several commands, or if the command lacks a placeholder that the caller wants to fill', () => {
     expect(() => command('README.md', 'muster gone')).toThrow('README.md has 0 commands that begin with')
     expect(() => command('docs/machines.md', 'muster node')).toThrow(/has [1-9]\d* commands/)
     expect(() => filled('muster logs MACHINE', { NODE: 'rack-1' })).toThrow('there is no NODE in')

@@ -13,7 +13,7 @@ describe('the generated reference documentation', () => {
     await expect(keysPage(), HINT).toMatchFileSnapshot('../../docs/configuration.md')
   })
 
-  it('covers every configuration key or its section', () => {
+  it('has an entry for every configuration key, or for a section that contains the key', () => {
     const shown = [...keysPage().matchAll(/\*\*`([\w.]+)`\*\*/g)].map(([, key]) => `${key}.`)
     expect(musterKeys().filter((key) => !shown.some((each) => `${key}.`.startsWith(each)))).toEqual([])
   })

@@ -64,7 +64,7 @@ describe('the shared address', () => {
     expect(left).not.toContain(ADDRESS)
   })
 
-  it('moves within seconds of a power cut', async () => {
+  it('is reachable again within seconds after the server that holds the address loses power', async () => {
     const holder = await untilAddressHolder(servers)
     const gapMs = await longestGap(() => cluster.lab.powerOff(holder), 14)
     await cluster.lab.powerOn(holder)
@@ -124,7 +124,7 @@ describe('a shared address problem is reported', () => {
       ),
     )
 
-  it('if another host already uses the address, and no server takes it', async () => {
+  it('if a host outside the cluster already uses the address, in which case no server assigns the address to itself', async () => {
     await set(client.address)
     await untilProblem('address.taken', servers)
     for (const host of servers) expect(await addressesOf(host)).not.toContain(`${client.address}/32`)
@@ -133,7 +133,7 @@ describe('a shared address problem is reported', () => {
     await untilProblem('address.taken', servers, false)
   })
 
-  it('if another host takes the address later, and the holder keeps it', async () => {
+  it('if a host outside the cluster starts to use the address while a server holds it, in which case the server keeps the address', async () => {
     const holder = await untilAddressHolder(servers)
     const place = [`${ADDRESS}/32`, 'dev', 'eth0']
     await client.exec(['ip', 'address', 'add', ...place])

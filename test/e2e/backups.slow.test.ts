@@ -94,7 +94,7 @@ describe('a cluster with an S3 backup bucket', () => {
     expect(again.stderr).toContain('there is already a backup called first')
   })
 
-  it('restores a backup on all servers after confirmation', async () => {
+  it('restores a datastore backup on all servers only if the operator confirms `muster snapshot restore`', async () => {
     await write('motto', 'two tokens')
     await write('later', 'written since')
     const unasked = await cluster.host(1).muster(['snapshot', 'restore', 'first'])

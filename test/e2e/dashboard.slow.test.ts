@@ -72,7 +72,7 @@ describe('muster dashboard in a browser', () => {
     expect(daemon.orders).toMatchObject([{ command: { verb: 'remove' }, by: { allowUnchecked: true } }])
   })
 
-  it('submits a command by keyboard without JavaScript, and escapes user text', async () => {
+  it('lets a user revoke a machine by keyboard with JavaScript disabled, and shows HTML in a machine name as plain text', async () => {
     await browser.withoutScripts()
     await browser.open(page.address())
     await browser.see('Machines')
@@ -115,7 +115,7 @@ describe('muster dashboard in a browser', () => {
     expect(red > 128).toBe(scheme === 'light')
   })
 
-  it('ignores cross-site requests, even if they carry its token', async () => {
+  it('runs no command if another website submits an exact copy of a dashboard form', async () => {
     await browser.open(page.address())
     await browser.see('Machines')
     await browser.click('remove', '#machines')

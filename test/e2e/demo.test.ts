@@ -97,7 +97,7 @@ describe('the command line of the demo', () => {
     })
   })
 
-  it('prints the usage and exits with 2 on an error', async () => {
+  it('prints the usage and exits with 2 if an option has an invalid value', async () => {
     const demo = start('--nodes', '0', '--json')
     expect(await demo.ended).toBe(2)
     expect(await demo.stdout).toBe('')

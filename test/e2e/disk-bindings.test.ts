@@ -137,7 +137,7 @@ it('a damaged LUKS key slot is detected within a day and rebound, and the userâ€
   await new Luks(places.device).open(1, 'mine', null)
 })
 
-it('a broken recovery key slot is reported within a day, and the disk still unlocks', async () => {
+it('if the LUKS key slot of the recovery key is damaged, muster reports a problem within a day and the disk still unlocks through its Tang server', async () => {
   const binder = binderFor([await startTang()])
   const problems = async () => diskProblems('a', await binder.reconcile(), new Set())
   expect(await problems()).toEqual([])

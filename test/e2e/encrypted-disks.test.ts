@@ -61,7 +61,7 @@ beforeAll(async () => {
 })
 afterAll(() => cluster.lab.destroy())
 
-it('a single machine reports its encrypted disk as unprotected, and three machines become each other’s unlock servers', async () => {
+it('a machine reports its encrypted disk as unprotected while it is alone, and once two more machines start, each uses the other two as unlock servers', async () => {
   await a.startDaemon({ upArguments: [] })
   await problemsOn(a).toEqual(['disk.unprotected.a'])
   for (const host of [b, c]) await host.startDaemon({ upArguments: [] })
@@ -95,7 +95,7 @@ it('a disk still unlocks after its machine changes address and loses IPv6', asyn
   for (const host of [a, c]) expect(await host.muster(['disk', 'check'])).toMatchObject({ exitCode: 0 })
 })
 
-it('revoking a machine locks its disk and removes it as an unlock server', async () => {
+it('after a machine is revoked, the other machines no longer unlock its encrypted disk or use that machine as an unlock server', async () => {
   await onA('revoke', 'c')
   await unlockServersOf(a).toEqual(['b'])
   await unlockServersOf(b).toEqual(['a'])
@@ -105,7 +105,7 @@ it('revoking a machine locks its disk and removes it as an unlock server', async
   )
 })
 
-it('the last unlock server cannot be removed or reset', async () => {
+it('`muster node remove` and `muster reset` are refused for a machine that is the only unlock server of another machine’s encrypted disk', async () => {
   for (const { stderr } of [
     await a.muster(['node', 'remove', 'b', '--yes']),
     await b.muster(['reset', '--yes']),
@@ -113,12 +113,12 @@ it('the last unlock server cannot be removed or reset', async () => {
     expect(stderr).toContain('could unlock the disk of a')
 })
 
-it('a machine that could not unlock its disk at boot is reported on another machine', async () => {
+it('a machine’s status reports disk.locked-out if another machine would be unable to unlock its encrypted disk at the next boot', async () => {
   for (const pid of await b.processes('python3')) process.kill(pid)
   await problemsOn(b).toEqual(['disk.locked-out.a'])
 })
 
-it('revoking the last unlock server warns that it leaves a disk unprotected', async () => {
+it('`muster node revoke` warns that another machine’s encrypted disk becomes unprotected if the revoked machine is that disk’s only unlock server', async () => {
   // With two servers, a majority needs both.
   await onA('demote', 'b')
   await a.untilStatus(

@@ -98,7 +98,7 @@ describe('the CLI', () => {
 })
 
 describe('the daemon’s state directory', () => {
-  it('that is read-only makes the daemon exit with 1, and the node keeps its identity', async () => {
+  it('causes the daemon to exit with 1 if mounted read-only, and the node has the same ID once the directory is writable again', async () => {
     const host = await newHost()
     await host.startDaemon()
     const genesis = genesisOf(await untilReady([host]))
@@ -118,7 +118,7 @@ describe('the daemon’s state directory', () => {
     expect(idOf(host)).toBe(id)
   })
 
-  it('that is full at start-up makes the daemon exit with 1', async () => {
+  it('causes the daemon to exit with 1 and suggest freeing space if its disk is full at start-up', async () => {
     const host = await newHost()
     await sh(host, `mkdir ${STATE_PATH} && mount -t tmpfs -o size=64k tmpfs ${STATE_PATH}`)
     await fill(host)
@@ -129,7 +129,7 @@ describe('the daemon’s state directory', () => {
     expect(stderr).toMatch(/hint: free some space/)
   })
 
-  it('that fills up pauses the node, which reports a problem until space is freed', async () => {
+  it('causes the problem store.failed if its disk fills up, and the daemon continues without a restart once space is freed', async () => {
     const host = await newHost()
     const late = await newHost()
     await sh(host, `mkdir ${STATE_PATH} && mount -t tmpfs -o size=1m tmpfs ${STATE_PATH}`)
@@ -151,7 +151,7 @@ describe('the daemon’s state directory', () => {
     expect(logged(host, 'node.started')).toHaveLength(1)
   })
 
-  it('on a tmpfs blocks the node from bootstrapping', async () => {
+  it('causes the problem state.ephemeral and prevents bootstrap if the directory is on a tmpfs', async () => {
     const host = await newHost()
     await sh(host, `mkdir ${STATE_PATH} && mount -t tmpfs tmpfs ${STATE_PATH}`)
     await host.startDaemon()
@@ -212,7 +212,7 @@ describe('the daemon’s state directory', () => {
     expect(again.exitCode, again.stderr).toBe(1)
   })
 
-  it('that is in use makes a second daemon exit with 1', async () => {
+  it('cannot be shared: a second daemon that is started with the same directory exits with 1', async () => {
     const host = await newHost()
     await host.startDaemon()
     await untilReady([host])
@@ -248,7 +248,7 @@ describe('a port conflict', () => {
     await untilReady([host])
   })
 
-  it('on UDP is reported until the port is free', async () => {
+  it('on the mesh’s UDP port is reported in the status until the other process releases the port', async () => {
     const host = await newHost()
     host.spawn([process.execPath, '-e', `require('dgram').createSocket('udp4').bind(51871)`])
     await until('it is bound', async () => (await sh(host, 'ss -lun')).includes(':51871'))
@@ -263,7 +263,7 @@ describe('a port conflict', () => {
   })
 })
 
-describe('a missing program:', () => {
+describe('if a program that the daemon needs is not installed,', () => {
   const TOOLS = ['nsenter', 'sh', 'ip', 'wg', 'wireguard-go', 'flock']
   const DIRECTORIES = ['/usr/local/sbin', '/usr/local/bin', '/usr/sbin', '/usr/bin', '/sbin', '/bin']
 

@@ -53,7 +53,7 @@ describe('three machines', () => {
     await expectBootstrappedOnce(lab.hosts, await untilReady(lab.hosts))
   })
 
-  it('with one host name join under unique names', async (test) => {
+  it('that all have the same host name get three different node names in the cluster', async (test) => {
     const { lab } = await make(test, { name: 'twins', hosts: 3, hostName: () => 'twin' })
     await startAll(lab.hosts)
     const view = await untilReady(lab.hosts)
@@ -68,7 +68,7 @@ describe('three machines', () => {
 
 // These tests mostly wait, so they run concurrently.
 describe.concurrent('with five expected machines,', () => {
-  it('two or three report that they are waiting, and the fourth triggers bootstrap', async (test) => {
+  it('the machines report that they are waiting while only two or three are running, and form a cluster when the fourth starts', async (test) => {
     const { lab, host } = await make(test, { name: 'too-few', hosts: 5, expect: 5 })
     await startAll([host(1), host(2)])
     const few = (count: number, text: string) => (view: LabView) =>

@@ -16,7 +16,7 @@ import {
   untilView,
 } from './cluster.ts'
 
-describe('a guarded command on three servers', () => {
+describe('a guarded command in a three-server cluster', () => {
   let cluster: Cluster
   let hosts: readonly LabHost[]
 
@@ -38,7 +38,7 @@ describe('a guarded command on three servers', () => {
   const act = (host: LabHost, words: readonly string[], ...options: string[]) =>
     host.muster(['act', 'run', ...options, '--', ...words])
 
-  it('returns its exit code after releasing the disruption lock', async () => {
+  it('makes the CLI exit with the command’s exit code after the disruption lock is released', async () => {
     const a = cluster.host(1)
     const ran = await act(a, ['/bin/sh', '-c', 'exit 5'], '--json')
     expect(ran.exitCode, ran.stderr).toBe(5)
@@ -65,7 +65,7 @@ describe('a guarded command on three servers', () => {
     expect(await causes(b)).not.toContain('unguarded')
   })
 
-  it('is distinguished in the history from an unguarded reboot', async () => {
+  it('is not assumed for a server that reboots without the disruption lock: the history records that reboot as "unguarded"', async () => {
     const [a, b] = [cluster.host(1), cluster.host(2)]
     await cluster.lab.halt(b)
     await cluster.lab.powerOn(b)
@@ -136,7 +136,7 @@ describe('a guarded command on three servers', () => {
     expect(lines.map((found) => found?.length)).toEqual([1, 1, 1])
   })
 
-  it('keeps running while its daemon restarts', async () => {
+  it('that is started with --all runs exactly once on each machine, even if a muster daemon restarts while the command runs', async () => {
     await untilFree()
     const onDisk = (host: LabHost, name: string): string => join(host.place.stateDirectory, '..', name)
     const script = `cd ${DISK_PATH}; echo >>begun; until [ -e go ]; do sleep 0.1; done`
@@ -159,7 +159,7 @@ describe('a guarded command on three servers', () => {
     expect(hosts.map((host) => readFileSync(onDisk(host, 'begun'), 'utf8'))).toEqual(['\n', '\n', '\n'])
   })
 
-  it('halts the rollout when it fails on one machine', async () => {
+  it('that is started with --all and fails on the first machine is not run on the other two, and the status shows the rollout as halted', async () => {
     await untilFree()
     await succeeded(act(cluster.host(1), ['/bin/sh', '-c', 'echo no room >&2; exit 100'], '--all'))
     const view = await untilView(hosts, 'it is halted', (seen) =>

@@ -115,7 +115,7 @@ describe('with a malicious peer that has the token, and an outsider that has ano
     }
   })
 
-  it('the outsider sees no members, and the members log its address', async () => {
+  it('the machine with the other token discovers no members, and every member logs that machine’s IP address', async () => {
     const status = await stranger.untilStatus(
       'the outsider reports a token mismatch',
       ({ problems }) => problems.some((problem) => problem.code === 'network.peer-refused'),
@@ -131,7 +131,7 @@ describe('with a malicious peer that has the token, and an outsider that has ano
     }
   })
 
-  it('the cluster still admits a late machine, with no crash and no second bootstrap', async () => {
+  it('a legitimate machine that starts after bootstrap joins the same cluster as an agent, and no daemon has crashed', async () => {
     const late = await cluster.lab.addHost()
     await late.startDaemon()
     const honest = [...founders, late]

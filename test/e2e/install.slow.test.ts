@@ -63,7 +63,7 @@ const interfaceOf = async (host: LabHost): Promise<string> =>
 const serve = (...more: readonly string[]) => beginToServe(laptop, image, '--interface', NIC, ...more)
 const IS_SERVING = 'switch the machines on'
 
-it('`image serve` gives firmware an address and a boot file, and tracks each machine until it has joined', async () => {
+it('`image serve --dhcp` offers a boot file to UEFI and BIOS network boot clients, and prints each machine’s progress until the machine is in the cluster', async () => {
   const { hosts } = cluster.lab
   await using serving = serve('--dhcp')
   await serving.until(IS_SERVING)

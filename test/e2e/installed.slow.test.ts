@@ -375,7 +375,7 @@ describe('on three machines with different installation methods,', () => {
     expect((await must('sh', '-c', example)).match(/is healthy/g)).toHaveLength(3)
   })
 
-  it('one machine can bundle its installed muster for the others', async () => {
+  it('`muster bundle make` packs a machine’s installed muster into an offline bundle, from which another machine can fetch the tarball', async () => {
     const carried = `${DISK_PATH}/site.tar`
     const third = async (...argv: string[]): Promise<string> =>
       (await succeeded(host(3).exec(argv, { timeoutMs: TIMEOUT_MS }))).stdout
@@ -401,7 +401,7 @@ describe('on three machines with different installation methods,', () => {
     expect(await pidOf('etcd')).toBe(before[1])
   })
 
-  it('removing the package keeps etcd running, purging keeps the data, and both print a note', async () => {
+  it('`apt remove muster` leaves etcd running, `apt purge muster` keeps /var/lib/muster, and each prints what remains', async () => {
     const etcd = await pidOf('etcd')
     expect(await apt('remove', 'muster')).toContain('still a member of its cluster')
     expect([await pidOf('muster'), await pidOf('etcd')]).toEqual(['', etcd])
@@ -414,7 +414,7 @@ describe('on three machines with different installation methods,', () => {
       await must('test', '!', '-e', gone)
   })
 
-  it('a reset without a daemon stops etcd and the mesh before moving the data', async () => {
+  it('`muster reset` stops etcd and the mesh interface and moves the data aside, even if no daemon is running', async () => {
     await apt('install', debian())
     // Purging removed the configuration.
     const reset = await must('muster', 'reset', '--yes', '--state', '/var/lib/muster')

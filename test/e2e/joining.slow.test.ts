@@ -80,7 +80,7 @@ describe('a nine-machine cluster with one configured peer address and no multica
     expect(admitted.at(-1)?.node).toBe(own)
   })
 
-  it('admits a token pinned to it, but not a token pinned to another cluster', async () => {
+  it('admits a machine whose network token is pinned to this cluster’s ID, but not a machine whose token is pinned to another ID', async () => {
     const pin = async (genesis: string): Promise<string> => {
       const result = await agent.muster(['token', 'pin', '--token-file', '-', '--genesis', genesis], {
         input: `${cluster.token}\n`,

@@ -80,7 +80,7 @@ it('a remote operator reads a guarded command’s output from each machine, with
   expect(output).not.toContain(cluster.token)
 })
 
-it('a remote dry run gives the same refusal as the real command', async () => {
+it('a remote `muster config set --dry-run` with an unacceptable value exits with 1 and prints the same error as without --dry-run', async () => {
   const [tried, real] = [
     await type('config', 'set', 'max_nodes', '2', '--dry-run'),
     await type('config', 'set', 'max_nodes', '2', '--yes'),
@@ -88,7 +88,7 @@ it('a remote dry run gives the same refusal as the real command', async () => {
   expect([tried.exitCode, tried.stderr]).toEqual([1, real.stderr])
 })
 
-it('a remote factory reset of a server requires a safe quorum, and the machine rejoins after a token rotation', async () => {
+it('a remote `muster node reset` of a server is refused while another server is down, and later resets the machine, which rejoins even though the token was rotated', async () => {
   const [witness, away, target] = [cluster.host(1), cluster.host(2), cluster.host(3)]
   const before = await statusOf(target)
   await outputOf(type('token', 'rotate', '--yes'))

@@ -33,7 +33,7 @@ describe('machines behind NAT routers', () => {
   })
   afterAll(() => cluster.lab.destroy())
 
-  it('have direct paths where their routers allow it, and relayed ones elsewhere', async () => {
+  it('connect directly to each other if their NAT types permit a direct path, and through a relay otherwise', async () => {
     const view = await untilView(
       cluster.lab.hosts,
       'each pair has the best path that there is',

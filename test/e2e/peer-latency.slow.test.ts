@@ -22,7 +22,7 @@ it('two nearby sites report their direct latency, not the latency through a dist
   expect(pathBetween(view, 2, 1)?.rttMs).toBeGreaterThan(2 * delayMs - 20)
 })
 
-it('the high-latency machine among four is reported and stays an agent', async (test) => {
+it('if one of four machines has high latency to the others, that machine stays an agent and the status reports its latency', async (test) => {
   const sites = await createSites([
     { nat: null, machines: [1, 2, 3] },
     { nat: null, delayMs: 75, machines: [4] },

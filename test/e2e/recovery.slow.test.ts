@@ -74,7 +74,7 @@ it('a disaster recovery drill restores the data, but does not use the original c
   await cluster.lab.powerOff(trial)
 })
 
-it('a replacement cluster suggests `snapshot recover`, and does not take a shared address that is in use', async () => {
+it('a new cluster that finds a lost cluster’s backups suggests `snapshot recover`, whose dry run reports if another machine uses the old shared address', async () => {
   await cluster.lab.powerOff(cluster.host(1))
   const host = await form(3, { more })
   await expect.poll(() => hintOf(host), { timeout: TIMEOUT_MS }).toContain('`muster snapshot recover`')
@@ -84,7 +84,7 @@ it('a replacement cluster suggests `snapshot recover`, and does not take a share
   await ip('delete')
 })
 
-it('`snapshot recover` restores the data, shared address and operator keys, except for a removed key', async () => {
+it('`snapshot recover` restores a lost cluster’s datastore, shared address and operator keys, but not an operator key that had been removed', async () => {
   const host = cluster.host(3)
   await muster(host, 'snapshot save empty')
   expect(await muster(host, 'snapshot recover --yes')).toContain('Everything in the backup came back')
@@ -97,7 +97,7 @@ it('`snapshot recover` restores the data, shared address and operator keys, exce
   expect(await hintOf(host)).toBeUndefined()
 })
 
-it('repeating `snapshot recover` does not restore again', async () => {
+it('running `snapshot recover` again after a finished recovery does not restore the datastore a second time', async () => {
   await muster(cluster.host(3), 'snapshot recover --yes')
   expect((await historyOf(cluster.host(3))).filter(({ cause }) => cause === 'restore')).toHaveLength(1)
 })

@@ -79,7 +79,7 @@ describe('a member that relays mesh traffic for other machines', () => {
     await untilRelayed()
   })
 
-  it('works behind firewalls that allow only the documented ports', async () => {
+  it('still relays if every machine’s firewall allows only the ports that the manual lists', async () => {
     const { hosts } = cluster.lab
     for (const host of hosts) {
       await host.stop()

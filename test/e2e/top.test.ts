@@ -118,7 +118,7 @@ describe('muster top in a terminal', () => {
     await restored()
   })
 
-  it('keeps showing the last status while the daemon is down', async () => {
+  it('keeps the last cluster status on screen, and says that no daemon answers, if the daemon stops', async () => {
     await begin()
     await server.close()
     await see(/^shop-12[\s\S]*no daemon answers at/)

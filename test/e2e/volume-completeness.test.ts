@@ -12,7 +12,7 @@ import {
   requireRestic,
 } from '../../src/features/volumes/restic.ts'
 
-it('a volume backup includes subvolumes and mounts, and is refused while a disk is missing', async () => {
+it('a volume backup includes btrfs subvolumes and file systems mounted inside the volume, and fails if such a file system is no longer mounted', async () => {
   await using rig = await createRig({ type: 'btrfs', size: '400M' })
   const { path } = rig
   await rig.sh(

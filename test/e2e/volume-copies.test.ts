@@ -147,7 +147,7 @@ it('a volume restore moves the current data aside, resumes if it is interrupted 
   await expect(swap(await rig.fetch(snapshot, path))).rejects.toThrow('a pod still uses')
 })
 
-it('remote access to a backup repository is append-only, and a failed run leaves no snapshot', async () => {
+it('a machine’s temporary access to a restic repository cannot delete or overwrite files, and the restic snapshot that it uploaded is removed if the backup fails', async () => {
   await using rig = await createRig({ size: '64M' })
   writeFileSync(join(rig.path, 'books'), '1')
   const { snapshot } = await rig.save()
@@ -170,7 +170,7 @@ it('remote access to a backup repository is append-only, and a failed run leaves
   expect(readdirSync(join(rig.repository.address, 'snapshots'))).toEqual([snapshot])
 })
 
-it('the lock of a killed restic blocks neither backups nor pruning', async () => {
+it('a repository lock left by a killed restic process does not block later volume backups or pruning', async () => {
   await using rig = await createRig({ size: '64M' })
   const { address, password } = rig.repository
   const locks = () => readdirSync(join(address, 'locks')).filter((name) => /^\w{64}$/.test(name))

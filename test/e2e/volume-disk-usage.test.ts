@@ -6,7 +6,9 @@ import { SYSTEM_CLOCK } from '../../src/host/base/clock.ts'
 import { startPeers } from '../../src/host/net/rpc/peers.ts'
 import { testDirectory } from '../directories.ts'
 
-it('the volume that fills a disk is reported until data is deleted from it', async ({ signal }) => {
+it('if one volume takes up most of a nearly full disk, a status problem names that volume until space is freed', async ({
+  signal,
+}) => {
   const disk = testDirectory()
   await execa('mount', ['-t', 'tmpfs', '-o', 'size=10000K', 'disk', disk])
   await using mounted = new AsyncDisposableStack()

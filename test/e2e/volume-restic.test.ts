@@ -38,7 +38,7 @@ it('the lock of a killed restic is removed without signalling the process that r
   expect(stdout).toBe('TERM')
 })
 
-it('verifying a backup of 300 directories needs few S3 requests, and distinguishes damage from an outage', async () => {
+it('verifying a volume backup of 300 directories takes fewer than 50 S3 requests, and fails with different errors for a damaged repository and an unreachable bucket', async () => {
   const [root, volume] = [testDirectory(), testDirectory()]
   await execa('sh', ['-ec', 'mkdir $(seq 300); for n in *; do echo $n >$n/file; done'], { cwd: volume })
   const tags = { at: 1_000, kind: 'live', bytes: 1, machine: 'a', volume: 'pvc-1', cluster: 'ours' } as const

@@ -58,7 +58,7 @@ it.each(['folder', 'record'])(
   },
 )
 
-it('the key of an interrupted `restic init` is deleted from the bucket, but not that of a repository with data', async () => {
+it('before running `restic init` in an S3 bucket, muster deletes a key file left by an interrupted init, but keeps the key file of a repository that has data', async () => {
   const { bucket, keys, port } = await bucketAt()
   const address = `http://127.0.0.1:${port}/backups`
   const store = bucketStore({

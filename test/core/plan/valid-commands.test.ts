@@ -222,7 +222,7 @@ describe('breaking the disruption lock', () => {
     expect(ended(from(node))).toMatchObject({ datastore: { remains: { nodes: [node] } } })
   })
 
-  test('during a backup restore abandons the restore on k3s, but leaves it pending on k0s, which cannot rebuild its datastore without the backup', () => {
+  test('abandons a datastore restore in progress on k3s, but leaves the restore pending on k0s, which cannot rebuild its datastore without the backup', () => {
     const { datastore, server: node, other } = here
     const remains = { clusterId: 'ds-1', nodes: [node, other] }
     const plan = holding(datastore({ clusterId: null, members: [], remains, backup: OTHER as Digest }), {

@@ -40,14 +40,14 @@ describe('a rollout', () => {
     workUntil(world, isDone(world))
   })
 
-  test('does not wait for an app that lacked replicas before it began', async () => {
+  test('does not wait for an app that already lacked replicas before the rollout began', async () => {
     const world = await rolling(['default/broken'])
     const begun = world.now
     workUntil(world, isDone(world))
     expect(world.now - begun).toBeLessThan(60_000)
   })
 
-  test('still distinguishes apps that were broken before it began from apps that broke during it, after a leader change', async () => {
+  test('waits only for apps that lost replicas during the rollout, and not for apps that were already broken, even after the leader changes', async () => {
     const world = await rolling(['default/broken'])
     world.shortApps = ['default/broken', 'default/shop']
     workFor(world, 30_000)
@@ -66,7 +66,7 @@ describe('a rollout', () => {
     expect(world.now - repairedAt).toBeLessThan(60_000)
   })
 
-  test('reports a problem after waiting five minutes for an app, and continues after a pause and resume', async () => {
+  test('reports a problem if an app lacks replicas for over five minutes, and stops waiting for the app if the operator pauses and resumes the rollout', async () => {
     const world = await rolling()
     world.shortApps = ['default/shop']
     workFor(world, 400_000)

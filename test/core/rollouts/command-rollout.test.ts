@@ -115,7 +115,7 @@ describe('a command rollout (`muster run --all`)', () => {
     for (const { disk } of world.actors) expect(durableSchema.parse(disk)).toEqual(disk)
   })
 
-  test('is shown in the status both while it runs and after it has finished', async () => {
+  test('is shown in the status with each machine’s progress, first as "running" and finally as "done"', async () => {
     const world = await ready()
     give(world, leaderOf(world), RUN_ALL)
     let isHeld = true
@@ -166,7 +166,7 @@ describe('a command rollout (`muster run --all`)', () => {
     expect(shown()).toMatchObject({ rollout: { state: 'halted' }, beside: null })
   })
 
-  test('halts on failure with the last output line, and retries that machine on resume', async () => {
+  test('halts and shows the command’s error if the command fails on a machine, and retries that machine when the operator resumes the rollout', async () => {
     const world = await ready()
     give(world, leaderOf(world), RUN_ALL)
     let fault: string | null = 'the command exited with code 100: E: Unable to lock'
@@ -191,7 +191,7 @@ describe('a command rollout (`muster run --all`)', () => {
     expect(began.filter((actor) => actor === one)).toHaveLength(2)
   })
 
-  test('does not start on the next machine while one is rebooting', async () => {
+  test('does not start the command on the next machine while the previous machine is rebooting', async () => {
     const world = await ready()
     give(world, leaderOf(world), { ...RUN_ALL, reboots: true })
     const { began, until } = hosts(world, () => 'runs')
@@ -212,7 +212,7 @@ describe('a command rollout (`muster run --all`)', () => {
     expect(causes(world)).not.toContain('unguarded')
   })
 
-  test('halts instead of running the command again after a power cut', async () => {
+  test('halts, and does not repeat the command, if a machine loses power while the command runs', async () => {
     const world = await ready()
     give(world, leaderOf(world), RUN_ALL)
     const { began, until } = hosts(world, () => 'runs')
@@ -241,7 +241,7 @@ describe('a command rollout (`muster run --all`)', () => {
     expect(guardedCommandIn(world)).toMatchObject({ state: 'halted', moved: [began[0]?.id] })
   })
 
-  test('reports in every machine’s status that an expected reboot has not happened, until it happens, even after an abort', async () => {
+  test('shows in the status that a machine still has to reboot if the command was declared to reboot but did not, even after the rollout is aborted', async () => {
     const world = await ready()
     give(world, leaderOf(world), { ...RUN_ALL, reboots: true, timeoutMs: 60_000 })
     const { began, until } = hosts(world)
@@ -265,7 +265,7 @@ describe('a command rollout (`muster run --all`)', () => {
     world.until(() => planIn(leaderOf(world)).plan.act === null)
   })
 
-  test('is shown as aborted after an abort, and cannot be aborted once it is done', async () => {
+  test('is shown as "aborted" in the status if the operator aborts after a failure, but cannot be aborted after finishing on all machines', async () => {
     const world = await ready()
     const abort = { verb: 'rollout', to: 'abort' } as const
     let fault: string | null = null
@@ -321,7 +321,7 @@ describe('a command rollout (`muster run --all`)', () => {
     expect(holder.disk?.errand).toMatchObject({ attempt, began: false })
   })
 
-  test('is removed from the plan on abort, while a running command is allowed to finish', async () => {
+  test('is removed from the plan if the operator aborts the rollout, but a command that is already running on a machine may finish', async () => {
     const world = await ready()
     give(world, leaderOf(world), RUN_ALL)
     let isHeld = true

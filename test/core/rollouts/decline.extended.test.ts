@@ -60,7 +60,7 @@ test('a server that unexpectedly boots a new OS image and is unhealthy falls bac
   expect(osOrderOf(server)?.step.kind).toBe('rollback')
 })
 
-test('a failing trial boot falls back even outside the maintenance window', async () => {
+test('a machine that fails its health check in a trial boot falls back to the previous OS image, even outside the maintenance window', async () => {
   const world = await slotted({ count: 3 })
   const healthDeadlineMs = 600_000
   upgrade(world, leaderOf(world), 'good-1', { window: '02:00-05:00', healthDeadlineMs })

@@ -42,7 +42,7 @@ describe('the k3s downgrade check', () => {
     expect(ask(world, k3s, true)).toMatchObject({ ok: true })
   })
 
-  test('takes the version of the machines’ preinstalled binary into account', async () => {
+  test('requires --allow-downgrade for a version that is older than the k3s binary preinstalled on the machines', async () => {
     const world = await cluster(UNNAMED)
     work(world, () => ({ version: NEW }))
     world.pass(2_000)
@@ -55,7 +55,7 @@ describe('the k3s downgrade check', () => {
     expect(ask(world, { version: NEW })).toMatchObject({ ok: true })
   })
 
-  test('always refuses a minor downgrade, whether by version or by reverting to the preinstalled binary', async () => {
+  test('refuses a return to an older minor version even with --allow-downgrade, whether the settings name that version or revert to the preinstalled binary', async () => {
     const world = await cluster(UNNAMED)
     ask(world, { version: NEXT_MINOR })
     const first = serversOf(world).find((server) => server !== leaderOf(world))

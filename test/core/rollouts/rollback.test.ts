@@ -34,7 +34,7 @@ describe('an OS rollback', () => {
     expect(statusIn(world, world.actor(0)).problems).toEqual([])
   })
 
-  test('of a halted upgrade reboots only the machines that run the new image', async () => {
+  test('reboots only the machines that run the new image if the upgrade had halted partway', async () => {
     const world = await slotted({ count: 5 }, null)
     upgrade(world, leaderOf(world), 'good-1')
     world.workUntil(() => osIn(world)?.moved.length === 1)
@@ -47,7 +47,7 @@ describe('an OS rollback', () => {
     expect(statusIn(world, fallen).problems).toEqual([])
   })
 
-  test('rolls back every machine that can, then halts for a machine without a previous image', async () => {
+  test('halts if one machine has no previous image, but only after all other machines are rolled back', async () => {
     const world = await slotted({ count: 5 }, null)
     upgrade(world, leaderOf(world), 'good-1')
     world.workUntil(() => isOver(world))
@@ -63,7 +63,7 @@ describe('an OS rollback', () => {
     )
   })
 
-  test('includes an agent that the new image made unhealthy', async () => {
+  test('reboots an agent into its previous image even if the agent is unhealthy', async () => {
     const world = await slotted({ count: 5 }, null)
     upgrade(world, leaderOf(world), 'good-1')
     world.workUntil(() => isOver(world))

@@ -40,7 +40,7 @@ describe('an upgrade to a k3s release with etcd 3.6', () => {
     expect(ask(world, { version: NEW_ETCD })).toMatchObject({ ok: true })
   })
 
-  test('needs no intermediate release with an external datastore', async () => {
+  test('is accepted directly from a release with an older etcd if the cluster uses an external datastore', async () => {
     const world = await running({ count: 3 }, { version: OLD_ETCD, external: true })
     expect(ask(world, { version: NEW_ETCD })).toMatchObject({ ok: true })
   })
@@ -73,7 +73,7 @@ describe('a k3s flag that is fixed at cluster creation', () => {
     expect(planIn(world.actor(0)).plan.rollout).toBeNull()
   })
 
-  test('does not block other changes if its value is the same but written differently', async () => {
+  test('does not cause new settings to be refused if they give the flag the same value in a different notation', async () => {
     const world = await running({ count: 3 }, withArgs('--cluster-cidr=10.52.0.0/16', '--secrets-encryption'))
     const same = [
       '--secrets-encryption=true',
@@ -84,7 +84,7 @@ describe('a k3s flag that is fixed at cluster creation', () => {
     expect(ask(world, withArgs(...same, '--disable=traefik'))).toMatchObject({ ok: true })
   })
 
-  test('can be reverted if it was changed and the servers fail with it', async () => {
+  test('may be reset to its default if an older muster release allowed changing the flag and the servers are no longer ready', async () => {
     const world = await running({ count: 5 })
     const changed = withArgs('--cluster-cidr=10.52.0.0/16')
     // An earlier release accepted this change, and it reached all nodes.

@@ -34,7 +34,7 @@ function untilMoved(world: TestWorld, from: Actor): number {
 }
 
 describe('the shared address', () => {
-  it('is held by one server, which every node can name', async () => {
+  it('is held by exactly one server, and every node’s status names that server', async () => {
     const { world, holder } = await held(4)
     world.pass(30_000)
     expect(holders(world)).toEqual([holder])
@@ -76,7 +76,7 @@ describe('the shared address', () => {
     expect(orderOf(holder)?.hold).toBe('no')
   })
 
-  it('moves away from a server that runs a guarded command, which may reboot it', async () => {
+  it('moves to another server when the server that holds the address starts a guarded command', async () => {
     const { world, holder } = await held()
     world.pass(10_000)
     const command = { verb: 'act-run', node: holder.id, acceptDowntime: false } as const
@@ -90,7 +90,7 @@ describe('the shared address', () => {
     expect(holders(world)).not.toContain(holder)
   })
 
-  it('stays with its holder if a healthier server asks for it but would be unable to acquire it', async () => {
+  it('is not handed over to a healthier server whose request is based on a different list of voting servers', async () => {
     const { world, holder } = await held()
     const other = defined(world.actors.find((actor) => actor !== holder))
     const request = {
@@ -106,7 +106,7 @@ describe('the shared address', () => {
     expect(holders(world)).toEqual([holder])
   })
 
-  it('returns to a server that gave it up while unhealthy only after the other servers have had time to claim it', async () => {
+  it('is reacquired by a server that released the address while briefly unhealthy, but only after a delay that lets other servers claim the address first', async () => {
     const { world, holder } = await held()
     world.pass(3_000)
     const isDropped = () => orderOf(holder)?.hold === 'no'
@@ -122,7 +122,7 @@ describe('the shared address', () => {
     expect(holders(world)).toEqual([holder])
   })
 
-  it('is not held by any server without a quorum', async () => {
+  it('is released by the server that holds the address if the cluster loses quorum', async () => {
     const { world, holder } = await held()
     for (const actor of world.actors) if (actor !== holder) world.switchOff(actor)
     world.pass(5_000)
@@ -130,7 +130,7 @@ describe('the shared address', () => {
     expect(orderOf(holder)?.hold).toBe('no')
   })
 
-  it('settles on one server if two compete for it and the old holder powers off', async () => {
+  it('stays on one new server if the previous holder hands over the address and then powers off', async () => {
     const { world, holder } = await held()
     world.pass(3_000)
     world.tell(holder, { kind: 'address.leave' })
@@ -195,7 +195,7 @@ describe('the shared address', () => {
     world.until(() => others().length > 0)
   })
 
-  it('gets a warning about a possible DHCP conflict if it lies between the machines’ LAN addresses', async () => {
+  it('causes a warning about a possible DHCP conflict if the address is between the machines’ lowest and highest LAN addresses', async () => {
     const problems = async (address: string) => {
       const world = await formed({
         count: 3,

@@ -10,7 +10,7 @@ function hold(world: TestWorld, hold: ShutdownHold): void {
 const planOf = (world: TestWorld) => planIn(leaderOf(world)).plan
 
 describe('during a cluster shutdown or restart', () => {
-  test('an unreachable server is not replaced, and gets its full grace period afterwards', async () => {
+  test('the leader does not replace an unreachable server, and restarts the replacement timeout when the shutdown or restart ends', async () => {
     const world = await formed({ count: 4, cluster: { servers: 3, promote: 'any', replaceAfterMs: 20_000 } })
     world.pass(5_000)
     const off = serversOf(world).find((actor) => actor !== leaderOf(world)) ?? expect.fail('there are three')
@@ -35,7 +35,7 @@ describe('during a cluster shutdown or restart', () => {
     world.until(() => probes() > before)
   })
 
-  test('a rollout starts on no further machine, and continues automatically afterwards', async () => {
+  test('a rollout does not begin to update any machine until the shutdown or restart ends, and then continues automatically', async () => {
     const world = await running({ count: 3 })
     const { acts } = planOf(world)
     hold(world, 'going')

@@ -15,7 +15,7 @@ const take = (record: ShutdownRecord | null, changes: Partial<ShutdownOrder> = {
   takeOrder(record, { ...ORDER, ...changes }, uptime, ['a'])
 
 describe('a cluster shutdown request to a machine', () => {
-  test('is ignored if the machine has rebooted since it was issued, or if its deadline has passed', () => {
+  test('is ignored if the machine has rebooted since the request was issued, or if the request’s deadline has passed', () => {
     expect(take(null, {}, at(TIMEOUT_MS - 1))).toEqual(GOING)
     expect(take(null, {}, at(TIMEOUT_MS))).toBeNull()
     expect(take(null, {}, at(0, 'boot 2'))).toBeNull()

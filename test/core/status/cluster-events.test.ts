@@ -115,7 +115,7 @@ describe('cluster events', () => {
     expect(watcher.events()).toEqual([])
   })
 
-  it('report a quorum loss that outlasts an election, and the quorum’s return', () => {
+  it('include quorum.lost if the cluster has no leader for longer than an election takes, and quorum.regained once a leader is elected', () => {
     const watcher = watching()
     const lost = { ...watcher.status.cluster, leader: null }
     watcher.change({ problems: [problem({})], cluster: lost })
@@ -135,7 +135,7 @@ describe('cluster events', () => {
     expect(watcher.events(1_000)).toEqual([])
   })
 
-  it('retract a reported quorum loss if only this machine was partitioned', () => {
+  it('that reported a quorum loss are retracted if the reporting machine turns out to have been cut off from a working cluster', () => {
     for (const term of [2, 3]) {
       const watcher = new Watcher()
       watcher.enter('lead', 'rack-2 leads')
@@ -155,7 +155,7 @@ describe('cluster events', () => {
     }
   })
 
-  it('have a distinct ID for each outage, even in quick succession', () => {
+  it('have different IDs if the same server or the quorum is lost twice in quick succession', () => {
     const watcher = new Watcher()
     watcher.enter('lead', 'rack-2 leads')
     watcher.look()
@@ -182,7 +182,7 @@ describe('cluster events', () => {
     expect(idsOfSame(first)).not.toContain(second)
   })
 
-  it('report a server that is unreachable for a minute, and its return', () => {
+  it('include server.lost once a server has been unreachable for a minute, and server.back once the server is ready again', () => {
     const watcher = watching()
     const nodes = [node(0), node(1, { alive: false }), node(2)]
     watcher.change({ nodes, problems: [unreachable] })
@@ -198,7 +198,7 @@ describe('cluster events', () => {
     expect(watcher.look(1_000)).toMatchObject([{ event: 'server.back', message: 'rack-2 is back' }])
   })
 
-  it('report an unreachable agent with low urgency, and its return', () => {
+  it('include a warning when an agent stays unreachable, and a second event when the agent is reachable again', () => {
     const watcher = watching()
     const agent = { role: 'agent', alive: false } as const
     watcher.change({ nodes: [node(0), node(1, agent), node(2)], problems: [unreachable] })
@@ -237,7 +237,7 @@ describe('cluster events', () => {
     expect(watcher.look().filter(({ message }) => message.endsWith('are back'))).toHaveLength(1)
   })
 
-  it('report a machine that reboots in a rollout only if it stays down too long', () => {
+  it('include server.lost for a server in a planned reboot only if the server stays unreachable beyond the time allowed for maintenance', () => {
     const watcher = watching()
     const act = { kind: 'reboot', node: 'rack-2', attempt: 4, ageMs: 0, by: null }
     for (const turn of [{ act }, { act: null, turns: [act] }]) {
@@ -248,7 +248,7 @@ describe('cluster events', () => {
     expect(watcher.events(1)).toEqual(['server.lost'])
   })
 
-  it('report that a lost server was replaced and has left, not that it is back', () => {
+  it('say that an unreachable server "has left the cluster", rather than "is back", after another machine replaces that server', () => {
     const watcher = watching()
     watcher.change({ nodes: [node(0), node(1, { alive: false })], problems: [unreachable] })
     expect(watcher.events(UNREACHABLE_EVENT_DELAY_MS)).toEqual(['server.lost'])
@@ -272,7 +272,7 @@ describe('cluster events', () => {
     expect(watcher.look()).toMatchObject([{ event: 'server.replaced', message: 'rack-4 is a server now' }])
   })
 
-  it('report recovery from a cluster-wide power cut once, and ignore sequential server reboots', () => {
+  it('include one power cut event if all servers boot at the same time, and none if the servers reboot one after another', () => {
     const watcher = new Watcher()
     const elect = (): void => {
       const { cluster } = watcher.status
@@ -334,7 +334,7 @@ it('a newly admitted machine emits no events for what happened before it joined'
   expect(watcher.events()).toEqual(['rollout.halted'])
 })
 
-it('a problem with a very long message still produces a storable event', () => {
+it('a status problem still produces a cluster event if its message and hint are each 5,000 characters long', () => {
   const watcher = watching()
   watcher.change({ problems: [problem({ message: 'x'.repeat(5_000), hint: 'y'.repeat(5_000) })] })
   expect(watcher.events(QUORUM_PATIENCE_MS)).toEqual(['quorum.lost'])

@@ -40,7 +40,7 @@ test('differences between the configuration file and the cluster are reported by
   ])
 })
 
-test('optional keys that only the configuration file sets are reported as differences', () => {
+test('an optional setting that is in a machine’s configuration file but unset in the cluster is reported as differing from the cluster', () => {
   expect(told(LATER, configOf('').settings.cluster)).toEqual(
     expect.arrayContaining([
       'address is 192.0.2.10 here, none in the cluster',

@@ -23,7 +23,7 @@ test('an exception while building one section of the status omits only that sect
   expect(status).toMatchObject({ self: whole.self, cluster: { leader: leader.id } })
 })
 
-test('a history entry that cannot be formatted is shown by its kind, without affecting other entries', async () => {
+test('if formatting one entry of the cluster history throws, that entry shows only its type and the other entries are unchanged', async () => {
   const leader = leaderOf(await formed({ count: 3 }))
   const before = historyOf(leader.state)
   const { history } = planIn(leader).plan

@@ -16,7 +16,7 @@ const unreachableStatus = (): StatusDocument => ({
 const app = (changes: Partial<AppHealth>): AppHealth => ({ ...STOCK, ...changes })
 
 describe('the one-line health summary', () => {
-  it('says that everything works only if the apps were checked', () => {
+  it('says "Everything works" for a healthy cluster, but only "The cluster works" if the health of the apps is unknown', () => {
     expect(summary(readyStatus())).toBe('good: Everything works.')
     expect(summary(readyStatus(), null)).toBe('good: The cluster works.')
   })
@@ -47,7 +47,7 @@ describe('the one-line health summary', () => {
     )
   })
 
-  it('names a nearly full disk or an overloaded CPU', () => {
+  it('names the affected machine if a disk is nearly full or a CPU is overloaded', () => {
     expect(summary(readyStatus(), healthOf(STOCK))).toBe(
       'warn: Everything works, but on rack-1 the disk /var is 97 % full.',
     )

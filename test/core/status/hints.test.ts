@@ -83,7 +83,7 @@ describe('following the fix that the status suggests', () => {
     expect(found(world, leaderOf(world), 'secrets.exposed')?.severity).toBe('info')
   })
 
-  test('on a removed machine means running `muster token pin` and `muster reset`', async () => {
+  test('requires `muster token pin` and then `muster reset` if the machine was removed from the cluster', async () => {
     const world = await formed({ count: 4, expect: 3, cluster: NONE })
     const agent = defined(world.actors.find(({ id }) => !planIn(world.actor(0)).plan.voters.includes(id)))
     follow(world, 'first `muster token rotate`')

@@ -36,7 +36,7 @@ class Leader {
   }
 }
 
-it('an app outage is reported once after a minute with its reason, and its end is reported once', () => {
+it('an app that is down for over a minute causes one app.down event with the reason, and one app.up event when the app recovers', () => {
   const leader = new Leader()
   expect(leader.sees(60, TILL_DOWN, STOCK)).toEqual([])
   expect(leader.sees(3_600, TILL_DOWN, STOCK)).toEqual(['app.down: shop/till is down: cannot get its image'])
@@ -59,7 +59,7 @@ it('a rolling update, failover or slow start causes no app.down event, but a sta
   expect(leader.sees(610, starting)).toHaveLength(1)
 })
 
-it('an app outage is not reported during a planned reboot, or for a minute afterwards', () => {
+it('an app that is down causes no app.down event during a machine’s planned reboot, or in the minute after the reboot', () => {
   const leader = new Leader()
   leader.status = {
     ...leader.status,
@@ -71,7 +71,7 @@ it('an app outage is not reported during a planned reboot, or for a minute after
   expect(leader.sees(30, TILL_DOWN)).toHaveLength(1)
 })
 
-it('a crash-looping app causes only one event', () => {
+it('an app that crashes ten times, and is up for only 20 seconds between crashes, causes a single outage event', () => {
   const leader = new Leader()
   for (let crashes = 0; crashes < 10; crashes++) {
     leader.sees(120, TILL_DOWN)
@@ -86,7 +86,7 @@ it('an app that is deleted while down is reported as deleted, not as up', () => 
   expect(leader.sees(70)).toEqual(['problem.gone: shop/till is deleted, or scaled to 0'])
 })
 
-it('many apps that go down together are one event, which names the cause', () => {
+it('six apps that go down at the same time cause a single app.down event, which names the cause', () => {
   const leader = new Leader()
   const apps = ['a', 'b', 'c', 'd', 'e', 'traefik'].map((name) => ({ ...STOCK, name }))
   const down = apps.map((app) =>

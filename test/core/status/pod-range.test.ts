@@ -9,14 +9,14 @@ const told = (machines: number, distribution: DistributionKind, ...args: string[
   return podRangeProblems({ members: Array(machines), settings })[0]?.message
 }
 
-it('a cluster that has nearly exhausted its pod CIDR is warned with the maximum node count', () => {
+it('if the nodes have nearly used up the pod CIDR, the status warns and says how many nodes the CIDR can hold', () => {
   expect(told(230, 'k3s')).toBeUndefined()
   expect(told(231, 'k3s')).toContain('room for 256')
   expect(told(256, 'k0s')).toContain('room for 256')
   expect(told(64, 'k3s', '--cluster-cidr=2001:db8::/56,10.42.0.0/18')).toContain('room for 64')
 })
 
-it('there is no pod CIDR warning with a larger range, smaller per-node subnets or no Kubernetes', () => {
+it('a 900-node cluster gets no pod CIDR exhaustion warning if it has a /14 pod CIDR, uses /26 node subnets, or runs only etcd', () => {
   expect(told(900, 'k3s', '--cluster-cidr=10.40.0.0/14')).toBeUndefined()
   expect(told(900, 'k3s', '--kube-controller-manager-arg=node-cidr-mask-size=26')).toBeUndefined()
   expect(told(900, 'etcd')).toBeUndefined()

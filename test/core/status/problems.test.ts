@@ -60,7 +60,7 @@ describe('the status field that says what a node is waiting for', () => {
     expect(statusIn(quiet, quiet.actor(0)).self.stage).toBe('ready')
   })
 
-  test('says that the node waits for an operator if a fatal problem blocks it', async () => {
+  test('says that the node waits for an operator if the node is blocked because its state directory is on a tmpfs', async () => {
     const world = await createWorld({ count: 1, ephemeral: () => 'it is a tmpfs' })
     expect(waits(world, world.actor(0))).toContain('an operator (see problems)')
     expect(problem(world, world.actor(0), 'state.ephemeral').message).toContain('it is a tmpfs')
@@ -68,7 +68,7 @@ describe('the status field that says what a node is waiting for', () => {
 })
 
 describe('the problem list in the status', () => {
-  test('names an unreachable node until it returns', async () => {
+  test('names a powered-off server as unreachable, and is empty again after the server is powered on', async () => {
     const world = await formed({ count: 3 })
     world.pass(5_000)
     const [unreachable] = atLeast(1, followersOf(world))
@@ -94,7 +94,7 @@ describe('the problem list in the status', () => {
     expect(codes(world, restarted)).toContain('leader.none')
   })
 
-  test('reports a missing leader with the required quorum and the unreachable servers', async () => {
+  test('says that there is no leader, how many servers are needed and which are unreachable, if two of three servers are powered off', async () => {
     const world = await formed({ count: 3 })
     world.pass(5_000)
     const [a, b, c] = atLeast(3, world.actors)
@@ -121,7 +121,7 @@ describe('the problem list in the status', () => {
     expect(leaderOf(world)).not.toBe(former)
   })
 
-  test('names machines that expect a different cluster size, with both sizes', async () => {
+  test('says how many machines each node expects if the nodes are configured with different cluster sizes', async () => {
     const world = await createWorld({ count: 3, expect: 3, settings: (i) => (i === 0 ? { expect: 5 } : {}) })
     world.pass(2_000)
     expect(problem(world, world.actor(0), 'founding.expect-differs').message).toMatch(
@@ -129,7 +129,7 @@ describe('the problem list in the status', () => {
     )
   })
 
-  test('reports missing machines with a hint after half a minute, until they appear', async () => {
+  test('suggests powering on more machines if too few for bootstrap are discovered within 30 seconds of start-up, and is empty once the others start', async () => {
     const world = await createWorld({ count: 3, expect: 3, off: (i) => i > 0 })
     const [a, b, c] = atLeast(3, world.actors)
     world.pass(DISCOVERY_MS - 1_000)
@@ -146,7 +146,7 @@ describe('the problem list in the status', () => {
     expect(statusIn(world, c).self.stage).toBe('ready')
   })
 
-  test('reports unanswered bootstrap requests with a firewall hint', async () => {
+  test('suggests allowing TCP in both directions if a peer does not answer bootstrap requests', async () => {
     const world = await createWorld({ count: 2, expect: 2, off: (i) => i > 0 })
     world.drop = (_from, _to, { kind }) => kind === 'promise'
     world.switchOn(world.actor(1))

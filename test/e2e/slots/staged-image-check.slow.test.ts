@@ -64,7 +64,7 @@ async function check(
   return found?.message ?? null
 }
 
-it('an OS image with a working muster passes the pre-upgrade inspection as a directory or a file, and is not modified', async () => {
+it('the pre-upgrade inspection accepts an OS image whose muster binary runs, whether the image is a directory or an ext4 file, and does not modify the image', async () => {
   const root = rootWith('[ "$*" = version ] && cat /proc/self/status >/written')
   expect(await check(root)).toBeNull()
   const image = join(directory, 'image')
@@ -135,7 +135,7 @@ describe('an OS image whose service file may start muster from a path where it i
 const finds = (fault: Readonly<Record<'key' | 'message' | 'hint', string>>): string =>
   `[ "$1" = version ] || { echo '${JSON.stringify({ faults: [fault] }, null, 2)}'; exit 2; }`
 
-it('an OS image is rejected if its muster finds an unknown configuration key, but not for other configuration errors', async () => {
+it('the pre-upgrade inspection rejects an OS image whose muster does not know a key in the machine’s configuration, but ignores other configuration errors', async () => {
   const why = await check(rootWith(finds({ key: 'muster.remote', message: 'unknown key', hint: 'x' })))
   expect(why).toMatch(/older, and exits because it does not know `muster.remote`/)
   expect(await check(rootWith(finds({ key: 'muster.ca', message: 'is not there', hint: 'x' })))).toBeNull()
@@ -161,7 +161,7 @@ it('a new OS image is not rejected for a muster that fails to start during inspe
   expect(await check(root, { here: 'idle\nends\n' })).toBeNull()
 })
 
-it('an OS image that cannot be inspected is accepted, with a log message', async () => {
+it('the pre-upgrade inspection logs a message and accepts an OS image if the image file contains no mountable file system', async () => {
   const path = putFile(join(directory, 'packed'), 'no file system')
   expect(await check(path)).toBeNull()
   expect(log).toHaveLength(1)

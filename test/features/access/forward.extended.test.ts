@@ -40,7 +40,7 @@ const pod = (containerPort: number, status: string): object => ({
   status: { podIP: '127.0.0.1', conditions: [{ type: 'Ready', status }] },
 })
 
-it('`muster forward` delivers a large reply after the client’s half-close, and logs the operator key', async () => {
+it('`muster forward` delivers an 8 MiB reply after the client half-closes the connection, and the daemon logs the ID of the operator key that opened the tunnel', async () => {
   const site = await startSite()
   const port = await serve((socket) => {
     const chunks: Buffer[] = []
@@ -71,7 +71,7 @@ it('`muster forward` reaches the named port of a Service’s ready pod', async (
   expect(await text((await forward(site, 'svc/web:80 -n shop')).open())).toBe('ready')
 })
 
-it('`muster forward` allows only machines and Service pods as targets, and refuses read-only keys', async () => {
+it('`muster forward` refuses a target that is neither a cluster machine nor a Service with a ready pod, and refuses callers with a reader key', async () => {
   const site = await startSite()
   let connections = 0
   const port = await serve(() => connections++)

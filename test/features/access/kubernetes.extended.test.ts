@@ -183,7 +183,7 @@ it('`kubeconfig --exec --address` points directly at the API server instead of a
   expect(site.adminKubeconfig).toHaveBeenCalledWith('lan')
 })
 
-it('muster kubectl passes on its arguments and the exit code, and deletes the kubeconfig', async () => {
+it('`muster kubectl` passes its arguments to kubectl, exits with kubectl’s exit code, and deletes the temporary kubeconfig', async () => {
   const site = await startSite()
   const args = 'exec shop -- ls --version --cluster x'
   const kubectl = () => site.muster(`operator kubectl ${args}`, { env: { PATH: site.directory } })
@@ -210,7 +210,7 @@ it('remote Kubernetes commands explain that the cluster has no Kubernetes, or th
   await expectErrors('update muster on all servers')
 })
 
-it('muster kubectl refuses a change to its temporary kubeconfig', async () => {
+it('`muster kubectl` exits with 1 and suggests `kubeconfig --exec` for a kubectl command that modifies the temporary kubeconfig', async () => {
   const site = await startSite()
   writeFileSync(join(site.directory, 'kubectl'), '#!/bin/sh\n[ $1 = ns ] && echo >>"$KUBECONFIG"', {
     mode: 0o755,

@@ -99,7 +99,7 @@ it.each([[[]], [['--follow']]])(
   },
 )
 
-it('`muster events` exits with 2 for conflicting options, and with 1 for an unreachable machine', async () => {
+it('`muster events` exits with 2 if --all is combined with --node, and with 1 if the machine named by --node is unreachable', async () => {
   await lab().start()
   expect((await run(events('--all', '--node', 'rack-2'))).code).toBe(2)
   expect((await run(events('--node', 'rack-2'))).code).toBe(1)

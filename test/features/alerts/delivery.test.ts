@@ -152,7 +152,7 @@ describe('the alert webhook', () => {
     expect(messages().at(-2)).toMatch(/receiver refused/)
   })
 
-  it('receives every event signed and in order, despite its own temporary failures', async () => {
+  it('receives every event in order and with an HMAC signature, even if the first deliveries get HTTP errors', async () => {
     const cluster = new Cluster()
     answers.push(500, 503, 302)
     const delivery = start(cluster)
@@ -202,7 +202,7 @@ describe('the alert webhook', () => {
     expect(new Set(messages()).size).toBe(new Set(first.recent().map(({ message }) => message)).size + 2)
   })
 
-  it('receives from a non-leader only the events that no other member has delivered', async () => {
+  it('receives an event from a machine other than the leader only if no other member has delivered that event', async () => {
     const cluster = new Cluster()
     cluster.status = { ...cluster.status, cluster: { ...cluster.status.cluster, leader: 'another' } }
     const others = new Set<string>()
@@ -234,7 +234,7 @@ describe('the alert webhook', () => {
     await eventually(() => expect(messages()).toEqual(['rack-2 failed with the new settings']))
   })
 
-  it('gets no alerts for a problem that ended before it could be delivered', async () => {
+  it('receives neither the start nor the end of a problem if the problem was resolved before the first alert could be delivered', async () => {
     const cluster = new Cluster()
     const { status } = cluster
     const since = new Date(Date.now() - 600_000).toISOString()
@@ -256,7 +256,7 @@ describe('the alert webhook', () => {
     await eventually(() => expect(messages()).toEqual(['rack-2 failed with the new settings']))
   })
 
-  it('is called by the leader, and followers do not poll the leader on every check', async () => {
+  it('is left to the leader by a follower, which asks at most once in ten checks whether an event was delivered', async () => {
     const cluster = new Cluster()
     cluster.status = { ...cluster.status, cluster: { ...cluster.status.cluster, leader: 'another' } }
     const delivery = start(cluster, { leaderMs: 60 * 60_000, othersMs: 60 * 60_000 })
@@ -266,7 +266,7 @@ describe('the alert webhook', () => {
     expect(cluster.asked).toBeLessThan(2)
   })
 
-  it('is reported as a problem if it is unreachable, without revealing its full URL', async () => {
+  it('causes a status problem if connections to the webhook are refused, and the message shows only the host and port of the URL', async () => {
     const cluster = new Cluster()
     const to = url()
     receiver.close()

@@ -135,7 +135,7 @@ describe('a test alert', () => {
     expect(texts).toEqual(['shop-12: test\nthis is a test: rack-1 can send you its events'])
   })
 
-  it('reports the receiver’s own error text, with a hint', async () => {
+  it('fails with the HTTP status, the first line of the response and a hint if the webhook rejects the request', async () => {
     receiver = chat([])
     expect(await test('json')).toMatchObject({
       ok: false,

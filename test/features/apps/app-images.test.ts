@@ -222,7 +222,7 @@ it('an OCI archive is read the same whether it is uncompressed, gzip or zstd', a
     })
 })
 
-it('a newer archive of an image replaces the older one only for the same architecture', () => {
+it('a newly uploaded archive of a container image supersedes an older archive of that image only if both are for the same CPU architecture', () => {
   const [arm, newer] = [
     { ...FORMER, architectures: ['arm64'] },
     { ...FORMER, size: 2 },
@@ -254,7 +254,7 @@ it.for([
   },
 )
 
-it('disaster recovery names the images of an app that the backup lacks', async () => {
+it('disaster recovery warns about container images that an app’s manifest uses but that the backup does not contain', async () => {
   const packed = gzipSync(
     'apiVersion: v1\nkind: Pod\nspec: {containers: [{image: "shop:1"}, {image: "shop:2"}]}',
   ).toString('base64')

@@ -96,7 +96,7 @@ describe('a Helm chart', () => {
     ).toEqual(omitted)
   })
 
-  it('is searched for additional values files inside its archive', async () => {
+  it('that is packed as an archive has its values-live.yaml, but not its values.yaml, detected as an extra values file', async () => {
     const files = filesOf({ 'values.yaml': 'a', 'values-live.yaml': 'a', 'templates/secret.yaml': 'a' })
     expect(extraValuesFiles(await packChart(files))).toEqual(['values-live.yaml'])
   })

@@ -124,7 +124,7 @@ describe('`muster app apply` of a chart, without the Helm CLI,', () => {
     expect((await apply(file('till.tgz', ARCHIVE), '-f', file('v.yaml', text))).stderr).toContain(words)
   })
 
-  it('does not replace the release of another chart without --name', async () => {
+  it('changes nothing if the default app name already belongs to a Helm release of a different chart', async () => {
     lab().daemon.appsNow = [
       {
         name: 'till',
@@ -141,7 +141,7 @@ describe('`muster app apply` of a chart, without the Helm CLI,', () => {
     expect(lab().daemon.orders).toEqual([])
   })
 
-  it('renders a preview as an upgrade, with the cluster’s version and APIs', () => {
+  it('builds the `helm template` flags for previewing an existing release from --is-upgrade and the cluster’s Kubernetes version and API versions', () => {
     expect(
       templateFlags({ ...release, rendered: '' }, 'v1.36.3+k3s1', [
         { apiVersion: 'a/v1', kind: 'B', namespaced: true },
@@ -340,7 +340,7 @@ describe('the status check of a Helm chart installation', () => {
     },
   )
 
-  it('names Helm’s pod and machine, and does not count Helm as running on a dead machine', async () => {
+  it('names the machine of the Helm Job’s pod, and counts Helm as running only if that pod is Ready', async () => {
     for (const ready of ['True', 'False']) {
       const status = {
         conditions: [{ type: 'Ready', status: ready }],
@@ -367,7 +367,7 @@ describe('the status check of a Helm chart installation', () => {
     })
   })
 
-  it('waits if a server has not fetched the chart archive yet', async () => {
+  it('reports "pending" if Helm gets a 404 when downloading the chart archive from a server', async () => {
     const log =
       '+ helm install till\nError: failed to fetch https://10.43.0.1/static/muster-charts/ab.tgz : 404 Not Found'
     expect((await check([], { log })).kind).toBe('pending')

@@ -65,7 +65,7 @@ describe('muster app apply', () => {
     expect((await app(['apply', fileWith('till.yaml', HOURS)])).code).toBe(0)
   })
 
-  it('repeats its checks if another command replaces the app while they run', async () => {
+  it('starts over and succeeds if another command changes the same app during the checks that precede the apply', async () => {
     const { daemon } = lab()
     daemon.appsNow = [appWith('shop', null)]
     daemon.appImages = () => {
@@ -91,7 +91,7 @@ describe('muster app apply', () => {
     expect(await apply()).toMatchObject({ code: 3 })
   })
 
-  it('fails by naming the pod that it waited for, and suggests checking the machines, if the app has been pending for too long', async () => {
+  it('exits with 1, names the blocking pod and suggests checking the machines if the daemon reports that the app is stalled', async () => {
     becomes('refused', 'pod helm on rack-2', true)
     const { code, stderr } = await app(['apply', fileWith('shop.yaml', HOURS)])
     expect([code, stderr]).toEqual([1, expect.stringMatching(/on rack-2.*check the machines/s)])
@@ -152,7 +152,7 @@ describe('muster app apply', () => {
     expect(stdout).not.toContain('deletes')
   })
 
-  it('does not report another app’s PVC as kept if it deletes that PVC’s namespace', async () => {
+  it('lists another app’s PVC among the objects to be deleted if the new manifest drops the Namespace that contains the PVC', async () => {
     lab().daemon.appsNow = [
       { ...appWith('shop', [hours, space, stock]), strays: [{ object: stock, fate: 'taken' }] },
     ]
@@ -171,7 +171,7 @@ describe('muster app apply', () => {
     expect([code, stderr]).toEqual([1, expect.stringContaining(words)])
   })
 
-  it('suggests --namespace for a missing namespace, and then applies the manifest again', async () => {
+  it('suggests --namespace if the manifest’s namespace does not exist, and succeeds when rerun with that option', async () => {
     const { daemon } = lab()
     const words = ['apply', fileWith('shop.yaml', HOURS)]
     becomes('refused', 'namespaces "shop" not found')
@@ -196,7 +196,7 @@ describe('muster app apply', () => {
     expect((await app([...words, '-n', 'shop'])).code).toBe(0)
   })
 
-  it('prompts if no server can list the app’s current objects', async () => {
+  it('requires confirmation to update an app if no server can list the app’s current Kubernetes objects', async () => {
     lab().daemon.appsNow = [appWith('shop', null)]
     const { code, stderr } = await app(['apply', fileWith('shop.yaml', HOURS)])
     expect([code, stderr]).toEqual([2, expect.stringContaining('No server can tell')])
@@ -232,7 +232,7 @@ describe('muster app apply', () => {
     expect([code, stderr]).toEqual([2, expect.stringContaining('`--name shop` updates that app')])
   })
 
-  it('reports what Kubernetes is waiting for on timeout', async () => {
+  it('exits with 1 and prints why the app is pending if Kubernetes has not applied the manifest before the timeout', async () => {
     becomes('pending', 'failed calling webhook')
     const over = new AbortController()
     const stderr = new Screen()

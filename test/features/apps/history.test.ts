@@ -61,7 +61,7 @@ const SIX = recorded(...[...'abcdef'].map((image, i) => plan(i, image, UPLOADS.s
 const NOW = plan(5, 'f', UPLOADS)
 
 describe('an uploaded container image', () => {
-  it('is deleted once none of the app’s last five versions needs it, unless a pod uses it', () => {
+  it('is garbage-collected if neither a pod nor any of its app’s last five versions uses the image', () => {
     expect(contentsOf(SIX)).toBe('bcdef')
     expect(unusedArchives(SIX, NOW, [])).toEqual([upload('a')])
     expect(unusedArchives(SIX, NOW, ['a'])).toEqual([])
@@ -89,18 +89,18 @@ describe('an uploaded container image', () => {
   })
 })
 
-it('retrying a failed Helm chart does not evict earlier versions from the app history', () => {
+it('retrying a failed Helm chart installation adds no version to the app history, so no earlier version is evicted', () => {
   expect(contentsOf(recordVersions(SIX, plan(6, 'f', UPLOADS, { sha256: 'retried' })))).toBe('bcdef')
 })
 
-it('disk pressure deletes the oldest app versions first, and spares the previous version of an app that is not ready', () => {
+it('trimming the app history to free disk space deletes the oldest versions first, and keeps an app’s previous version unless the app is ready', () => {
   const trimmed = (times: number, ready: string[]): History =>
     times === 0 ? SIX : trimOldest(trimmed(times - 1, ready), NOW, [], ready)
   expect([trimmed(1, []), trimmed(9, []), trimmed(9, ['shop'])].map(contentsOf)).toEqual(['cdef', 'ef', 'f'])
   expect(trimOldest(SIX, NOW, [...'bcde'], ['shop'])).toBe(SIX)
 })
 
-it('the app history returns a manifest that spans several Secrets completely, or not at all if one is lost', async () => {
+it('a large manifest that the app history stores in several Secrets is read back in full, and is treated as missing if one of the Secrets is deleted', async () => {
   const [api, text] = [fakeKubeSystem(), randomBytes(1_500_000).toString('base64')]
   const history = await changeHistory(
     api,

@@ -172,7 +172,7 @@ describe('an app’s error message hides Secret values', () => {
   })
 })
 
-it('an error about a Secret keeps the Secret’s name and the cause', () => {
+it('a Kubernetes error about an app’s invalid Secret is shortened to the Secret’s name and the cause, such as "illegal base64"', () => {
   const errorText =
     'Secret shop/db-password: Secret in version "v1" cannot be handled as a Secret: illegal base64'
   expect(shownReason(errorText, { objects: [], parseError: null })).toBe(

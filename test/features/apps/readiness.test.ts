@@ -52,7 +52,7 @@ describe('the readiness check of an app', () => {
     expect([60_000, 5_000].map((ms) => readinessOf([till], cluster, ms).steadyMs)).toEqual([20_000, 5_000])
   })
 
-  it('does not pass while only the previous version runs', async () => {
+  it('reports a Deployment as not ready while only pods of its previous revision are running', async () => {
     const unseen = { ...TILL, metadata: { ...TILL.metadata, generation: 2 } }
     expect(await reasons({ deployments: [unseen] })).toContain('updated pods are not ready')
     const deployments = [{ ...TILL, status: { replicas: 2, updatedReplicas: 1 } }]
@@ -101,7 +101,7 @@ describe('the readiness check of an app', () => {
     },
   )
 
-  it('includes the workloads of its Helm release', async () => {
+  it('reports an unready Deployment that belongs to the app’s Helm release, and ignores an unrelated Deployment', async () => {
     const annotations = { 'meta.helm.sh/release-name': 'till', 'meta.helm.sh/release-namespace': 'shop' }
     const deployments = [{ ...TILL, metadata: { ...named('db'), annotations } }, workload('other')]
     expect(await reasons({ deployments, helmcharts: [{ metadata: named('till') }] }, 'HelmChart')).toBe(
@@ -144,7 +144,7 @@ describe('muster app apply --wait', () => {
     return { result: await result, lines }
   }
 
-  it('ends only after the app has stayed ready without a restart', async () => {
+  it('succeeds if the app is ready in several consecutive checks, but not if a container restarts between those checks', async () => {
     expect((await wait(READY, READY, READY, READY)).result).toEqual(READY.urls)
     expect((await wait(READY, READY, READY, { ...READY, restarts: 1 })).result).toContain(
       'has not stayed ready',
@@ -161,7 +161,7 @@ describe('muster app apply --wait', () => {
     expect((await wait(failed, READY, READY, READY, READY)).result).toContain('a Job has failed: exit 3')
   })
 
-  it('prints a crash and its log once, without escape sequences', async () => {
+  it('prints a crashed container’s exit reason and log only once, with terminal escape sequences removed', async () => {
     const crashed = { namespace: 'shop', pod: 'till', container: 'web', previous: false }
     const state = { ...READY, blockers: [{ reason: 'exit 3', crashed }] }
     expect((await wait(state, state)).lines.slice(1)).toEqual(['not yet: exit 3', '  | no database'])

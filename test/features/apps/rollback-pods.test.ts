@@ -3,11 +3,17 @@ import { replaceStuckPods } from '../../../src/features/apps/rollback-pods.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 
 it.for([
-  ['stays during a release with keepCurrent', 'old', 'new', true, []],
-  ['is deleted after a revert with keepCurrent', 'new', 'old', true, ['db-0']],
-  ['is deleted without keepCurrent, even at the current revision', 'old', 'new', undefined, ['db-0']],
+  ['is kept if it has the currentRevision and the caller spares that revision', 'old', 'new', true, []],
+  [
+    'is deleted if its revision was rolled back, even if the caller spares the currentRevision',
+    'new',
+    'old',
+    true,
+    ['db-0'],
+  ],
+  ['is deleted by default, even if it has the currentRevision', 'old', 'new', undefined, ['db-0']],
 ] as const)(
-  'an unready, outdated StatefulSet pod %s',
+  'when muster replaces stuck StatefulSet pods, an unready, outdated pod %s',
   async ([, hash, updateRevision, keepCurrent, pods]) => {
     const owner = {
       apiVersion: 'apps/v1',

@@ -95,7 +95,7 @@ describe('app apply --namespace', () => {
     expect(valuesOf(inNamespace(text, 'no').text)).toEqual(valuesOf(text).map(() => expected))
   })
 
-  it('preserves octal numbers, comments and JSON', () => {
+  it('leaves octal numbers and comments in a YAML manifest unchanged, and keeps a JSON manifest valid JSON', () => {
     expect(inNamespace(`${map('a')}mode: 0644 # shop:1\n`, 'dns').text).toContain('mode: 0644 # shop:1\n')
     expect(JSON.parse(inNamespace(json('a'), 'dns').text).metadata.namespace).toBe('dns')
   })
@@ -113,7 +113,7 @@ metadata: {name: a}
     expect(inNamespace(text, 'dns').text).toBe(text)
   })
 
-  it('rejects an object in another namespace, and an invalid name', () => {
+  it('fails if an object in the manifest names a different namespace, or if the option’s value is not a valid namespace name', () => {
     expect(() => inNamespace(`${map('a')}  namespace: shop`, 'dns')).toThrow(
       'ConfigMap shop/a does not match',
     )

@@ -59,7 +59,7 @@ describe('a datastore backup file', () => {
     },
   )
 
-  it('can be decrypted with only the token', async () => {
+  it('can be decrypted with the network token alone, and contains no secrets in plain text', async () => {
     const directory = testDirectory()
     const { path, about, id } = await backupIn(directory)
     expect(about).toMatchObject({ name: 'first', node: 'rack-1', network: 'shop-12' })
@@ -70,7 +70,7 @@ describe('a datastore backup file', () => {
     expect(readFileSync(path, 'latin1')).not.toContain('hush')
   })
 
-  it('of an empty datastore can be opened, too', async () => {
+  it('can be decrypted and unpacked even if the datastore was empty', async () => {
     const directory = testDirectory()
     const { path } = await backupIn(directory, 'empty', 1, 0)
     const opened = await openBackup(path, [token()], join(directory, 'open'), 'empty')

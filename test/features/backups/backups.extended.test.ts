@@ -126,7 +126,7 @@ describe('a server’s datastore backups', () => {
     await expect(backups.open('s3://backups/a', null)).rejects.toThrow(/no S3 URL/)
   })
 
-  it('reject invalid and duplicate names', async () => {
+  it('cannot be saved under an invalid name or under the name of an existing backup', async () => {
     const { backups } = setUp()
     await backups.save('first')
     await expect(backups.save('first')).rejects.toThrow(/already a backup called first/)
@@ -184,7 +184,7 @@ describe('a server’s datastore backups', () => {
     expect(await prepareRestore(command, here, backups)).toMatchObject({ ok: false })
   })
 
-  it('bring their app manifests along when restored in another cluster, even if the restore command does not list the manifests', async () => {
+  it('supply the saved app manifests to a restore in another cluster if the restore command lists no manifests', async () => {
     const old = setUp({}, 'k3s', testDirectory(), { shop: 'version two' })
     await old.backups.save('last')
     const { backups, adopted } = setUp({}, 'k3s', testDirectory(), { shop: 'version one' })
@@ -201,7 +201,7 @@ describe('a server’s datastore backups', () => {
     expect(await prepareRestore({ ...command, manifests: one }, here, backups)).toEqual(command)
   })
 
-  it('from a release that saved no manifests restore an empty manifest list', async () => {
+  it('are restored with an empty list of app manifests if they were made by an older muster release that did not save manifests', async () => {
     const { backups } = setUp()
     const { id } = await backups.open(
       join(import.meta.dirname, '../../fixtures/backups/3613af61.backup'),
@@ -212,7 +212,7 @@ describe('a server’s datastore backups', () => {
     expect(await prepareRestore(command, here, backups)).toEqual({ ...command, manifests: [] })
   })
 
-  it('include exactly one backup before a rollout, even if it is requested twice', async () => {
+  it('gain only one new backup if the automatic backup before a rollout is requested twice for the same rollout', async () => {
     const { backups } = setUp()
     await backups.beforeChange('muster-1-abc')
     await backups.beforeChange('muster-1-abc')
@@ -221,7 +221,7 @@ describe('a server’s datastore backups', () => {
     expect((await backups.open(names[0] ?? '', null)).takeover?.isKnown).toBe(true)
   })
 
-  it('follow the schedule even if the clock started ahead, and reach the backup folder once it exists', async () => {
+  it('are made on schedule even if the clock was a day ahead at start-up, and are copied to a missing backup folder once the folder is created', async () => {
     const folder = join(testDirectory(), 'usb')
     vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + 86_400_000 })
     const { backups } = setUp({ schedule: { everyMs: 60_000, atMs: 0 }, folder })
@@ -265,7 +265,7 @@ it('a newly formed cluster has scheduled backups by default, and an older cluste
 })
 
 describe('the status', () => {
-  it('reports an overdue backup with the reason', () => {
+  it('reports backup.too-old if a datastore backup is overdue, with the newest backup’s age and the reason why backups fail', () => {
     expect(backupProblems(null, 'the disk is full', new Map())).toEqual([])
     const [late] = backupProblems(26 * 3_600_000, 'the disk is full', new Map())
     expect(late).toMatchObject({ code: 'backup.too-old', message: expect.stringContaining('26 h old') })
@@ -313,7 +313,7 @@ describe('backups of uploaded container images', () => {
     expect(await backups.completeCopies((await backups.save('b')).id)).toEqual([SELF.name, folder])
   })
 
-  it('can be restored in another cluster, whose retention does not delete them', async () => {
+  it('can be restored by a second cluster that shares the backup folder, even after that cluster has pruned its own backups', async () => {
     const { folder } = await savedWithImage()
     const { backups, adopted } = setUp({ folder }, 'k3s', testDirectory(), { id: OTHER })
     for (const name of ['x', 'y', 'z']) await backups.save(name)
@@ -325,7 +325,7 @@ describe('backups of uploaded container images', () => {
     expect(adopted).toEqual(['image:1'])
   })
 
-  it('are found beside a backup file, and are reported if they are damaged', async () => {
+  it('are read from the folder of a datastore backup that is opened by path, and an image whose backup is damaged is listed as lost', async () => {
     const { folder } = await savedWithImage()
     const open = () => setUp().backups.openWithImages(join(folder, 'a.backup'), null)
     expect((await open()).lostImages).toEqual([])

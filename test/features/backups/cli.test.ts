@@ -41,7 +41,7 @@ describe('the `muster snapshot` subcommand', () => {
     expect(lab().daemon.backupsAsked).toEqual(['first', null])
   })
 
-  it('save fails if a location did not receive the backup, and lists which did', async () => {
+  it('`save` exits with 1 if the backup could not be copied to one destination, and prints which destinations have a copy', async () => {
     lab().daemon.found = { backups: [BACKUP], silent: [], unreadable: [] }
     lab().daemon.missing = [{ name: '/mnt/usb', why: 'it is full', hint: 'make room there' }]
     const { code, stderr } = await run(at('save'))
@@ -72,7 +72,7 @@ describe('the `muster snapshot` subcommand', () => {
     })
   })
 
-  it('list tells the user to run it on a server if it is run on an agent', async () => {
+  it('`list`, when run on an agent, names the servers on which to run the command instead', async () => {
     const found = await listBackups([], [{ name: 'rack-1' }, { name: 'rack-2' }])
     lab().daemon.found = found
     expect((await run(at('list'))).stdout.replaceAll(/\s+/g, ' ').trim()).toMatch(
@@ -157,7 +157,7 @@ describe('the `muster snapshot` subcommand', () => {
     )
   })
 
-  it('fails if there is no datastore or no such backup, and restore requires --yes when it cannot prompt', async () => {
+  it('`save` fails without a datastore, and `restore` fails for an unknown backup name or when run non-interactively without --yes', async () => {
     expect((await run(at('save'))).stderr).toContain('there is no datastore here')
     expect((await run(at('restore', 'second', '--yes'))).stderr).toContain('no backup is called second')
     expect((await run(at('restore', 'first'))).code).toBe(2)

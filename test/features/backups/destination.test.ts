@@ -89,7 +89,7 @@ describe('a backup folder', () => {
     await expect(place.list()).rejects.toThrow(/not-mounted cannot be read/)
   })
 
-  it('ignores files that are not backups', async () => {
+  it('is listed as having no backups if it contains only unrelated files, and those files are not deleted', async () => {
     const directory = testDirectory()
     writeFileSync(join(directory, 'letter.backup'), 'Dear shop')
     writeFileSync(join(directory, 'letter.txt'), 'Dear shop')

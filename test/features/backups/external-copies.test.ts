@@ -38,7 +38,7 @@ async function setUp(names: readonly string[], keep = 8) {
   return { directory, place, backups, outside, told, there }
 }
 
-it('an off-site location receives all missed backups when it returns, with a warning until then', async () => {
+it('if an off-site backup destination is unavailable, muster warns, and copies all missed datastore backups once the destination is available again', async () => {
   const { directory, backups, outside, told, there } = await setUp(['a', 'b', 'c'])
   for (const backup of backups) await outside.put(CLUSTER, backup)
   expect(told()).toMatchObject([
@@ -54,7 +54,7 @@ it('an off-site location receives all missed backups when it returns, with a war
   expect([await there(), told()]).toEqual([['a', 'b', 'c'], []])
 })
 
-it('an off-site location receives no more backups than the retention count', async () => {
+it('if an off-site destination lacks three datastore backups and retention keeps two, muster copies only the newest two', async () => {
   const { directory, backups, outside, told, there } = await setUp(['a', 'b', 'c'], 2)
   mkdirSync(directory)
   await outside.retryMissing(CLUSTER)
@@ -62,7 +62,7 @@ it('an off-site location receives no more backups than the retention count', asy
   expect([await there(), told()]).toEqual([['b', 'c'], []])
 })
 
-it('a different off-site backup with the same name is kept, and does not block other copies', async () => {
+it('if an off-site destination already has a different backup with the same name, muster does not overwrite that backup and still copies the other backups', async () => {
   const { directory, place, outside, told, there } = await setUp(['a', 'b'])
   mkdirSync(directory)
   const theirs = await backupIn(testDirectory(), 'b')

@@ -57,14 +57,14 @@ describe('over peer RPC, a server', { timeout: 60_000 }, () => {
     expect(await server.isDaily()).toBe(true)
   })
 
-  it('copies a backup that a peer offers', async () => {
+  it('confirms a datastore backup that another server offers only if copying the backup succeeds', async () => {
     const made = await backupIn(testDirectory(), 'first')
     await expect(server.offer('first')).rejects.toThrow(/could not copy/)
     found = async () => copyFileSync(made.path, join(directory, 'first.backup'))
     await server.offer('first')
   })
 
-  it('refuses backup requests from agents, and paths outside its backups', async () => {
+  it('refuses backup requests from a machine that is not a server, and refuses to send a file outside its backup directory', async () => {
     const copy = join(testDirectory(), 'copy')
     await expect(server.fetch('../local/first', copy)).rejects.toThrow(/does not have that file/)
     servers.clear()

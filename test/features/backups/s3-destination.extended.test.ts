@@ -20,7 +20,7 @@ function namesLeadHere(): void {
 }
 
 describe('the S3 backup destination', () => {
-  it('reports the server’s error with a matching hint', async () => {
+  it('fails with a hint that says what to correct if the credentials, the region or the bucket name are wrong', async () => {
     const { s3, keys, port } = await bucketAt()
     writeFileSync(keys, S3_CREDENTIALS.replace('lab/secret', 'another'))
     await expect(s3.list()).rejects.toMatchObject({
@@ -83,7 +83,7 @@ describe('the S3 backup destination', () => {
     expect(await s3.list()).toMatchObject([{ id: backup.id, verifiedAt: expect.any(Number) }])
   })
 
-  it('lists the other backups if one is archived, and does not overwrite the archived one', async () => {
+  it('omits a backup in an archive storage class from listings, and never overwrites that backup', async () => {
     const { bucket, s3, port, keys } = await bucketAt()
     const { path, ...old } = await backupIn(testDirectory(), 'old')
     const { path: newer, ...backup } = await backupIn(testDirectory(), 'new')
@@ -118,7 +118,7 @@ describe('the S3 backup destination', () => {
     expect((await namesIn()).sort()).toEqual(['new', 'old'])
   })
 
-  it('retries a download when the connection breaks, up to a limit', async () => {
+  it('completes a download if the connection breaks twice, but fails if the connection keeps breaking', async () => {
     const { bucket, s3 } = await bucketAt()
     const { path, ...backup } = await backupIn(testDirectory())
     await s3.put(backup, path)

@@ -23,7 +23,7 @@ const backup = (time: string, more: Partial<BackupSeen> = {}): BackupSeen => ({
 })
 
 describe('a scheduled datastore backup', () => {
-  it('is due at the same time every day, and at each interval in between', () => {
+  it('is due at the configured time of day, and at multiples of the configured interval from that time', () => {
     expect(lastDue(NIGHTLY, at('20T02:59'))).toBe(at('19T03:00'))
     expect(lastDue(NIGHTLY, at('20T03:00'))).toBe(at('20T03:00'))
     const sixHourly = { everyMs: 6 * HOUR, atMs: 21 * HOUR }
@@ -67,7 +67,7 @@ describe('a scheduled datastore backup', () => {
     expect(overdueMs(NIGHTLY, [], 0, due + BACKUP_LATE_MS)).toBe(Number.POSITIVE_INFINITY)
   })
 
-  it('stays overdue at the next due time, even with a very short interval', () => {
+  it('that was missed is still reported as overdue when the next backup becomes due, even with a ten-minute interval', () => {
     const now = at('20T03:00')
     expect(overdueMs(NIGHTLY, [backup('18T03:01')], 0, now)).toBe(now - at('18T03:01'))
     const often = { everyMs: 10 * 60_000, atMs: 0 }
@@ -87,7 +87,7 @@ describe('backup retention', () => {
   const days = ['17T03:00', '18T03:00', '19T03:00', '20T03:00']
   const now = at('20T10:00')
 
-  it('deletes a backup only when enough newer ones are verified, and never deletes all', () => {
+  it('deletes a backup only if the configured number of newer backups are verified, and keeps the newest backup even if that number is 0', () => {
     expect(
       outdatedBackups(
         days.map((day) => backup(day)),
@@ -113,7 +113,7 @@ describe('backup retention', () => {
     expect(outdatedBackups([...copies, backup('25T03:00')], 4, now)).toEqual([])
   })
 
-  it('keeps three pre-rollout backups, separately from the others', () => {
+  it('keeps the three newest backups made before rollouts, and does not count them towards the limit for scheduled backups', () => {
     const changes = ['01', '02', '03', '04'].map((hour) =>
       backup(`20T${hour}:30`, { occasion: 'before-change' }),
     )

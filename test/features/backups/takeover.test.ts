@@ -25,7 +25,7 @@ describe('restoring a datastore backup in another cluster', () => {
     },
   )
 
-  it('gives no warning if the same flags are only written differently', () => {
+  it('gives no warning if both clusters have equivalent k3s flags in different notations', () => {
     const then = saved('--secrets-encryption=true', '--cluster-cidr=10.42.0.0/16', '--disable', 'traefik')
     expect(takeoverOf(then, cluster('--disable=traefik', '--secrets-encryption'), 'last').remarks).toEqual([])
   })
@@ -37,7 +37,7 @@ describe('restoring a datastore backup in another cluster', () => {
     ])
   })
 
-  it('warns about immutable flags that the backup does not record, unless it is the same cluster', () => {
+  it('warns if the backup does not record the k3s flags that are fixed at cluster creation, whereas restoring in the original cluster does not warn', () => {
     const imported = { manifests: [], fixed: { 'secrets-encryption': 'false' }, args: null }
     expect(takeoverOf(imported, cluster(), 'last').remarks).toEqual([
       expect.stringMatching(/: --cluster-cidr=10.42.0.0\/16 --service-cidr=10.43.0.0\/16$/),

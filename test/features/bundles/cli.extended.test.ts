@@ -148,7 +148,7 @@ describe('muster bundle make', () => {
     ])
   })
 
-  it('lists all failed downloads at once, and does not repeat successful downloads on retry', async () => {
+  it('names all failed downloads in one error, and when rerun does not download the successful files again', async () => {
     const gone = ['/images.tar', '/os-v2.img'].map(
       (path) => [path, files.get(path) ?? Buffer.alloc(0)] as const,
     )
@@ -164,7 +164,7 @@ describe('muster bundle make', () => {
     expect((await make(...words)).stderr).toContain('already exists')
   })
 
-  it('finds local files by checksum with --from', async () => {
+  it('takes a file that has no download URL from the --from directory if the checksum matches', async () => {
     const config = configure({ images: [{ name: 'shop.tar', checksum: digestOf(IMAGES) }] })
     const without = await make(config)
     expect(without).toMatchObject({ code: 1, stderr: expect.stringContaining('no URL for shop.tar') })
@@ -202,7 +202,7 @@ describe('muster bundle make', () => {
     expect(asked).toEqual([])
   })
 
-  it('includes this release’s muster package if it is next to the configuration', async () => {
+  it('includes the tarball and Debian package of the running muster version if they are in the configuration file’s directory', async () => {
     const config = configure({ arch: 'amd64' })
     expect((await make(config)).stderr).toContain(
       `muster itself is missing for amd64: put muster-${VERSION}-linux-x64.tar.gz beside`,
@@ -237,7 +237,7 @@ describe('muster bundle make', () => {
     expect(code, stderr).toBe(0)
   })
 
-  it('reports an unwritable output path', async () => {
+  it('exits with 1 and says that it cannot write if the parent of the --output path is not a directory', async () => {
     writeFileSync(join(lab().directory, 'file'), '')
     const output = join(lab().directory, 'file/bundle.tar')
     const { code, stderr } = await run(['bundle', 'make', configure(), '--output', output])
@@ -283,7 +283,7 @@ describe('muster bundle make', () => {
 })
 
 describe('muster bundle load', () => {
-  it('stores all files on the machine, and keeps them until newer bundles replace them', async () => {
+  it('stores a bundle’s files on the machine, and deletes a file only after two newer bundles without that file are loaded', async () => {
     await lab().start()
     const config = configure()
     await make(config)
@@ -346,7 +346,7 @@ describe('muster bundle load', () => {
     expect(documentOf(checked)).toMatchObject({ error: { message: expect.stringContaining(why) } })
   })
 
-  it('rejects a bundle without the configured k3s before bootstrap, but accepts it afterwards', async () => {
+  it('rejects a bundle whose k3s version differs from the machine’s configuration, unless the machine is already in a cluster', async () => {
     await lab().start()
     const other = Buffer.from('a later release')
     await make(configure())
@@ -362,7 +362,7 @@ describe('muster bundle load', () => {
     expect((await load()).stdout).toContain('muster config apply FILE')
   })
 
-  it('rejects binaries for another architecture', async () => {
+  it('rejects a bundle whose k3s binary is for a different CPU architecture than the machine’s', async () => {
     await lab().start()
     await make(configure({ arch: 'arm' }))
     await startMachine(configure())

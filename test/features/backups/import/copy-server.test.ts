@@ -16,7 +16,7 @@ function disk(files: readonly string[], links: Readonly<Record<string, string>>)
 
 const KEYS = ['server/tls/server-ca.crt', 'server/cred/passwd', 'server/token']
 
-describe('copying an existing k3s server’s data', () => {
+describe('copying an existing k3s server’s data for an import into muster', () => {
   it('dereferences symlinks, so that writes to the copy never reach the original', async () => {
     const files = [
       'ssd/member/snap/db',
@@ -41,7 +41,7 @@ describe('copying an existing k3s server’s data', () => {
     expect(files.map((path) => readFileSync(at(path), 'utf8'))).toEqual(files)
   })
 
-  it('includes the SQLite write-ahead log next to a symlink’s target', async () => {
+  it('also copies the write-ahead log from the target directory if the SQLite database is a symlink', async () => {
     const at = disk([...KEYS, 'ssd/k3s.db', 'ssd/k3s.db-wal', 'ssd/other'], {
       'server/db/state.db': 'ssd/k3s.db',
     })

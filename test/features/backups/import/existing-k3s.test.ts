@@ -23,7 +23,7 @@ describe('when importing an existing k3s cluster, its command-line arguments', (
     expect(serverArgumentsIn([stored(['agent'])])).toBeNull()
   })
 
-  it('are found in JSON-encoded Nodes, skipping Nodes without the annotation', () => {
+  it('are read from the annotation of a Node object that is stored as JSON, and Nodes without a k3s arguments annotation are skipped', () => {
     const node = (annotations: object): Uint8Array =>
       Buffer.from(JSON.stringify({ metadata: { annotations } }))
     expect(serverArgumentsIn([node({}), node({ [KEY]: JSON.stringify(['server', ...words]) })])).toEqual(
@@ -33,7 +33,7 @@ describe('when importing an existing k3s cluster, its command-line arguments', (
   })
 })
 
-describe('the settings derived from an existing k3s', () => {
+describe('the muster settings derived from an imported k3s cluster', () => {
   it('keep the server arguments, except muster-managed and per-machine flags', () => {
     const words = [
       ...[
@@ -76,7 +76,7 @@ describe('the settings derived from an existing k3s', () => {
     expect(neededSettings(['--flannel-backend', 'wireguard-native'], false)).toEqual({})
   })
 
-  it('list the files that arguments refer to, except logs and sockets', () => {
+  it('list the files that the k3s arguments refer to, such as an audit policy, but not log files or sockets', () => {
     const server = '/var/lib/rancher/k3s/server'
     expect(
       filesNamed([
