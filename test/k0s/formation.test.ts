@@ -66,7 +66,7 @@ describe('k0s servers managed by muster', () => {
     },
   )
 
-  itNeeds([], 'create bootstrap tokens derived from the plan’s secrets', async () => {
+  itNeeds([], 'store the join tokens derived from the plan as bootstrap token Secrets', async () => {
     const names = await a.machine.names(SECRETS)
     for (const { id } of Object.values(TOKENS)) expect(names).toContain(`bootstrap-token-${id}`)
   })
@@ -172,11 +172,11 @@ describe('k0s servers managed by muster', () => {
     expect(stdout).toBe('ok')
   })
 
-  itNeeds(['node'], 'are the only source of a kubeconfig, which an agent refuses to provide', async () => {
+  itNeeds(['node'], 'alone provide a kubeconfig: the same request fails on an agent', async () => {
     expect(await d.kubeconfig('mesh')).toContain('only a server that runs k0s')
   })
 
-  itNeeds([], 'switch to rotated tokens without a restart', async () => {
+  itNeeds([], 'replace their join tokens after a token rotation without restarting k0s', async () => {
     const servers = [a, b, c]
     const before = await Promise.all(servers.map(({ machine }) => machine.pids()))
     const [secret, agentSecret] = [new Uint8Array(32).fill(17), new Uint8Array(32).fill(19)]
@@ -197,7 +197,7 @@ describe('k0s servers managed by muster', () => {
     await runAll(servers, { ...back, otherSecret: secret, otherAgentSecret: agentSecret })
   })
 
-  itNeeds(['node'], 'remove a former member from Kubernetes and etcd, and reuse its name', async () => {
+  itNeeds(['node'], 'delete a removed server’s Node and etcd member, so its name can be reused', async () => {
     await c.stop()
     const two = { revision: 3, prepare: { revision: 3, settings: a.order('run').settings } }
     for (const server of [a, b]) server.apply('run', known(server, [a, b], { ...two, gone: ['node-3'] }))

@@ -54,7 +54,7 @@ describe('four k0s machines, three of them servers,', () => {
     await expectConfigMaps(now, 'before-the-cut')
   })
 
-  itNeeds([], 'rotate their tokens, admit a new machine, and remove a server', async () => {
+  itNeeds([], 'can admit a new machine and remove a server after `muster token rotate`', async () => {
     const [by, , last] = await controllers()
     const { stdout } = await runMuster(by, 'token', 'rotate', '--yes', '--json')
     const { token } = z.object({ token: z.string() }).parse(JSON.parse(stdout))

@@ -64,7 +64,7 @@ export function appChecks(of: () => AppCluster): void {
       )
     })
 
-  it('an app’s objects exist when `app apply` returns, and an update deletes objects only after confirmation', async () => {
+  it('`app apply` returns only once the app’s objects exist, and needs confirmation for an update that deletes objects', async () => {
     await succeeded(apply('shop-1.4.yaml', joined(map('hours'), CLAIM)))
     expect([await isThere(`${MAPS}/hours`), await isThere(STOCK)]).toEqual([true, true])
 
@@ -84,7 +84,7 @@ export function appChecks(of: () => AppCluster): void {
     expect((await of().server.status())?.rollout).toBeNull()
   })
 
-  it('a manifest that Kubernetes rejects makes `app apply` fail, and every machine reports it until it is reverted', async () => {
+  it('if Kubernetes rejects a manifest, `app apply` fails and every machine reports a problem until a valid manifest is applied', async () => {
     const refused = await apply('shop.yaml', joined(map('hours', 'default', '0-24'), deployment('typo')))
     expect(refused.exitCode).toBe(1)
     expect(refused.stderr).toMatch(
@@ -97,7 +97,7 @@ export function appChecks(of: () => AppCluster): void {
     await untilProblem('shop', null)
   })
 
-  it('every member lists an app with a deleted object as incomplete, and reapplying restores the object', async () => {
+  it('if one of an app’s objects is deleted, `app list` shows the app as incomplete on every member, and `app apply` recreates the object', async () => {
     await succeeded(apply('menu.yaml', map('menu')))
     await of().call('DELETE', `${MAPS}/menu`)
     for (const host of of().members)
@@ -155,7 +155,7 @@ export function appChecks(of: () => AppCluster): void {
     )
   })
 
-  it('an earlier version of an app can be listed, printed and rolled back to, even after the app was removed', async () => {
+  it('`app show` and `app rollback` accept an earlier version from the app’s history, even after the app was removed', async () => {
     const open = async (): Promise<string> =>
       JSON.parse((await of().call('GET', `${MAPS}/sign`)).text).data.open
     const changes = async (hours: string): Promise<boolean> =>
@@ -195,7 +195,7 @@ export function appChecks(of: () => AppCluster): void {
     await untilProblem('page', null)
   })
 
-  it('every member shows a local volume without a backup in its status, and prints the volume’s path when asked to remove the volume’s machine', async () => {
+  it('if a local volume has no backup, every member’s status says so, and `node remove` for the volume’s machine prints the volume’s path', async () => {
     const { server, members, call } = of()
     const made = await call('POST', '/api/v1/persistentvolumes', localVolume('notes', server.name, 'default'))
     expect(made.status, made.text).toBe(201)

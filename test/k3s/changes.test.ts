@@ -143,7 +143,7 @@ describe('machines that download their k3s binary', () => {
     }
   })
 
-  itNeeds([], 'keep running when the new binary has the wrong checksum', async () => {
+  itNeeds([], 'report an error and keep k3s running if an upgrade has the wrong checksum', async () => {
     await untilRun(first)
     const before = await untilSeen(hosts, 'k3s runs on each of them', async () => {
       const all = await pids()
@@ -236,7 +236,7 @@ describe('machines that download their k3s binary', () => {
     },
   )
 
-  itNeeds(['node'], 'promote an agent, then demote and remove a server', async () => {
+  itNeeds(['node'], 'remain one cluster through `node promote`, `demote` and `remove`', async () => {
     const by = server(0)
     const spare = defined(hosts.find((host) => servers.every((each) => each.host !== host)))
     const order = async (subcommand: string, host: LabHost, ...more: string[]): Promise<void> => {

@@ -44,7 +44,7 @@ describeNeeds(['node'], 'an app’s PersistentVolumeClaim', () => {
     expect(await muster('app rollback till --dry-run')).toContain('muster volume restore default/till --at')
   })
 
-  it('stops every command that would delete it if its backup fails, unless --skip-volume-backup is passed', async () => {
+  it('cannot be deleted by `app remove`, `app apply` or `config set` while the volume’s backup fails, unless --skip-volume-backup is passed', async () => {
     await install('stock', false)
     const file = cluster.lab.share('stock.yaml', map('stock'))
     for (const line of [
@@ -61,7 +61,7 @@ describeNeeds(['node'], 'an app’s PersistentVolumeClaim', () => {
     await expect.poll(() => exists('stock'), SOON).toBe(false)
   })
 
-  it('is kept after a deletion through muster’s API while its backup fails, until it is annotated with backup=none', async () => {
+  it('is not deleted by a manifest update through muster’s API while the volume’s backup fails, until the claim is annotated with backup=none', async () => {
     await install('menu', false)
     const post = (path: string, body: object) =>
       succeeds(

@@ -37,7 +37,7 @@ describeNeeds(['versions', 'minor'], 'on a server whose k3s was upgraded from a 
   })
   afterAll(() => cluster.lab.destroy())
 
-  it('k3s does not restart when the initial configuration or the running version is applied', async () => {
+  it('k3s does not restart if the user reapplies the original configuration file or repeats the same upgrade', async () => {
     const pids = await machineOf(cluster, cluster.host(1)).pids()
     const [, file = ''] = cluster.upWith('first-day', {})
     expect((await muster('config', 'apply', file)).stdout).toContain('nothing to change')

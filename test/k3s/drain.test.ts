@@ -96,7 +96,7 @@ describeNeeds(['node'], 'a machine that drains its own Kubernetes Node', () => {
     }
   })
 
-  itNeeds([], 'stays cordoned if an operator cordoned it', async () => {
+  itNeeds([], 'does not uncordon the Node afterwards if an operator had cordoned the Node', async () => {
     const { name } = agent.self
     await call('PATCH', `/api/v1/nodes/${name}`, { spec: { unschedulable: true } })
     expect(await agent.changeWorkload('drain')).toMatchObject({ fault: null })
@@ -106,7 +106,7 @@ describeNeeds(['node'], 'a machine that drains its own Kubernetes Node', () => {
     await call('PATCH', `/api/v1/nodes/${name}`, { spec: { unschedulable: null } })
   })
 
-  itNeeds([], 'waits for a disruption budget until the pod runs elsewhere', async () => {
+  itNeeds([], 'delays an eviction that a PodDisruptionBudget forbids until another pod runs', async () => {
     const { name } = agent.self
     const { status } = await call('POST', '/apis/policy/v1/namespaces/default/poddisruptionbudgets', {
       metadata: { name: 'shop' },

@@ -41,7 +41,7 @@ export function failoverChecks(failing: () => FailingCluster): void {
   const taints = async () => JSON.stringify((await read(`/api/v1/nodes/${failing().victim.name}`)).spec)
   const eventsOf = (event: string) => failing().cluster.lab.hosts.flatMap((host) => logged(host, event))
 
-  it('a new cluster has a default failover_after, which can be changed without a rollout', async () => {
+  it('the failover_after setting is 6s in a new cluster, and changing the setting starts no rollout', async () => {
     const { server } = failing()
     expect((await server.muster(['config', 'print', '--plan'])).stdout).toContain('failover_after: 6s')
     const changed = await server.muster(['config', 'set', 'failover_after', '7s', '--yes'])
@@ -69,7 +69,7 @@ export function failoverChecks(failing: () => FailingCluster): void {
     expect(await podStates()).toEqual({ web: 'ready: True' })
   })
 
-  it('failover removes a powered-off machine’s pods from their Services, and moves the movable pods', async () => {
+  it('if a machine loses power, muster takes the machine’s pods out of their Services, and evicts the pods that can run elsewhere', async () => {
     const { cluster, server, victim } = failing()
     await makePod('elsewhere', server, 'ReplicaSet')
     await makePod('database', victim, 'StatefulSet')

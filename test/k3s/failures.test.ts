@@ -64,7 +64,7 @@ describe.concurrent('the k3s server that initialises the datastore', () => {
 
   itNeeds(
     [],
-    'moves its data aside and joins the new datastore after another server has taken over',
+    'moves its data aside and joins if another server has initialised a replacement datastore',
     async (test) => {
       const node = await fresh(test)
       node.start().apply('initialise')
@@ -83,7 +83,7 @@ describe.concurrent('the k3s server that initialises the datastore', () => {
     },
   )
 
-  itNeeds([], 'recognises its datastore by the marker file after muster’s state is lost', async (test) => {
+  itNeeds([], 'reuses the existing datastore after muster’s state directory is deleted', async (test) => {
     const node = await fresh(test)
     node.start().apply('initialise')
     const { clusterId } = await node.untilHealthy()
@@ -96,7 +96,7 @@ describe.concurrent('the k3s server that initialises the datastore', () => {
     expect(node.facts?.clusterId).toBe(clusterId)
   })
 
-  itNeeds([], 'does not run with the data of another cluster', async (test) => {
+  itNeeds([], 'stops k3s if the data on disk belongs to another cluster', async (test) => {
     const node = await fresh(test)
     node.start().apply('initialise')
     await node.untilHealthy()

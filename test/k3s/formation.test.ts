@@ -60,7 +60,7 @@ describe('k3s servers managed by muster', () => {
     )
   })
 
-  itNeeds([], 'are configured with another server’s URL, and without cluster-init', async () => {
+  itNeeds([], 'each have another server’s URL, and no cluster-init, in their k3s config file', async () => {
     for (const server of [a, b, c]) {
       // The first server initially had no other server to point to.
       await eventually(async () => expect(await configOf(server)).toMatch(/^server: /m))
@@ -104,7 +104,7 @@ describe('k3s servers managed by muster', () => {
     await expectTakenOver(b, known(b, [a, b, c]))
   })
 
-  itNeeds([], 'restart a killed k3s as the same etcd member', async () => {
+  itNeeds([], 'keep the same etcd members when one k3s process is killed and restarted', async () => {
     const before = (await a.machine.members()).map(({ name }) => name).sort()
     await b.machine.kill()
     await b.until('down', ({ ready }) => !ready)
@@ -178,7 +178,7 @@ describe('k3s servers managed by muster', () => {
     for (let number = 1; number <= count; number++) expect(names).toContain(`upgrade-${number}`)
   })
 
-  itNeeds(['fake'], 'add a joining server exactly once, even if it crashes at each stage', async () => {
+  itNeeds(['fake'], 'add only one etcd member for a server that keeps crashing while joining', async () => {
     const e = defined(all[4])
     // Each killed start delays the next, so several machines share the stages.
     for (const stages of [
@@ -200,7 +200,7 @@ describe('k3s servers managed by muster', () => {
     }
   })
 
-  itNeeds(['fake'], 'remove a server even if the k3s leader never finalizes its Node', async () => {
+  itNeeds(['fake'], 'delete a removed server’s Node even if k3s never clears its finalizer', async () => {
     const e = defined(all[4])
     e.start().apply('join', known(e, [a, b, c]))
     await e.untilHealthy()

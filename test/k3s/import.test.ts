@@ -47,7 +47,7 @@ async function apiAddressesOf(machine: K3sMachine): Promise<string[]> {
 describe('a k3s that muster did not start', () => {
   itNeeds(
     ['rotation'],
-    'is imported into a muster cluster of its original machine and two new machines',
+    'can be migrated to a muster cluster that consists of the original machine and two new machines',
     async (test) => {
       const cluster = await createK3sCluster({ name: 'k3s-import', hosts: 3, settings: { args: [RANGE] } })
       const { lab } = cluster
@@ -115,7 +115,7 @@ describe('a k3s that muster did not start', () => {
 
   itNeeds(
     [],
-    'can be imported from a running etcd, and from the data of a single stopped member',
+    'can have its etcd data imported by muster, both while etcd runs and after all servers have stopped',
     async (test) => {
       const cluster = await createK3sCluster({ name: 'k3s-import-etcd', hosts: 2 })
       test.onTestFinished(() => cluster.lab.destroy())

@@ -101,7 +101,7 @@ const stagesIn = (lines: string): Stage[] =>
 
 itNeeds(
   ['fake'],
-  'a single machine that loses power before its etcd has members initialises etcd again',
+  'a single server initialises etcd again if a power cut left etcd’s data without a member list',
   async (test) => {
     const cluster = await make(test, { name: 'k3s-blank-log', hosts: 1 })
     const { lab } = cluster

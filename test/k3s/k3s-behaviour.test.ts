@@ -59,7 +59,7 @@ describe('k3s', () => {
 
   itNeeds(
     [],
-    'becomes a cluster of one with cluster-init, and answers /ping before it is ready',
+    'forms a single-server cluster with --cluster-init, and answers /ping before the API is ready',
     async () => {
       const start = (): void => a.start('server', ['--cluster-init', ...SHARED_SECRETS])
       // Make the fake hang during startup, because it would otherwise be ready at once.
@@ -80,7 +80,7 @@ describe('k3s', () => {
     },
   )
 
-  itNeeds([], 'writes a full token that contains the hash of /cacerts', async () => {
+  itNeeds([], 'writes a server token that contains the SHA-256 hash of the CA certificate', async () => {
     token = await a.token()
     pin = /^K10([0-9a-f]{64})::server:server-secret$/.exec(token)?.[1] ?? ''
     const { stdout } = await a.host.exec(['sh', '-c', 'curl -sk https://127.0.0.1:6443/cacerts | sha256sum'])
@@ -225,7 +225,7 @@ describe('k3s', () => {
     await d.until('registered again', () => d.log().slice(before).includes('Successfully registered node'))
   })
 
-  itNeeds([], 'restarts from its etcd data, and ignores --cluster-init and --server', async () => {
+  itNeeds([], 'ignores --cluster-init and --server if a server restarts with etcd data', async () => {
     const before = (await a.members()).map(({ name }) => name).sort()
     if (await b.isRunning()) await b.kill()
     b.start('server', [
@@ -253,7 +253,7 @@ describe('k3s', () => {
     expect((await a.run(['etcd-snapshot', 'ls'])).stdout).toMatch(/^before-node-1-\d+/m)
   })
 
-  itNeeds(['node'], 'rejects a wiped server with a known name until its Node is deleted', async () => {
+  itNeeds(['node'], 'lets a wiped server reuse its name only after the old Node is deleted', async () => {
     await c.kill()
     await c.wipe()
     const join = [serverAt(a), `--token=${token}`, '--agent-token=agent-secret']
@@ -267,7 +267,7 @@ describe('k3s', () => {
     await expectVoters(a, ['node-1', 'node-2', 'node-3'])
   })
 
-  itNeeds(['node'], 'refuses a wiped agent of a known name until its node is deleted', async () => {
+  itNeeds(['node'], 'lets a wiped agent reuse its name only after the old Node is deleted', async () => {
     await d.kill()
     await d.wipe()
     d.start('agent', [serverAt(a), `--token=K10${pin}::node:agent-secret`])
@@ -290,27 +290,31 @@ describe('k3s', () => {
     expect(after).not.toBe(before)
   })
 
-  itNeeds([], 'exits on the leader when quorum is lost, and is ready again when quorum returns', async () => {
-    const all = [a, b, c]
-    await machines.lab.cut(...all.map(({ host }) => [host]))
-    for (const machine of all) await machine.until('not ready', async () => !(await machine.isReady()))
-    const ended = async (): Promise<K3sMachine[]> => {
-      const isRunning = await Promise.all(all.map((machine) => machine.isRunning()))
-      return all.filter((_, index) => !isRunning[index])
-    }
-    await a.until('one of them has ended', async () => (await ended()).length > 0)
-    for (const machine of await ended()) expect(machine.log()).toContain('leaderelection lost')
-    await machines.lab.heal()
-    for (const machine of await ended()) {
-      const other = machine === a ? b : a
-      machine.start('server', [serverAt(other), `--token=${token}`, '--agent-token=agent-secret'])
-    }
-    for (const machine of all) await machine.untilReady()
-  })
+  itNeeds(
+    [],
+    'exits with "leaderelection lost" on a server if a partition breaks etcd’s quorum, and can be restarted once the partition heals',
+    async () => {
+      const all = [a, b, c]
+      await machines.lab.cut(...all.map(({ host }) => [host]))
+      for (const machine of all) await machine.until('not ready', async () => !(await machine.isReady()))
+      const ended = async (): Promise<K3sMachine[]> => {
+        const isRunning = await Promise.all(all.map((machine) => machine.isRunning()))
+        return all.filter((_, index) => !isRunning[index])
+      }
+      await a.until('one of them has ended', async () => (await ended()).length > 0)
+      for (const machine of await ended()) expect(machine.log()).toContain('leaderelection lost')
+      await machines.lab.heal()
+      for (const machine of await ended()) {
+        const other = machine === a ? b : a
+        machine.start('server', [serverAt(other), `--token=${token}`, '--agent-token=agent-secret'])
+      }
+      for (const machine of all) await machine.untilReady()
+    },
+  )
 
   itNeeds(
     [],
-    'removes the other members with --cluster-reset, keeps its data, and rejects a second reset',
+    'shrinks etcd to one member without data loss on --cluster-reset, and rejects a second reset in a row',
     async () => {
       const { status } = await a.call('POST', '/api/v1/namespaces/default/configmaps', {
         kind: 'ConfigMap',

@@ -60,7 +60,7 @@ itNeeds(
   },
 )
 
-itNeeds([], 'kubectl reaches the shared address again after its server loses power', async () => {
+itNeeds([], 'kubectl works through the shared address after the address’s holder loses power', async () => {
   const holder = await untilAddressHolder(servers)
   expect(await isAnswering()).toBe(true)
   await cluster.lab.powerOff(holder)

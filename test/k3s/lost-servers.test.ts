@@ -62,7 +62,7 @@ describeNeeds(['node'], 'four machines, three of them servers', () => {
   const nameOf = async (host: LabHost): Promise<string> => (await statusOf(host)).self.name
   const causes = async (): Promise<string[]> => (await historyOf(server(0))).map(({ cause }) => cause)
 
-  itNeeds([], 'do not replace a flapping server', async () => {
+  itNeeds([], 'keep the same servers if one server is briefly powered off twice', async () => {
     const flapping = server(1)
     for (let time = 1; time <= 2; time++) {
       await cluster.lab.powerOff(flapping)
@@ -167,7 +167,7 @@ describeNeeds(['node'], 'four machines, three of them servers', () => {
     },
   )
 
-  itNeeds([], 'admit a server that lost only muster’s state as a new node of the same cluster', async () => {
+  itNeeds([], 'readmit a server under a new node ID if it lost muster’s state directory', async () => {
     const forgetful = server(1)
     const before = await statusOf(forgetful)
     await cluster.lab.powerOff(forgetful)

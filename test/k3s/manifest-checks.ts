@@ -94,7 +94,7 @@ export function manifestChecks(of: () => ManifestCluster): void {
     await uidOf((await leaderAndOther())[0], 1)
   })
 
-  it('a server that was off during a manifest update deletes no objects, and agents never get the manifest', async () => {
+  it('a server that was powered off during an app update deletes none of the app’s objects on its return, and only servers store the manifest', async () => {
     const { cluster, hosts, servers } = of()
     const [leader, late] = await leaderAndOther()
     await cluster.lab.powerOff(late)
@@ -117,7 +117,7 @@ export function manifestChecks(of: () => ManifestCluster): void {
     expect(await uidOf(leader, 2)).toBe(uid)
   })
 
-  it('a power cut in a paused settings rollout deletes no app objects, and a settings rollback keeps the newer manifest', async () => {
+  it('an app update made during a paused settings rollout survives both a power cut of the leader and a rollback of the settings', async () => {
     const [leader, other] = await leaderAndOther()
     // The leader's rollout step is the last, and cannot begin while an earlier step runs.
     await muster(leader, 'config', 'set', 'distribution.env.MOTTO', 'paused', '--yes')

@@ -57,7 +57,7 @@ describeNeeds(['node'], 'four misconfigured machines', () => {
   })
   afterAll(() => cluster.lab.destroy())
 
-  itNeeds([], 'report a port conflict with a hint, and form no cluster until the port is free', async () => {
+  itNeeds([], 'report an error and form no cluster while another program uses a k3s port', async () => {
     const view = await untilView(
       hosts,
       'each future server reports an error',

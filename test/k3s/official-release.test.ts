@@ -71,7 +71,7 @@ describeNeeds(['node'], 'machines without k3s, of which one has internet', () =>
 
   itNeeds(
     [],
-    'make a new machine run the cluster’s version, although its muster defaults to a later one',
+    'give a joining machine the cluster’s k3s version, even if that machine defaults to a later version',
     async () => {
       const late = await cluster.lab.addHost()
       hosts.push(late)
@@ -81,7 +81,7 @@ describeNeeds(['node'], 'machines without k3s, of which one has internet', () =>
     },
   )
 
-  itNeeds(['versions'], 'upgrade when given only a version number, and roll back offline', async () => {
+  itNeeds(['versions'], 'can upgrade k3s by version number, and roll back without internet', async () => {
     await muster('k3s', 'upgrade', later.version)
     await untilAllRun(later.version)
     expect(downloaders(later.version)).toHaveLength(1)

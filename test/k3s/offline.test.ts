@@ -83,7 +83,7 @@ describeNeeds(['node'], 'three machines without internet access', () => {
 
   itNeeds(
     [],
-    'form a cluster from a bundle that one machine loads once it has enough disk space',
+    'form a cluster from an offline bundle that is loaded on one machine, after a first load failed on a full disk',
     async () => {
       const path = await carry('first.tar', CONFIG_PATH)
       const content = `${STATE_PATH}/content`

@@ -23,7 +23,7 @@ describe('three servers, two of which are lost', () => {
   const left = (): LabHost => cluster.host(1)
   const lost = (): LabHost[] => hosts.filter((host) => host !== left())
 
-  itNeeds([], 'refuse `muster recover` while they have a quorum', async () => {
+  itNeeds([], 'reject `muster recover` before the loss, while the cluster still has a quorum', async () => {
     const written = await machineOf(cluster, left()).call('POST', DATA, {
       metadata: { name: 'kept' },
       data: { motto: 'one token' },
@@ -38,7 +38,7 @@ describe('three servers, two of which are lost', () => {
 
   itNeeds(
     [],
-    'recover on the remaining server, as a single-member datastore with the existing data',
+    'become a single-server cluster with the existing data after `muster recover` on the surviving server',
     async () => {
       const before = await statusOf(left())
       await Promise.all(lost().map((host) => cluster.lab.powerOff(host)))

@@ -83,7 +83,7 @@ describe('three k3s servers whose configuration files list an outdated app manif
 
   itNeeds(
     ['rotation'],
-    'apply the manifest from the backup instead when they are restored after the loss of all machines',
+    'use the backup’s manifest, not the outdated one, after a restore that follows the loss of all machines',
     async () => {
       await startAll(hosts)
       await serversOf(cluster, hosts)

@@ -28,7 +28,7 @@ function laterToday(): string {
 describe('a Rollout created through the Kubernetes API', () => {
   itNeeds(
     [],
-    'is rejected until downtime is accepted, and can then be aborted, restarted and completed',
+    'starts on a single server only if downtime is accepted, and can be aborted and restarted through spec.state',
     async ({ onTestFinished }) => {
       const cluster = await createK3sCluster({ name: 'k3s-rollout', hosts: 1, more: { os: SLOTS_SETTINGS } })
       const { lab } = cluster

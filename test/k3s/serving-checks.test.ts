@@ -35,7 +35,7 @@ describeNeeds(['node'], 'an agent with an OS image that cannot start containers'
     await expect(site.muster('upgrade', image, '--yes')).rejects.toThrow('has already failed')
   })
 
-  itNeeds(['night'], 'keeps the image if its Node is annotated to skip the pod check', async () => {
+  itNeeds(['night'], 'keeps the new image if a Node annotation disables the pod health check', async () => {
     const metadata = { annotations: { 'muster.dev/skip-checks': 'pod' } }
     expect((await api.call('PATCH', `/api/v1/nodes/${agent.name}`, { metadata })).status).toBe(200)
     await site.muster('rollout', 'limit', '--health-deadline', '10m', '--yes')

@@ -140,7 +140,7 @@ describe('on a k3s server,', () => {
     await expectAirgapImage(a.machine)
   })
 
-  itNeeds([], 'kube-vip in static pod mode replaces the kube-vip manifest', async () => {
+  itNeeds([], 'switching kube-vip to a static pod removes its auto-deploy manifest', async () => {
     const kubevip = { ...KUBEVIP, mode: 'static-pod' } as const
     const clusterId = a.facts?.clusterId ?? null
     a.apply('run', { settings: { ...settings(), kubevip }, revision: 2, clusterId })

@@ -120,7 +120,7 @@ describeNeeds(['node'], 'with `muster shutdown`, three k3s servers and an agent'
 
   itNeeds(
     [],
-    'power off after the leader has failed, and the leader does not shut down when it returns',
+    'power off even if the leader is down, and the leader does not run the missed shutdown at its next boot',
     async () => {
       const { cluster: seen, nodes } = await statusOf(agent)
       const leader = hosts.find(({ name }) => name === nodes.find(({ id }) => id === seen.leader)?.name)
@@ -138,7 +138,7 @@ describeNeeds(['node'], 'with `muster shutdown`, three k3s servers and an agent'
     },
   )
 
-  itNeeds([], 'power off without a quorum', async () => {
+  itNeeds([], 'power off without saving a backup if two of the servers are already down', async () => {
     for (const host of [server(1), server(2)]) await cluster.lab.powerOff(host)
     const { exitCode, stdout } = await shutDown(server(0), 2)
     expect(stdout).toContain('no backup: too few servers are on')

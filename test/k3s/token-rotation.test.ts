@@ -83,7 +83,7 @@ describeNeeds(['node', 'rotation'], 'during a token rotation, k3s nodes', () => 
     expect(await a.machine.token()).toContain(serverPassword(SECRET, 1))
   })
 
-  itNeeds([], 'restart with the new tokens', async () => {
+  itNeeds([], 'accept the new server token and reject the old tokens after their rollout step', async () => {
     move(a)
     await a.until('moved', ({ revision, ready }) => revision === 2 && ready)
     expect(await a.machine.token()).toContain(serverPassword(NEW, 1))
@@ -92,18 +92,22 @@ describeNeeds(['node', 'rotation'], 'during a token rotation, k3s nodes', () => 
     expect(await asked(a, `node:${agentPassword(AGENT_SECRET, 1)}`, '/v1-k3s/readyz')).toBe('401')
   })
 
-  itNeeds([], 'use the new server token if they restart before the rollout reaches them', async () => {
-    await b.machine.kill()
-    await b.until('down', ({ healthy }) => !healthy)
-    await b.untilReady()
-    expect(b.facts?.revision).toBe(1)
-    expect(await b.machine.token()).toContain(serverPassword(NEW, 1))
-  })
+  itNeeds(
+    [],
+    'start with the new server token if k3s crashes on a server before that server’s rollout step',
+    async () => {
+      await b.machine.kill()
+      await b.until('down', ({ healthy }) => !healthy)
+      await b.untilReady()
+      expect(b.facts?.revision).toBe(1)
+      expect(await b.machine.token()).toContain(serverPassword(NEW, 1))
+    },
+  )
 
   itNeeds(
     // The real k3s accepts an agent by its certificate, whatever its token.
     ['fake'],
-    'that are agents rejoin once they receive the new token, even before the rollout reaches them',
+    'in the agent role are rejected with the old token, and rejoin with the new token before their rollout step',
     async () => {
       move(b)
       await b.until('moved', ({ revision, ready }) => revision === 2 && ready)

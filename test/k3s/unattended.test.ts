@@ -111,7 +111,7 @@ itNeeds(
 // The real k3s 1.36.3 did this in one of six starts with expired certificates.
 itNeeds(
   ['fake'],
-  'a k3s that keeps serving an expired certificate, and cannot connect to itself, is restarted',
+  'muster restarts k3s if k3s cannot connect to its own API because of an expired certificate',
   async () => {
     const since = new Date().toISOString()
     const words =
@@ -147,7 +147,7 @@ itNeeds([], 'the shared address moves away from a server whose API hangs', async
   await expectOneCluster(cluster, hosts, 3)
 })
 
-itNeeds([], 'a k3s that hangs permanently, with its datastore, is restarted', async () => {
+itNeeds([], 'muster restarts k3s if both k3s and etcd are frozen with SIGSTOP', async () => {
   const since = new Date().toISOString()
   // The fake's etcd is a process of its own.
   const pids = [...(await machineOf(cluster, first).pids()), ...(await first.processes('etcd'))]
@@ -158,7 +158,7 @@ itNeeds([], 'a k3s that hangs permanently, with its datastore, is restarted', as
   await expectOneCluster(cluster, hosts, 3)
 })
 
-itNeeds([], 'a leader whose disk stalls is not restarted, marked as failed or replaced', async () => {
+itNeeds([], 'muster does not restart, fail over or replace a leader whose disk I/O stalls', async () => {
   const { cluster: seen, nodes } = await statusOf(first)
   const name = nodes.find(({ id }) => id === seen.leader)?.name
   const leader = servers.find((host) => host.name === name) ?? expect.fail('a server leads')
@@ -186,7 +186,7 @@ itNeeds([], 'a leader whose disk stalls is not restarted, marked as failed or re
 
 itNeeds(
   [],
-  'certificates that expire under a running k3s, as when a time server sets the clock, are renewed',
+  'muster renews certificates that expire while k3s is running, for example after a clock jump',
   async () => {
     await expireInDatastore()
     const since = new Date().toISOString()

@@ -84,7 +84,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect(output).not.toContain('not in the backup')
   })
 
-  it('is restored to an earlier time, and its previous data is kept', async () => {
+  it('can be restored from an older backup with `volume restore --at`, which moves the replaced data aside', async () => {
     const monday = new Date((await till()).backup?.at ?? 0).toISOString()
     await write(agent, 'tuesday')
     await muster('volume save till')
@@ -94,7 +94,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect(await sh(agent, `cat ${PATH}/books ${PATH}.aside-*/books`)).toBe('monday\ntuesday')
   })
 
-  it('is restored elsewhere if its machine is lost, and the stale copy is moved aside when that machine returns', async () => {
+  it('can be restored on the server while the agent is down, and the agent moves its stale copy aside when it returns', async () => {
     await write(agent, 'wednesday')
     await muster('volume save till')
     await write(agent, 'stale')
@@ -110,7 +110,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
 
   itNeeds(
     ['fake'],
-    'stays on its machine after a power cut during a move, and loses no data when the move is repeated',
+    'stays on the source machine if a power cut interrupts `volume move`, and loses no data in a second attempt',
     async () => {
       await write(server, 'thursday')
       // This pod's finalizer blocks the move at the step where the PersistentVolume is deleted.
@@ -166,7 +166,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     },
   )
 
-  it('is restored on the machine that an operator names from a laptop', async () => {
+  it('can be restored on another machine with `volume restore --on` over remote access', async () => {
     if ((await till()).machine !== agent.name) await muster(`volume move till --to ${agent.name} --yes`)
     await write(agent, 'thursday')
     await muster('volume save till')
@@ -198,7 +198,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect(await metrics()).toContain('muster_volumes_late 0')
   })
 
-  it('has its backup problems shown in the status until the suggested fixes are applied', async () => {
+  it('causes a status problem for an invalid backup annotation, a missing backup folder or a replaced data directory, until each is fixed', async () => {
     await write(agent, 'thursday')
     await muster('volume save till')
     await annotate({ 'muster.dev/backup': 'lvie' })
@@ -219,7 +219,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect(await problems()).toEqual([])
   })
 
-  it('is reported if it suddenly becomes empty, and a restore picks the empty backup by default only after the user has accepted it', async () => {
+  it('is reported as volume.shrunk if its files vanish, and `volume restore` skips the empty backup until the user passes --accept-size to `volume save`', async () => {
     const emptyAndSave = async () => {
       await sh(agent, `rm ${PATH}/books`)
       expect((await tries('volume save till')).stderr).toContain('almost empty')

@@ -51,7 +51,7 @@ describe('the fake k3s', () => {
     expect(agent.stderr).toContain('level=fatal msg="flag provided but not defined: -no-such-key"')
   })
 
-  it('supports only `kubectl get`, and reports a missing kubeconfig', async () => {
+  it('fails for `kubectl apply`, and names the missing file if `kubectl get` has no kubeconfig', async () => {
     expect((await run('kubectl', 'apply')).exitCode).toBe(1)
     const { stderr } = await run('kubectl', '--kubeconfig', join(root, 'none'), 'get', '--raw', '/readyz')
     expect(stderr).toBe(`error: stat ${join(root, 'none')}: no such file or directory`)
@@ -93,7 +93,7 @@ describe('the fake k3s', () => {
   )
 })
 
-it('the fake k3s v1.35.1 fails on etcd data without CAs, which muster recognises as an unfinished bootstrap', async () => {
+it('the fake k3s v1.35.1 exits if its etcd data contains no CA certificates, and muster classifies the exit as an unfinished initialisation', async () => {
   const directory = join(root, 'half')
   saveAuthorities(join(directory, 'server'), await makeAuthorities())
   mkdirSync(join(directory, 'server/db/etcd/member/wal'), { recursive: true })

@@ -162,7 +162,7 @@ describe('the test lab of simulated machines', () => {
     expect(readFileSync('/proc/self/mountinfo', 'utf8')).not.toContain(other.directory)
   })
 
-  it('stops when its parent gets SIGKILL, and its directory can be cleaned up later', async () => {
+  it('stops all machines if the process that created the lab gets SIGKILL, and a later cleanup removes the lab’s directory', async () => {
     const source = [
       `import { createLab } from '${join(import.meta.dirname, '../../lab/machines/lab.ts')}'`,
       `const program = { argv: ['sh', '-c', 'exec sleep 1000'], bundle: null }`,

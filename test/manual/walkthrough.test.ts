@@ -258,7 +258,7 @@ it('a user who follows the manual views an app’s history and manifest, and rol
   await expectHealthy()
 })
 
-it('a user who follows the manual adds a machine with a token that is pinned to the cluster, and makes it a spare server', async () => {
+it('a user who follows the manual adds an agent with a token that is pinned to the cluster, and approves the agent for promotion to server', async () => {
   const pinned = tokenIn(await shop.typeAsRoot(rack2, COMMANDS.pin))
   expect(pinned).not.toBe(token)
   await install(rack4, pinned)
@@ -340,7 +340,7 @@ it('a user who follows the manual restarts muster with a changed configuration f
   expect(await k3sStarts()).toEqual(starts)
 })
 
-it('a user who follows the manual restores a backup, which keeps earlier objects and removes later ones', async () => {
+it('a user who follows the manual restores a snapshot, after which a ConfigMap from before the snapshot exists and a later ConfigMap is gone', async () => {
   await writeConfigMap('before')
   let name = ''
   for (const command of BLOCKS.backUpAndRestore) {
@@ -389,7 +389,7 @@ it('a user who follows the manual authorizes a colleague’s key, which works un
   await soonShown(laptop, COMMANDS.sites, (output) => expect(output).not.toMatch(/^shop-12 +formed /m))
 })
 
-it('a user who follows the manual starts a rendezvous from muster’s package, and finds its address in its log', async () => {
+it('a user who follows the manual starts the rendezvous service, and finds the rendezvous address in the service’s log', async () => {
   const [start, showLog] = atLeast(2, BLOCKS.runRendezvous)
   await shop.typeAsRoot(laptop, start)
   await shop.eventually('its log has its address', async () =>
@@ -424,7 +424,7 @@ it('a user who follows the manual promotes an agent to a server, and demotes it 
   await expectHealthy()
 })
 
-it('a user who follows the manual gives a wiped machine its old name with `node replace`', async () => {
+it('a user who follows the manual runs `node replace` so that a machine that was wiped and has rejoined gets its previous node name', async () => {
   const before = (await shop.status(rack4)).self.id
   // Stop the daemon first. A running daemon would leave the cluster, which frees the name automatically.
   await shop.shell(rack4, 'systemctl stop muster; muster reset --yes; rm -r /etc/rancher/node')
@@ -439,7 +439,7 @@ it('a user who follows the manual gives a wiped machine its old name with `node 
   await expectHealthy()
 })
 
-it('a user who follows the manual removes the fourth machine from the cluster, and muster from that machine', async () => {
+it('a user who follows the manual removes an agent and uninstalls muster there, which leaves no muster or k3s files or processes', async () => {
   const [onServer, ...onMachine] = atLeast(1, BLOCKS.remove)
   await shop.typeAsRoot(rack1, onServer)
   now.agents = []

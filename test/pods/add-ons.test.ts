@@ -81,7 +81,7 @@ describeNeeds(['containerd', 'images'], 'k3s with its own add-ons', () => {
     expect(ofJob).toBe(await get('helmchart/traefik', '.spec.failurePolicy'))
   })
 
-  it('runs Traefik and CoreDNS only on the third server when two servers get a NoExecute taint, and serves an app from a volume', async () => {
+  it('moves Traefik and CoreDNS to the untainted server and still serves apps if two of three servers get a NoExecute taint', async () => {
     await kubectl(`taint node ${cluster.host(2).name} ${cluster.host(3).name} dedicated=db:NoExecute`)
     // A change of the plan makes the leader reconcile the add-ons immediately.
     await apply('till', TILL_APP)

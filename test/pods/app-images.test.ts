@@ -88,7 +88,7 @@ describeNeeds(['containerd', 'images'], 'an uploaded app image', () => {
     await expect.poll(running, SOON).toEqual(['shop:1', 'shop:1'])
   })
 
-  it('is reported if containerd rejects it, and the previous version keeps running', async () => {
+  it('causes an app.no-image problem if the archive lacks a layer, and the app’s previous version keeps running', async () => {
     await save('2')
     await execa('tar', ['--delete', '--file', archive(), 'layer-0.tar'])
     expect((await apply('2', '10s')).stderr).toContain('the manifest was not applied')

@@ -77,7 +77,7 @@ describeNeeds(['containerd', 'images'], 'the manual’s procedures for operating
     await expect.poll(() => laptop(`curl -fsS -m 5 ${cluster.host(1).address}`), POLL).toContain('Welcome')
   })
 
-  it('are not needed after a machine’s name server changes, because CoreDNS picks up the new name server automatically', async () => {
+  it('can rely on CoreDNS to pick up a changed name server from the machine’s resolv.conf automatically', async () => {
     const onServer = (script: string) => succeeds(cluster.host(1).exec(['sh', '-ec', script]))
     const line = `nameserver ${cluster.host(2).address}`
     await onServer(`echo ${line} >${RESOLVER_PATH}`)

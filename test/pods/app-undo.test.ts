@@ -98,7 +98,7 @@ describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded im
   })
   afterAll(() => cluster?.lab.destroy())
 
-  it('starts and acknowledges a write', async () => {
+  it('runs and stores a client’s write after the first `app apply`', async () => {
     await succeeds(apply(LEDGER, await upload('ledger:1', SERVER)))
     await expectAllRows()
   })
@@ -145,12 +145,12 @@ describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded im
     await expectAllRows()
   })
 
-  it('keeps five versions, and deletes the upload that only an older version needed', async () => {
+  it('has only its last five versions in the app history, and muster deletes an image that none of those versions uses', async () => {
     expect((await versions()).map(({ version }) => version)).toEqual([5, 6, 7, 8, 9])
     await expect.poll(() => muster('history'), SOON).toMatch(/no\s+kept\s+version\s+of\s+ledger/)
   })
 
-  it('has the stuck pod of its StatefulSet replaced by a rollback', async () => {
+  it('can be rolled back even if an update left a StatefulSet pod stuck, because muster replaces that pod', async () => {
     const notes = (image: string): string =>
       cluster.lab.share(
         'notes.yaml',
@@ -185,7 +185,7 @@ spec:
     expect(await muster('app show ledger --revision 8')).toContain('boks')
   })
 
-  it('loses its old versions and their image when the disk is nearly full, and the status says so', async () => {
+  it('has its old versions and their image deleted if the disk is nearly full, which the status reports as app.history-trimmed', async () => {
     await succeeds(
       apply(LEDGER.replace('ledger:1', 'ledger:2'), `${await upload('ledger:2', `${SERVER} -v`)} --wait`),
     )

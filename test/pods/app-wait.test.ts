@@ -82,7 +82,7 @@ describeNeeds(['containerd', 'images'], 'app apply --wait', () => {
   })
   afterAll(() => cluster?.lab.destroy())
 
-  it('prints working URLs for a folder in a new namespace', async () => {
+  it('prints URLs at which the app answers after deploying a folder of manifests to a new namespace', async () => {
     const more = service('shop', 'NodePort', 81) + claim('unused', 'local-path')
     const path = folder('shop', { 'shop.yaml': SHOP, 'more.yaml': more })
     const urls =
@@ -91,7 +91,7 @@ describeNeeds(['containerd', 'images'], 'app apply --wait', () => {
     expect(JSON.parse(await succeeds(server('app list --json'))).apps).toMatchObject([{ ready: true, urls }])
   })
 
-  it('waits for the workloads of a chart', async () => {
+  it('returns only once the app that a Helm chart deploys answers requests', async () => {
     const path = folder('till', {
       'Chart.yaml': 'apiVersion: v2\nname: till\nversion: 1.0.0\n',
       'templates/till.yaml': deployment('till') + service('till', 'LoadBalancer', 8081),
@@ -104,7 +104,7 @@ describeNeeds(['containerd', 'images'], 'app apply --wait', () => {
     expect(await Promise.all(urls.map(get))).toEqual(['open'])
   })
 
-  it('names the image of a Helm hook that cannot start', async () => {
+  it('names the container image in its error if the pod of a Helm hook cannot start', async () => {
     const path = folder('hooked', {
       'Chart.yaml': 'apiVersion: v2\nname: hooked\nversion: 1.0.0\n',
       'templates/hook.yaml': `apiVersion: v1
@@ -151,7 +151,7 @@ spec: {restartPolicy: Never, containers: [{name: migrate, image: "localhost:1/mi
     )
   })
 
-  it('does not show the old error when a refused manifest is applied again after a fix', async () => {
+  it('succeeds, without repeating the earlier error, if a manifest that failed for a missing namespace is reapplied with --namespace', async () => {
     const text = 'apiVersion: v1\nkind: ConfigMap\nmetadata: {name: hours, namespace: late}\n'
     const line = `app apply ${cluster.lab.share('hours.yaml', text)}`
     for (let attempt = 0; attempt < 2; attempt++)
@@ -159,7 +159,7 @@ spec: {restartPolicy: Never, containers: [{name: migrate, image: "localhost:1/mi
     await succeeds(server(`${line} --namespace late`))
   })
 
-  it('shows Helm’s error about a hook that hangs, with the default timeout', async () => {
+  it('prints Helm’s own error before the default timeout expires if a pre-install hook hangs', async () => {
     expect((await hanging).stderr).toMatch(/Helm cannot deploy hung: .*pre-install/s)
   })
 })

@@ -23,7 +23,7 @@ describeNeeds(['containerd', 'images'], 'three k3s servers that run apps', () =>
     },
   )
 
-  it('report the defects of a new OS image one after another as each is repaired, and fall back to the previous image because of the unrepaired last defect', async () => {
+  it('report each failing health check in turn for an OS image with several defects, and fall back to the previous image if one defect remains', async () => {
     await site.upgrade('several')
     for (const [index, { failure }] of DROPPED_TRAFFIC.entries()) {
       await site.untilFailing('several', failure, LASTING_MS)
@@ -55,7 +55,7 @@ describeNeeds(['containerd', 'images'], 'three k3s servers that run apps', () =>
     )
   })
 
-  it('halt the rollout of a command that breaks packet forwarding at the first machine, and still run a repair command', async () => {
+  it('halt `muster run --all` after the first machine if the command breaks packet forwarding, and can then roll out a repair command', async () => {
     const run = (change: string, timeout: string) =>
       site.muster('run', '--all', '--timeout', timeout, '--', 'nft', `add table inet defect; ${change}`)
     await run('add chain inet defect c { type filter hook forward priority 0; policy drop; }', '1m')

@@ -11,7 +11,7 @@ const say = (line: string): void => void process.stderr.write(`${line}\n`)
 
 itNeeds(
   ['real', 'containerd', 'images'],
-  'a network outage of 12 s interrupts an app with a volume only while it lasts',
+  'an app with a volume serves again soon after the volume’s machine was disconnected for 12 s',
   async () => {
     const parts = { k3s: testedK3s.binary ?? '', images: testedK3s.images ?? '' }
     await withShop({ program: await findProgram() }, parts, async (shop) => {

@@ -154,7 +154,7 @@ else
       await expect.poll(() => kubectl('get configmap menu -o jsonpath={.data.dish}'), SOON).toBe('soup')
     })
 
-    it('a chart is upgraded from a repository, with an uploaded image', async () => {
+    it('`app apply` upgrades a release to a chart version from a Helm repository, and uploads the container image given with --image', async () => {
       await writeImages(shared('till.tar'), [
         { names: ['till:2'], files: ['/usr/bin/busybox'], command: ['busybox'] },
       ])
@@ -164,7 +164,7 @@ else
       await expectVersion('1.1.0')
     })
 
-    it('a chart keeps its data when a hook fails, and the retries are paused', async () => {
+    it('if a pre-upgrade hook fails, the previous chart version keeps running with its data, and muster pauses the Helm job’s retries', async () => {
       expect(await app(`apply ${TILL} ${values('migration: exit 1')} --yes`)).toMatchObject(
         failure(1, /pre-upgrade hooks failed/),
       )
@@ -174,7 +174,7 @@ else
       await expectVersion('1.1.0')
     })
 
-    it('a chart template error that quotes a value is shown to operators, but not to readers', async () => {
+    it('a Helm value that a template error quotes is visible with an operator key, but not with a reader key', async () => {
       expect(await app(`apply ${TILL} ${values(`reject: ${LICENCE}`)} --yes`)).toMatchObject(
         failure(1, /Helm cannot deploy.*has\s+expired/s),
       )
@@ -232,7 +232,7 @@ else
       expect(gunzipSync(Buffer.from(archive, 'base64')).includes('private.yaml')).toBe(false)
     })
 
-    it('the cluster can download a chart itself, and reapplying recreates a deleted object', async () => {
+    it('`app apply --pull-in-cluster` installs a chart from a repository, and a second run recreates a deleted ConfigMap', async () => {
       const line = `app apply menu ${repository()} --version 1.0.0 --pull-in-cluster --name lunch -n shop ${values('dish: pie')} --yes`
       await outputOf(muster(line))
       await kubectl('delete configmap lunch')
@@ -241,7 +241,7 @@ else
       expect(await kubectl('get configmap lunch -o jsonpath={.data.dish}')).toBe('pie')
     })
 
-    it('a chart’s values are reset by applying empty values or by a rollback, and a values file in the chart’s folder is never uploaded', async () => {
+    it('`app rollback` restores a release’s earlier Helm values, and applying an empty values file restores the chart’s defaults', async () => {
       writeChart(shared('dinner'), 'dinner', '1.0.0\nkubeVersion: ">=1.36.2-0"', {
         ...MENU,
         'values.yaml': 'dish: bread',
@@ -270,7 +270,7 @@ else
       )
     })
 
-    it('a chart is recovered on a new machine, where it can be upgraded', async () => {
+    it('`snapshot recover` on a new machine brings back a Helm release, which can then be upgraded', async () => {
       await outputOf(muster('volume save shop/books'))
       await outputOf(muster('snapshot save last'))
       const input = await eventually('the backups are copied', async () => {
@@ -289,7 +289,7 @@ else
       await expectVersion('1.4.0')
     })
 
-    it('a chart whose post-install hook failed is still listed as refused after a Helm retry succeeds by skipping that hook', async () => {
+    it('`app list` shows a chart as "refused" if its post-install hook failed, even after a Helm retry succeeds by skipping the hook', async () => {
       await publish('seed', '1.0.0', { 'templates/seed.yaml': hook('seed', 'post-install,pre-delete') })
       expect(
         (await muster(`app apply ${SHARED_PATH}/seed-1.0.0.tgz ${values('migration: exit 1')}`)).exitCode,
@@ -328,7 +328,7 @@ else
       expect(await kubectl('get pvc,deployments -o name')).toBe('')
     })
 
-    it('a removed chart comes back with its values, its uploaded image and its data', async () => {
+    it('`app rollback` reinstalls a removed Helm release, and prints the `volume restore` command that brings back the release’s data', async () => {
       expect(await muster('app rollback till --yes --wait')).toMatchObject({
         exitCode: 0,
         stderr: expect.stringContaining('muster volume restore shop/books --at'),

@@ -28,15 +28,16 @@ else
     })
     afterAll(() => site?.lab.destroy())
 
-    it('a cluster with apps backs itself up to the bucket', () => openShop(site))
-    it('the original cluster keeps its shared address and backups during a recovery drill', () => drill(site))
-    it('three new machines with different names offer to recover the lost cluster', () =>
+    it('the cluster saves its backups to an S3 bucket', () => openShop(site))
+    it('a recovery drill on other machines leaves the running cluster’s shared address and backups alone', () =>
+      drill(site))
+    it('after the loss of all machines, three replacements with new names offer to recover the cluster', () =>
       loseAllMachines(site))
-    it('the lost cluster is recovered with one command', () => recover(site))
-    it('the recovered cluster answers within 15 s of a power cut on any server', async () => {
+    it('one command recovers a lost cluster on new machines', () => recover(site))
+    it('a cluster that was recovered from backups serves requests again within 15 s after any one server loses power', async () => {
       expect(Math.max(...(await cutEachServer(site)))).toBeLessThan(15)
     })
     it('after a datastore restore in the same cluster brings back a deleted namespace, every Traefik replica routes to it again', () =>
       restoreInPlace(site))
-    it('a restore finishes after a power cut', () => cutDuringRestore(site))
+    it('a datastore restore completes despite a power cut', () => cutDuringRestore(site))
   })

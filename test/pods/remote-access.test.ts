@@ -123,7 +123,7 @@ function scenario(): void {
   })
   afterAll(() => cluster?.lab.destroy())
 
-  it('kubectl and helm work, and authenticate as a user named after the operator key', async () => {
+  it('kubectl and helm can deploy apps, and Kubernetes sees a user name that contains the operator key', async () => {
     expect(await succeeds(as('anna', 'muster kubectl auth whoami'))).toContain(
       `muster:${keys.anna}:root@${site.office.name}`,
     )
@@ -179,7 +179,7 @@ function scenario(): void {
       expect((await as('anna', `muster forward svc/${service}:80`)).stderr).toContain('does not select pods')
   })
 
-  it('a reader sees pods and logs, but no Secrets or Helm values', async () => {
+  it('a user with a reader key can read pods and logs, but not Secrets or Helm values', async () => {
     await succeeds(as('reader', 'kubectl wait --for=condition=complete job/helm-install-job --timeout=100s'))
     const visible = await succeeds(
       as('reader', 'kubectl get all,configmaps,events -A -o yaml; kubectl logs job/helm-install-job'),
@@ -199,7 +199,9 @@ function scenario(): void {
     expect((await as('reader', 'muster forward svc/web:80')).stderr).toContain('with a read-only key')
   })
 
-  it('removing a key ends its sessions within seconds, and no other sessions', async ({ annotate }) => {
+  it('`operator remove` ends the removed key’s kubectl and SSH sessions within 10 s, and leaves another key’s session open', async ({
+    annotate,
+  }) => {
     const other = await session('reader', 'kubectl logs -f ds/web', 'started')
     const open = [
       await session('anna', 'kubectl logs -f ds/web', 'started'),
@@ -215,7 +217,7 @@ function scenario(): void {
     expect(other.endedAt()).toBe(Number.POSITIVE_INFINITY)
   })
 
-  it('the next command works within 15 s after the server that carries a session loses power', async ({
+  it('a new remote command succeeds within 15 s after the server that the operator was connected to loses power', async ({
     annotate,
   }) => {
     const port = 2223

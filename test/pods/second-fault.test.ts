@@ -113,7 +113,7 @@ describeNeeds(['containerd', 'images'], 'apps whose machine is disconnected from
   })
   afterAll(() => cluster?.lab.destroy())
 
-  it('have their images pre-pulled on the other machine', async () => {
+  it('already have their container images on a second machine, because muster pulled the images before the outage', async () => {
     const textOf = (path: string) => async () => JSON.stringify(await read(path))
     await untilAt('single', /^agent$/)
     await expect.poll(textOf(`/api/v1/nodes/${server.name}`), soon).toContain(PULLED)
@@ -122,7 +122,7 @@ describeNeeds(['containerd', 'images'], 'apps whose machine is disconnected from
     for (const host of [server, agent]) await host.exec(['curl', 'http://127.0.0.1:5000/stop'])
   })
 
-  it('are rescheduled if they can move, and otherwise keep their last pod marked as ready', async () => {
+  it('are rescheduled on another machine, except that a pod that can run nowhere else stays marked as ready', async () => {
     await untilAt('shop', /^agent,\w+,server$/)
     for (const app of ['single', 'pinned', 'database'] as const) await untilAt(app, /^agent$/)
     await expect.poll(() => answers('database'), soon).toBe(true)
@@ -139,14 +139,14 @@ describeNeeds(['containerd', 'images'], 'apps whose machine is disconnected from
     await expect.poll(() => answers('single'), soon).toBe(true)
   })
 
-  it('keep the pods that could not move when the machine reconnects', async () => {
+  it('serve from their original pods again after the machine reconnects, if those pods could not be rescheduled', async () => {
     await cluster.lab.heal()
     for (const app of ['database', 'pinned'] as const) await expect.poll(() => answers(app), soon).toBe(true)
     await expect.poll(uids, soon).toEqual(before)
     expect((await podsOf('pinned'))[0]?.metadata.ownerReferences).toMatchObject([{ kind: 'ReplicaSet' }])
   })
 
-  it('are spread over the machines again after it reconnects, without a failed request', async () => {
+  it('have their replicas rebalanced once the machine reconnects, without a failed request', async () => {
     const results: boolean[] = []
     const isOver = async (): Promise<boolean> => {
       for (let n = 0; n < 3; n++) results.push(await answers('shop'))
@@ -157,7 +157,7 @@ describeNeeds(['containerd', 'images'], 'apps whose machine is disconnected from
     expect(results).not.toContain(false)
   })
 
-  it('are evicted only once if the new pod lands on the same machine, and the status says why', async () => {
+  it('are named in the status if muster later evicts a pod to rebalance them and the new pod lands on the same machine', async () => {
     const status = async () => (await server.muster(['status'])).stdout.replaceAll(/\s+/g, ' ')
     await expect
       .poll(status, soon)

@@ -77,7 +77,7 @@ describeNeeds(['containerd', 'images'], 'in a rollout, a single server', () => {
     expect(lastPasses()).toMatchObject([{ skipped: expect.stringContaining('workloads (unknown') }])
   })
 
-  it('does not show an app as up while the Ingress is unreachable', async () => {
+  it('reports in the status that an app is unreachable through the Ingress if forwarded packets are dropped', async () => {
     const host = site.cluster.host(1)
     await applyDefect(host, 'forward-drop')
     await eventually('the status reports it', async () =>
@@ -86,7 +86,7 @@ describeNeeds(['containerd', 'images'], 'in a rollout, a single server', () => {
     await applyDefect(host, 'none')
   })
 
-  it('skips the health check’s test pod if its Node has reached max-pods', async () => {
+  it('skips the health check that starts a test pod if the Node has reached the kubelet’s max-pods limit', async () => {
     const pods = await kubectl(
       'get pods -A -o name --field-selector=status.phase!=Succeeded,status.phase!=Failed',
     )
@@ -95,7 +95,7 @@ describeNeeds(['containerd', 'images'], 'in a rollout, a single server', () => {
     expect(lastPasses()).toMatchObject([{ skipped: expect.stringContaining('the Node is full') }])
   })
 
-  it('runs the health checks after a settings change, on itself and on an agent', async () => {
+  it('and a newly joined agent both run the health checks after a kubelet argument changes', async () => {
     await site.start([site.cluster.host(2)])
     await eventually('the load balancer is ready on the agent', async () =>
       /^svclb\S+ +2\/2 /m.test(
@@ -106,7 +106,7 @@ describeNeeds(['containerd', 'images'], 'in a rollout, a single server', () => {
     expect(lastPasses()[1]).toMatchObject({ skipped: expect.stringMatching(/^lan [^;]+$/) })
   })
 
-  it('skips the checks of disabled add-ons', async () => {
+  it('skips the DNS health check if CoreDNS is disabled', async () => {
     await addArgument('--disable=coredns,servicelb')
     await eventually('the add-ons are gone', async () => !/coredns|svclb/.test(await kubectl('get pods -A')))
     await site.muster('run', '--accept-downtime', '--', 'true')

@@ -87,7 +87,7 @@ else
     })
     afterAll(() => site?.lab.destroy())
 
-    it('is updated one machine at a time, ending with the server that holds the shared address', async () => {
+    it('can be updated to the current muster one machine at a time, and can then raise its format level', async () => {
       laterRows = await rows()
       updateBeganAt = Date.now()
       const holder = (await statusOf(first(site))).cluster.address?.holder
@@ -137,7 +137,7 @@ else
       expect(await Promise.all(site.servers.map(servingProcesses))).toEqual(processesBefore)
     })
 
-    it('gets the new readiness probe delay for Traefik once the old HelmChartConfig is deleted', async () => {
+    it('gets the current muster’s readiness probe delay for Traefik once the user deletes the HelmChartConfig from 0.3.0', async () => {
       const traefik = 'deployment/traefik -n kube-system'
       const delay = () => kubectl(`get ${traefik} -o jsonpath={..readinessProbe.initialDelaySeconds}`)
       expect(await delay()).not.toBe('8')

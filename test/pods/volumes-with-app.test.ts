@@ -169,7 +169,7 @@ function scenario(): void {
   })
   afterAll(() => cluster?.lab.destroy())
 
-  it('are saved to the bucket automatically, and pass integrity checks when restored with plain restic', async () => {
+  it('are backed up to S3 automatically, and pass integrity checks after a restore with the restic CLI alone', async () => {
     for (const app of APPS) await untilAnswers(app)
     await kubectl('uncordon', server.name)
     await cluster.lab.sync(agent)
@@ -241,7 +241,7 @@ function scenario(): void {
     await expect.poll(() => inPod(TILL, 'cat a z'), SOON).toBe('saved\nsaved')
   })
 
-  it('are backed up with a dump if the claim has a backup-command annotation', async () => {
+  it('are backed up with the SQL dump that the command in the PVC’s muster.dev/backup-command annotation writes', async () => {
     const annotate = (rest: string) =>
       kubectl('annotate', '--overwrite', 'pvc', 'till', `muster.dev/backup-command${rest}`)
     const consistent = new Date((await listedOn(server, TILL.claim)).backup?.at ?? 0).toISOString()
@@ -258,7 +258,7 @@ function scenario(): void {
     await untilAnswers(TILL)
   })
 
-  it('cause no failed request to a Service’s DNS name while 2 GB are backed up, and a single file can be fetched from the backup', async () => {
+  it('keep answering requests during a 2 GB volume backup, from which a single file can then be fetched', async () => {
     const site = { lab: cluster.lab, server, hosts: [server, agent], kubectl, muster, sh }
     await backsUpWithoutFailedCalls(site)
     await getsFiles(site)
@@ -279,7 +279,7 @@ function scenario(): void {
     await untilAnswers(BOOKS)
   })
 
-  it('are not reported as off site if they were created while the bucket is unreachable', async () => {
+  it('are shown by `volume list` as having no off-site backup if they were created during an S3 outage', async () => {
     await muster(`app apply ${cluster.lab.share('notes.yaml', stringify(NOTES))} --yes`)
     await expect
       .poll(() => listedOn(server, NOTES_CLAIM), SOON)
@@ -287,7 +287,7 @@ function scenario(): void {
     expect(await muster('volume list')).toMatch(/data-notes-0 .* no$/m)
   })
 
-  it('are down for less than 30 s when a 2 GB volume is moved to another machine', async () => {
+  it('stop writing for less than 30 s when `volume move` transfers a 2 GB volume to another machine', async () => {
     const sqlite = async (query: string) =>
       Number(await inPod(TILL, `sqlite3 -cmd '.timeout 60000' till.db '${query}'`))
     const photos = () => inPod(TILL, 'cat photos/* | cksum')
@@ -314,7 +314,7 @@ function scenario(): void {
     expect(downMs).toBeLessThan(30_000)
   })
 
-  it('cause an alert while the S3 backup bucket is unreachable, and are backed up to it with their apps once it is back', async () => {
+  it('cause an event about a missing off-site backup during an S3 outage, and are backed up to S3 after the outage', async () => {
     const events = () => askText(server.place.socket(), '/v1/notices')
     await expect.poll(events, SOON).toContain('lacks the newest backup of')
     await sh(provider, 'nft delete table ip cut')
@@ -326,7 +326,7 @@ function scenario(): void {
     await expect.poll(() => muster('status'), SOON).toMatch(/off site with app +3 of 3/)
   })
 
-  it('are back after the loss of all machines, from the token and the bucket, on machines with other names', async () => {
+  it('are restored on differently named machines after the loss of all machines, with only the network token and the S3 backups', async () => {
     await untilAnswers(BOOKS)
     const [automatic = ''] = /new-volume-or-app-[\d-]+/.exec(await muster('snapshot list')) ?? []
     const firstStart = () => kubectl('exec', 'notes-0', '--', 'head', '-n1', 'starts')
@@ -346,7 +346,7 @@ function scenario(): void {
     await muster('config set volume_backups 15m --yes')
   })
 
-  it('are saved to another server if their backup server is full', async () => {
+  it('are backed up to a different server if the disk of the server that stored their last backup is nearly full', async () => {
     const hosts = [server, agent, cluster.host(5)]
     await cluster.host(5).startDaemon()
     await expect.poll(() => serversOf(cluster, hosts), SOON).toHaveLength(3)

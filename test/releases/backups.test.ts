@@ -5,7 +5,7 @@ import { bringRelease, RELEASE_BEFORE, release } from '../../lab/machines/releas
 import { outputOf } from '../../lab/recovery/site.ts'
 import { createCluster, historyOf, keys, startAll, statusOf, untilReady, untilSeen } from '../e2e/cluster.ts'
 
-it('a server of the previous release copies and restores a backup of this release', async ({
+it('a server that runs the previous muster release can copy and restore a backup that the current release made', async ({
   onTestFinished,
 }) => {
   const released = await release(RELEASE_BEFORE)

@@ -62,7 +62,7 @@ afterAll(async () => {
   rmSync(made.directory, { recursive: true })
 })
 
-it('a remote operator changes settings through old and new servers, and is told which machine blocks a higher format level', async () => {
+it('in a cluster with two muster releases, a remote `config set` works through either release, and `level raise` names the machine that is too old', async () => {
   for (const index of [1, 2]) {
     await succeeded(at(index, 'config', 'set', 'max_nodes', `1${index}`, '--yes'))
     expect((await at(index, 'level', 'raise', '--yes')).stderr).toContain('muster on node-1 is too old')
@@ -80,7 +80,7 @@ it('a remote upgrade uploads a file only once, and the 0.2.0 server downloads it
     await untilSeen(members, `${host.name} runs it`, () => machines.running(host) === 'v2')
 })
 
-it('`level raise` warns about a fallback OS slot with an old muster, and a rollback to it is then refused', async () => {
+it('if a machine’s passive slot may contain an old muster, `level raise` warns, and a later OS rollback is refused', async () => {
   const old = cluster.host(1)
   await untilSeen(members, 'the upgrade is over', async () => (await statusOf(old)).rollout?.state === 'done')
   await old.stop()

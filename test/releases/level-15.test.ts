@@ -29,7 +29,7 @@ const untilReported = (host: LabHost, text: RegExp) =>
     TIMEOUT_MS,
   )
 
-it('a 0.2.0 cluster gets a rolling update and format level 16, and then safely rejects 0.2.0 machines', {
+it('a cluster that was updated from muster 0.2.0 and raised to format level 16 rejects machines that still run 0.2.0', {
   timeout: 10 * TIMEOUT_MS,
 }, async ({ onTestFinished }) => {
   const made = await release(LEVEL_15_RELEASE)

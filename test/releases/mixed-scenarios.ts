@@ -109,7 +109,7 @@ export function testMixedCluster(commit: string, level: number): void {
     },
   )
 
-  it('changed manifests are applied through either release during a rolling update', async ({
+  it('during a rolling update of muster, an app’s manifest can be changed through a server of the old or the new release', async ({
     onTestFinished,
   }) => {
     const cluster = await createK3sCluster({ name: 'mixed-apps', hosts: 3, settings: withShop('founded') })

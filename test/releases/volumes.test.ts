@@ -12,7 +12,7 @@ import { testedK3s } from '../k3s/tested-program.ts'
 import { listedOn, SOON, succeeds } from '../k3s/volume-checks.ts'
 import { expectNoneRefused } from './mixed-scenarios.ts'
 
-it('in a cluster with two muster releases, each backs up, restores and moves a volume on a machine that runs the other', async ({
+it('volume backup, restore and move work in both directions between machines that run different muster releases', async ({
   onTestFinished,
 }) => {
   const made = await release(RELEASE_BEFORE)

@@ -35,7 +35,7 @@ it('.ci/run runs only the named stages, and refuses an unknown name', async () =
   expect(await run(stages, 'a', 'd')).toMatchObject({ exitCode: 2, stdout: '' })
 })
 
-it('the CI job matrix omits a stage whose program cannot be downloaded and says so, and fails for an unknown requirement', async () => {
+it('the CI job matrix generator omits, with a note, a stage that needs a program without a download, and fails if a stage declares an unknown requirement', async () => {
   expect(await run('nightly a 1 true K3S_BIN; nightly b 1 true BY_HAND', '--matrix', 'full')).toMatchObject({
     stdout: '[{"stage":"a","needs":"K3S_BIN"}]',
     stderr: 'left out b: no download',

@@ -21,7 +21,7 @@ function repository() {
   return { root, git, edit, commit }
 }
 
-it('Debian packages of later commits sort higher, also within one second and across time zones', {
+it('the Debian package of a later commit has a higher version, even for commits in the same second or in different time zones', {
   tags: ['dpkg'],
 }, () => {
   const { commit } = repository()

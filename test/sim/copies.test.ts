@@ -51,7 +51,7 @@ describe('when a simulation copies a machine’s disk, the safety checker', () =
     broken(2, 'went back from term 8 to 7')
   })
 
-  test('requires the copy to notice that it is outdated if peers have long had proof of that, but not if they have only just received it', async () => {
+  test('reports a machine that votes from a stale disk copy 30 s after a peer stored proof that the copy is stale, but not immediately after', async () => {
     const cluster = await formed({ count: 3 })
     const [a, b] = [cluster.actor(0), cluster.actor(1)]
     const { certified } = diskOf(a)
@@ -79,7 +79,7 @@ describe('when a simulation copies a machine’s disk, the safety checker', () =
     expect(blamed()).toBe(true)
   })
 
-  test('suspends its checks for a single-server cluster only once the original and the copy have conflicting plans', async () => {
+  test('keeps checking a single-server cluster until the original machine and its clone have stored conflicting plans', async () => {
     const cluster = await formed({ count: 1 })
     const a = cluster.actor(0)
     const { certified } = diskOf(a)
@@ -100,7 +100,7 @@ describe('when a simulation copies a machine’s disk, the safety checker', () =
     expect(oracles.copies.exemption()).toContain('equivocated')
   })
 
-  test('counts a copy made before bootstrap as an additional machine that voted in bootstrap', async () => {
+  test('counts a disk copy from before bootstrap as one more bootstrap participant', async () => {
     const cluster = await createWorld({ count: 4, expect: 9 })
     for (const actor of cluster.actors) {
       written(actor, { founding: { term: term(1), candidate: cluster.actor(0).id, accepted: null } })
@@ -123,7 +123,7 @@ describe('the simulator’s check of network traffic', () => {
     broken(11, 'more than 500 messages per peer in 10 s')
   })
 
-  test('reports an oversized message, and too many bytes in total', async () => {
+  test('reports a node that sends a message larger than 16 KiB, or exceeds the limit on total bytes', async () => {
     const cluster = await createWorld({ count: 2, expect: 9 })
     const a = machineOf(cluster.actor(0))
     oracles.bounds.carried(a, 16 * 1024)

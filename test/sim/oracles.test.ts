@@ -34,7 +34,7 @@ describe('the simulator’s check that only one cluster is bootstrapped', () => 
     broken(1, 'two geneses are certified')
   })
 
-  test('is waived, with a reason, if more machines took part in bootstrap than the expected count allows', async () => {
+  test('is skipped, and states why, if more machines took part in bootstrap than the expected cluster size allows', async () => {
     const world = await createWorld({ count: 5, expect: 9 })
     for (const actor of world.actors) {
       written(actor, { founding: { term: term(1), candidate: world.actor(0).id, accepted: null } })
@@ -50,7 +50,7 @@ describe('the simulator’s check that nodes honour their Paxos messages during 
     accepted: null,
   })
 
-  test('detects a changed, forgotten or lowered promise', async () => {
+  test('detects a node that makes promises to two candidates in one term, or goes back to a lower term', async () => {
     const world = await createWorld({ count: 3, expect: 9 })
     const [a, b, c] = [world.actor(0), world.actor(1), world.actor(2)]
     written(a, { founding: founding(2, b) })
@@ -174,7 +174,7 @@ describe('the simulator’s check that a cluster has one leader and one plan', (
     view: null,
   })
 
-  test('detects a node that returns to the leader of an older term', async () => {
+  test('detects a node that follows the leader of Raft term 8 after following the leader of term 9', async () => {
     const actor = (await history()).actor(0)
     const { replication } = actor.state
     Object.assign(replication, { leaderTerm: term(9) })

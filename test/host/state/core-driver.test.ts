@@ -156,7 +156,7 @@ describe('the daemon’s consensus event loop', () => {
     expect(answer).toMatchObject({ ok: false, message: expect.stringMatching(/not in a cluster/) })
   })
 
-  it('sends nothing to peers while its state cannot be saved, reports that in the status, and recovers by itself', async () => {
+  it('reports store.failed and sends nothing to peers while the disk is full, and resumes sending once the state can be saved', async () => {
     machine.disk = async () => {
       throw new StoreError('MUSTER_E_STATE_FULL', 'no space left', 'free some')
     }
@@ -200,7 +200,7 @@ describe('the daemon’s consensus event loop', () => {
     expect(await node.survey(null, by)).toMatchObject({ refused: { hint: expect.stringContaining('free') } })
   })
 
-  it('still answers a user’s command that it accepted just before saving its state failed', async () => {
+  it('answers an accepted command with a "not finished" error if saving the state then fails', async () => {
     machine.disk = () => Promise.reject(new Error('no space left'))
     const answer = await run().command(
       { verb: 'remove', node: 'node-2' },
@@ -209,7 +209,7 @@ describe('the daemon’s consensus event loop', () => {
     expect(answer).toMatchObject({ ok: false, message: expect.stringMatching(/not finished.*no space left/) })
   })
 
-  it('queues only the latest mesh status update, not all of them, while its state cannot be saved', async () => {
+  it('discards superseded mesh status updates instead of queueing them while the state cannot be saved', async () => {
     machine.disk = async () => {
       throw new Error('no space left')
     }
@@ -232,7 +232,7 @@ describe('the daemon’s consensus event loop', () => {
     expect(asked).toBeLessThan(20)
   })
 
-  it('rolls back a trial boot even while the state cannot be saved, without sending messages', async () => {
+  it('orders the rollback of a trial boot that missed its health deadline, even if the state cannot be saved', async () => {
     const world = await upgrading({ count: 3 })
     world.workUntil(() => world.boots.length === 1)
     const [server] = atLeast(1, world.boots)
@@ -272,7 +272,7 @@ describe('the daemon’s consensus event loop', () => {
     await eventually(() => expect(driver?.history().some(isDatedNow)).toBe(true))
   })
 
-  it('handles many simultaneous events with only a few writes of its state to disk', async () => {
+  it('saves the state at most three times for a burst of 100 events', async () => {
     const node = run()
     for (let i = 0; i < 100; i++) {
       node.handle({

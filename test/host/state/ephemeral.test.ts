@@ -17,7 +17,7 @@ describe('in the check whether muster’s state survives a reboot, a state direc
     expect(whyEphemeral(STATE, root)).toBeNull()
   })
 
-  it('on a tmpfs counts as ephemeral, and the mount is named', () => {
+  it('counts as ephemeral if it is on a tmpfs, and the reason names the mount point', () => {
     mounts(DISK, '40 36 0:5 / /var rw - tmpfs tmpfs rw')
     expect(whyEphemeral(STATE, root)).toBe('/var is a tmpfs')
   })
@@ -32,7 +32,7 @@ describe('in the check whether muster’s state survives a reboot, a state direc
     expect(whyEphemeral(STATE, root)).toBeNull()
   })
 
-  it('is classified by the topmost of stacked mounts', () => {
+  it('counts as ephemeral if a tmpfs is mounted over its disk at the same mount point', () => {
     mounts(DISK, '40 36 8:2 / /var rw - ext4 /dev/sda2 rw', '41 40 0:5 / /var rw - tmpfs tmpfs rw')
     expect(whyEphemeral(STATE, root)).toBe('/var is a tmpfs')
   })
@@ -45,7 +45,7 @@ describe('in the check whether muster’s state survives a reboot, a state direc
     expect(whyEphemeral(STATE, root)).toBeNull()
   })
 
-  it('in a container counts as persistent, because the overlay’s upper directory cannot be inspected', () => {
+  it('counts as persistent on a container’s overlayfs, whose upper directory cannot be inspected', () => {
     mounts('36 1 0:9 / / rw - overlay overlay rw,lowerdir=/a,upperdir=/var/lib/docker/x/diff,workdir=/w')
     expect(whyEphemeral(STATE, root)).toBeNull()
   })
@@ -56,7 +56,7 @@ describe('in the check whether muster’s state survives a reboot, a state direc
     expect(whyEphemeral(STATE, root)).toBe('/ is the overlay of a live system')
   })
 
-  it('in a Kairos recovery system counts as ephemeral, even on a disk', () => {
+  it('counts as ephemeral if Kairos has booted into recovery mode, even if the directory is on a disk', () => {
     mounts(DISK)
     put('run/cos/recovery_mode', '')
     expect(whyEphemeral(STATE, root)).toBe('this is the recovery system')

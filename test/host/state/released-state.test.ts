@@ -198,7 +198,7 @@ describe('the auxiliary state files that release b34da5e0 wrote', () => {
     })
   })
 
-  it('include a backup that its original token decrypts', async () => {
+  it('include an etcd backup that the current release can decrypt with the original network token', async () => {
     const token = parseToken('muster178jaqmxHaPEUdxhCpepDK1noZWh8gfDCizB3vynFs3kXNnsdjGxqXKE3DL')
     const directory = mkdtempSync(join(tmpdir(), 'muster-released-'))
     const opened = await openBackup(join(written, 'etcd.backup'), [token], join(directory, 'open'), 'it')

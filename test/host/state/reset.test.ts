@@ -30,7 +30,7 @@ async function used(): Promise<string> {
 }
 
 describe('resetting the state directory', () => {
-  it('moves everything aside, deletes nothing, and reports the location', async () => {
+  it('moves the state, the identity key and the etcd data into a timestamped subdirectory, and returns that path', async () => {
     await used()
     const before = readFileSync(join(directory, 'state'))
     const outcome = await resetDirectory(directory, new Date('2026-01-02T03:04:05Z'))
@@ -55,7 +55,7 @@ describe('resetting the state directory', () => {
     for (const { aside } of [first, second]) expect(existsSync(join(aside ?? '', 'identity'))).toBe(true)
   })
 
-  it('is refused while a daemon holds the lock', async () => {
+  it('is refused while a daemon has the directory locked', async () => {
     await used()
     const store = await openStateStore(directory, format)
     await expect(resetDirectory(directory)).rejects.toMatchObject({ code: 'MUSTER_E_STATE_IN_USE' })
@@ -69,7 +69,9 @@ describe('resetting the state directory', () => {
     expect(await resetDirectory(directory)).toEqual({ aside: null, moved: [] })
   })
 
-  it('reports a datastore that cannot be moved, and can be retried', { tags: ['root'] }, async () => {
+  it('fails with EBUSY if the etcd directory is a mount point, and succeeds after the unmount', {
+    tags: ['root'],
+  }, async () => {
     await used()
     const data = join(directory, 'etcd')
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=64k', 'tmpfs', data])

@@ -129,7 +129,7 @@ function forget(kept: number, losesRenames: boolean): void {
 }
 
 describe('saving the state', () => {
-  it('leaves the old or the new value after a power cut at any step, and the new value once acknowledged', async () => {
+  it('is atomic if the power fails at any step, and durable once the save has returned', async () => {
     const outcomes = new Set<string>()
     let total = Number.POSITIVE_INFINITY
     for (let steps = 0; steps <= total; steps++) {

@@ -73,7 +73,7 @@ describe('the daemon’s state directory', () => {
     expect((await open()).load()).toEqual({ kind: 'fresh' })
   })
 
-  it('stays usable after a value fails to encode', async () => {
+  it('accepts the next save after a save failed because the state could not be serialised', async () => {
     const store = await open()
     await store.save({ n: 1 })
     await expect(store.save({ n: Number.NaN })).rejects.toThrow()
@@ -84,7 +84,7 @@ describe('the daemon’s state directory', () => {
 })
 
 describe('the state directory lock', () => {
-  it('names the PID of its holder when a second daemon starts', async () => {
+  it('makes a second daemon fail with an error that names the lock holder’s PID', async () => {
     await open()
     const error = await failure(open())
     expect(error.code).toBe('MUSTER_E_STATE_IN_USE')
@@ -92,7 +92,7 @@ describe('the state directory lock', () => {
     expect(error.message).toContain(String(process.pid))
   })
 
-  it('is released after kill -9, even if the PID is reused', async () => {
+  it('is released if the holder gets SIGKILL, even if another process reuses the holder’s PID', async () => {
     const writer = startWriter(directory)
     await once(writer.lines, 'line')
     expect((await failure(open())).code).toBe('MUSTER_E_STATE_IN_USE')
@@ -181,7 +181,7 @@ describe('a state file', () => {
     expect(existsSync(join(directory, 'state'))).toBe(false)
   })
 
-  it('that was damaged is still reported after a restart', async () => {
+  it('is still reported as damaged at the daemon start after the one that moved the damaged file aside', async () => {
     const first = await open()
     await loadOrCreateIdentity(first)
     await first.save({ n: 1 })
@@ -271,7 +271,7 @@ describe('the daemon’s on-disk state store', () => {
     expect((await open()).load()).toMatchObject({ value: { n: 1 } })
   })
 
-  it('reports an I/O error if a file is in the directory’s path', async () => {
+  it('fails to open with an I/O error if a parent of the state directory is a regular file', async () => {
     mkdirSync(join(root, 'var'), { recursive: true })
     writeFileSync(join(root, 'var', 'lib'), '')
     expect((await failure(open())).code).toBe('MUSTER_E_STATE_IO')

@@ -3,7 +3,7 @@ import { parseOptions } from '../../../lab/compose/options.ts'
 import { UsageError } from '../../../sim/campaign/flags.ts'
 
 describe('the command line of the Docker Compose test script', () => {
-  it('runs the documented walkthrough unless a distribution is given', () => {
+  it('selects the test of the manual’s Docker Compose walkthrough if --distribution is not given', () => {
     expect(parseOptions([])).toEqual({ kind: 'page', isShort: false, isOfficial: false })
     expect(parseOptions(['--short', '--official'])).toEqual({ kind: 'page', isShort: true, isOfficial: true })
   })

@@ -23,7 +23,7 @@ describe('the test helper that searches for leaked secrets', () => {
     expect(found(needles, 'muster1Other')).toEqual([])
   })
 
-  it('sees command lines and environments of processes', async () => {
+  it('collects the command lines and environment variables of running processes', async () => {
     const child = spawn('sleep', ['60.5'], { env: { ...process.env, MARK: 'of a test' } })
     onTestFinished(() => void child.kill())
     // The kernel shows them a moment after `spawn` has returned. A failure must not print other processes' variables.

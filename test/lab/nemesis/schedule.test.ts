@@ -27,14 +27,14 @@ describe('the chaos test’s fault schedule', () => {
     }
   })
 
-  it('fills the requested duration with little overshoot', () => {
+  it('lasts at least the requested 120 s, and less than 2.6 s longer', () => {
     const steps = drawSchedule(1, { ...OPTIONS, lengthMs: 120_000 }).servers
     const spent = steps.reduce((sum, { holdMs, restMs }) => sum + holdMs + restMs, 0)
     expect(spent).toBeGreaterThanOrEqual(120_000)
     expect(spent).toBeLessThan(120_000 + 2_600)
   })
 
-  it('always powers off a leader and kills a daemon in a healthy cluster, and never applies a fault meant for agents to the leader', () => {
+  it('includes a power cut of the leader and a daemon kill for each of 20 seeds, and aims no agent fault at the leader', () => {
     for (let seed = 1; seed <= 20; seed++) {
       const { servers, agents } = drawSchedule(seed, OPTIONS)
       expect(servers.find(({ kind }) => kind === 'power')?.atLeader).toBe(true)

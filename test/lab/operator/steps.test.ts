@@ -19,14 +19,14 @@ describe('the CLI fuzzer', () => {
       for (let i = 0; i < 20; i++) expect(rightValue(key, random), key).toBeDefined()
   })
 
-  it('runs every subcommand in one round, except those that are exempted with a reason', async () => {
+  it('generates a call of every muster subcommand that is not on the exemption list', async () => {
     const lines = linesOf(await drawSteps(1, 1))
     const names = (await allSubcommands()).map(({ name }) => name)
     const missing = names.filter((name) => !lines.some((line) => line.startsWith(`${name} `)))
     expect(missing.toSorted()).toEqual(Object.keys(NOT_DRAWN).toSorted())
   })
 
-  it('sets every cluster setting in one round, and writes every non-exempt key into a configuration file', async () => {
+  it('generates a `config set` for every cluster setting, and a file edit for every configuration key that is not on the exemption list', async () => {
     const steps = await drawSteps(1, 1)
     const sets = linesOf(steps).filter((line) => line.startsWith('config set '))
     expect(clusterKeys().filter((key) => !sets.some((line) => line.includes(` ${key} `)))).toEqual([])

@@ -111,7 +111,7 @@ it.each([
   },
 )
 
-it('the OS image check rejects a Kairos image whose own provider would also act on the configuration', async () => {
+it('the OS image check rejects an image that contains Kairos’ own provider plugin if the cloud-config has a `p2p:` block', async () => {
   const image = await imageOf([...KAIROS, 'system/providers/agent-provider-kairos'])
   expect(await checkSystemRequirements(image, { ...NOTHING, blocks: { muster: {} } })).toEqual([])
   await expect(checkSystemRequirements(image, { ...NOTHING, blocks: { p2p: {} } })).rejects.toMatchObject({

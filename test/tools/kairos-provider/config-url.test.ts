@@ -68,7 +68,7 @@ it.each([
   expect(await boot()).toMatchObject({ state: '', error: '', log })
 })
 
-it('the Kairos provider stops starting muster once the `config_url` document has no cluster settings', async () => {
+it('the Kairos provider does not start muster at later boots once the cluster settings are removed from the `config_url` document', async () => {
   expect(await boot(muster())).toMatchObject({ state: 'success' })
   there = '#cloud-config\nusers: []\n'
   expect(await boot('users: []')).toMatchObject({ state: '', error: '' })

@@ -80,7 +80,7 @@ describe('at boot (the agent.bootstrap event), muster’s Kairos provider plugin
     expect(existsSync(dropIn)).toBe(false)
   })
 
-  it('does not modify muster’s own service files, which find the binary by name', async () => {
+  it('adds no binary path override if the image uses the systemd unit or OpenRC script that muster ships', async () => {
     make('usr/bin/muster')
     make('run/systemd/system/x')
     make('usr/lib/systemd/system/muster.service', readFileSync('config/muster.service', 'utf8'))
@@ -129,7 +129,7 @@ describe('at boot (the agent.bootstrap event), muster’s Kairos provider plugin
     },
   )
 
-  it('detects a conflict with Kairos’ own provider even if the image starts muster directly', () => {
+  it('is not needed to detect a conflict with Kairos’ own provider, because muster’s configuration loader also reports the conflict', () => {
     const read = () => readConfig({ files: [], env: {}, flags: {}, root })
     make('system/providers/agent-provider-kairos')
     make('oem/90_custom.yaml', `#cloud-config\n${muster()}`)
@@ -250,12 +250,12 @@ describe('at boot (the agent.bootstrap event), muster’s Kairos provider plugin
   })
 })
 
-it('muster’s Kairos provider gives the Kairos installer the token for its QR code, but refuses installation by pairing', async () => {
+it('muster’s Kairos provider answers agent.install.challenge with the network token, and agent.install with an error that pairing is unsupported', async () => {
   expect((await ask('agent.install.challenge', { config: WITH_TOKEN })).data).toBe('secret-token')
   expect((await ask('agent.install', { token: 'x', config: '' })).error).toMatch(/does not pair/)
 })
 
-it('during an image build, the Kairos provider responds only to install events for the provider muster', async () => {
+it('during an image build, muster’s Kairos provider handles init.provider.install only if the event names muster as the provider', async () => {
   expect((await ask('init.provider.install', { provider: 'k3s' })).state).toBe('non-applicable')
   expect((await ask('init.provider.install', { provider: 'muster' })).state).toBe('success')
   // The last provider's answer wins, and should name the image's k3s.

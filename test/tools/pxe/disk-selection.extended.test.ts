@@ -102,7 +102,7 @@ it('the installer finds a USB stick that appears late, and does not treat it as 
   )
 })
 
-it('--wipe with a MAC address erases the disk that the installer reported, not one that appeared later', () => {
+it('with `--wipe MAC`, the installer selects the disk that it had named to the user, even if another disk has appeared since', () => {
   addDisk('sda', 'photos')
   addDisk('nvme0n1', 'letters', { at: 'late' })
   const named = `named=${MAC}; choose && echo "takes $disk"`
@@ -125,7 +125,7 @@ function askServer(...answers: readonly string[]): readonly string[] {
 describe('in a network installation', () => {
   const WINDOWS = 'Windows on sda (4 MB). Delete it?'
 
-  it('a machine installs after the user confirms', () => {
+  it('the installer selects a disk that contains Windows only after the user confirms erasing the disk', () => {
     addWindows('sda')
     expect(askServer('wait', 'yes')).toEqual([WINDOWS, 'waits', WINDOWS, 'takes sda'])
   })
@@ -155,14 +155,14 @@ describe('in a network installation', () => {
     ])
   })
 
-  it('a machine that already has muster’s OS boots it immediately unless --wipe names it', () => {
+  it('a machine that already has muster’s OS boots from its disk without an erase prompt if --wipe does not name the machine', () => {
     addDisk('sda', 'EFI PART', { offset: 512 })
     addExt4('sda', 1, 'COS_STATE')
     expect(askServer('yes')).toEqual(['asks', 'boots what it has'])
   })
 })
 
-it('the installer’s confirmation does not apply to a different disk with the same device name', () => {
+it('the installer asks again before erasing a disk if another disk has taken the same device name since the prompt', () => {
   addWindows('sda')
   const swap = (serial: string): string => `echo ${serial} >sys/block/sda/serial`
   expect(run(`${swap('ONE')}; choose; ${swap('TWO')}; take yes || echo "$question"`)).toBe(
@@ -170,7 +170,7 @@ it('the installer’s confirmation does not apply to a different disk with the s
   )
 })
 
-it('the installer with --wipe reinstalls an already installed OS image only once, on the disk that has it', () => {
+it('if --wipe names a machine that already has the OS image, the installer reinstalls on the same disk, and only once', () => {
   addCopyOfImage('sda')
   addDisk('nvme0n1', '')
   writeFileSync(join(root, 'sys/block/nvme0n1/serial'), 'FAST\n')

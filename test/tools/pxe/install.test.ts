@@ -28,7 +28,7 @@ function disk(size: number, filled: readonly number[]): Buffer {
   return bytes
 }
 
-it('for installation, a disk image is split into chunks that omit all-zero regions, and its beginning and end get their own chunks', async () => {
+it('the install server splits a disk image into checksummed chunks, skips all-zero regions, and makes separate chunks of the first and last MiB', async () => {
   const bytes = disk(50, [0, 1, 2, 40, 49])
   const sumOf = (at: number, size: number): string =>
     createHash('sha256')
@@ -80,7 +80,7 @@ it.each([
   },
 )
 
-it('the install server’s DHCP reserves the shared address, and keeps leases across runs', () => {
+it('the install server configures dnsmasq not to lease out the cluster’s shared address, and to use a persistent lease file', () => {
   const nic = { name: 'eth0', address: '192.0.2.1', netmask: '255.255.255.0' }
   const options = { nic, isDhcp: true, files: new Map(), directory: '/tmp', reserved: '192.0.2.10' }
   const args = dnsmasqArguments({ ...options, leases: '/srv/shop.img.leases' })
@@ -148,7 +148,7 @@ describe('the install server’s tracking of machines that boot over the network
     ])
   })
 
-  it('reports a machine that ignores the offer or has an unsupported architecture', () => {
+  it('reports a machine that has not acted on the PXE boot offer within a minute, or whose CPU architecture is unsupported', () => {
     const { updates, machines, hear } = follow()
     hear(0, ...asks('00007'))
     machines.expire(10_000)
@@ -159,7 +159,7 @@ describe('the install server’s tracking of machines that boot over the network
     expect(updates.at(-1)?.state).toBe('unfit')
   })
 
-  it('reports a machine whose CPU GRUB rejects, or whose installer never reports', () => {
+  it('reports a machine if GRUB finds its CPU unsupported, or if the installer sends no status after the initrd was downloaded', () => {
     const { updates, machines, hear } = follow()
     hear(0, ...asks('00000'), `dnsmasq-dhcp[7]: 0 PXE(br0) 192.0.2.87 ${MAC} bios.0`)
     hear(1_000, loads('processor.cfg'))
@@ -183,7 +183,7 @@ describe('the install server’s tracking of machines that boot over the network
     })
   })
 
-  it('never offers the installer again to a machine whose installation the user declined, but skips only one boot if the prompt went unanswered', () => {
+  it('skips the installer at every later boot if the user declined to install on a machine, but at only one boot if the user did not answer', () => {
     const { machines, hear } = follow()
     const leavesAfter = (state: string) => {
       machines.reported({ card: MAC, address: '192.0.2.87', state, text: state }, 0)

@@ -27,7 +27,7 @@ describe('the rendezvous server’s store', () => {
     expect(entries.filter((entry) => !store.has(entry))).toEqual(entries.slice(0, 3))
   })
 
-  it('does not store a machine that announces too many addresses', () => {
+  it('discards a machine’s peer record if the record exceeds the size limit', () => {
     const [store, peer] = [new RendezvousStore(), key('/peers/one')]
     store.put(peer, new Uint8Array(PEER_BYTES_MAX + 1))
     expect(store.has(peer)).toBe(false)
@@ -35,7 +35,7 @@ describe('the rendezvous server’s store', () => {
     expect(store.has(peer)).toBe(true)
   })
 
-  it('returns the most recently announced machines for a DHT key, and none whose addresses are gone', async () => {
+  it('answers a DHT lookup with the most recently announced machines, and omits machines that have no stored addresses', async () => {
     const store = new RendezvousStore()
     const ids = await Promise.all(
       Array.from({ length: ANSWERS_MAX + 2 }, async () =>

@@ -50,7 +50,7 @@ it('the rendezvous relays between machines that cannot reach each other, but onl
   expect(stranger.network.connected()).toEqual([])
 })
 
-it('a rendezvous configured with several addresses relays if one of them works', async () => {
+it('two machines connect through a rendezvous even if one of its two configured addresses is unreachable', async () => {
   const good = addressOf(await points.open())
   const dead = good.replace(/tcp\/\d+/, `tcp/${await freePort()}`)
   expect(await testRendezvous([dead, good], PROTOCOL)).toMatchObject(
@@ -72,7 +72,7 @@ it('a client that knows the name under which a cluster meets at the rendezvous, 
   expect([one, liar].map(({ network }) => network.connected())).toEqual([[], []])
 })
 
-it('a member takes over relaying from the rendezvous once it is connected to both peers', async () => {
+it('two machines switch their relay from the rendezvous to a cluster member once both are connected to that member', async () => {
   const rendezvous = [addressOf(await points.open())]
   const token = newToken()
   const member = await points.machine(token, [])
@@ -84,7 +84,7 @@ it('a member takes over relaying from the rendezvous once it is connected to bot
   await eventually(() => expect(ways()).toEqual([member.id, member.id]))
 })
 
-it('a token rotation drops no rendezvous connection, and locks out neither new nodes nor members that missed it', async () => {
+it('after a token rotation, members stay connected through the rendezvous, and machines with only the old or only the new token can reach them', async () => {
   const rendezvous = [addressOf(await points.open())]
   const [former, newest] = [newToken(), newToken()]
   let tokens: readonly [Token, ...Token[]] = [former]
@@ -175,7 +175,7 @@ it('one cluster on a rendezvous cannot use up the relay capacity of other cluste
   expect(takeAll(['greedy', '192.0.2.3'])).toBe(0)
 })
 
-it('a machine reports the rendezvous limit that blocks its registration, until the limit is raised', async () => {
+it('a machine reports rendezvous.full while the rendezvous is at its --max-machines limit, and clears the problem once the limit is raised', async () => {
   const place = [`127.0.0.1:${await freePort()}`, points.directory()] as const
   const full = await points.open(...place, { maxMachines: 0 })
   const { rendezvous } = await home(newToken(), [addressOf(full)])
