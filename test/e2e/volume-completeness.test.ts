@@ -52,7 +52,8 @@ it('a volume backup counts the size of hard-linked files once, restores a sparse
   const clear = () => rig.machine.handlers.clear({ ...saved, path: rig.path }, PACE.signal)
   if (!restoresSparse) {
     await expect(clear()).rejects.toMatchObject({ hint: expect.stringContaining('restic 0.15') })
-    await rig.sh('umount disk; truncate -s 128M disk.img; resize2fs -f disk.img; mount -o loop disk.img disk')
+    // Use a new image, because another test's mount namespace may keep the old one mounted at its old size.
+    await rig.sh('mkfs.ext4 -q -d disk larger.img 128M; umount disk; mount -o loop larger.img disk')
   }
   await clear()
   expect(await rig.sh('stat -c "%s %b" index', await rig.restore(saved.snapshot))).toBe(`${33 * 2 ** 20} 0`)
