@@ -319,12 +319,13 @@ function sendDueHeartbeat(step: Step, facts: NodeFacts): void {
   const certified = certifiedOf(state)
   const { leader, role } = state.replication
   if (certified === null) return
+  // A node whose promotion is uncommitted counts as an agent, because the leader may have withdrawn that entry.
+  const isAgent = role === 'idle' || !certified.plan.voters.includes(state.id)
   if (leader !== null) {
-    const isAgent = role === 'idle' || !certified.plan.voters.includes(state.id)
     if (isAgent && !isLeaderUpToDate(step, leader, facts)) sendMemberHeartbeat(step, leader, facts)
     return
   }
-  if (role !== 'idle' || facts.stage === 'joining') return
+  if (!isAgent || facts.stage === 'joining') return
   state.heartbeats.askNext += 1
   const asked = connectedServer(state, state.heartbeats.askNext)
   if (asked !== undefined) sendMemberHeartbeat(step, asked, facts)

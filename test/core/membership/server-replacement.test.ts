@@ -193,6 +193,20 @@ describe('the set of voting servers', () => {
     world.until(() => serversOf(world).length === 3)
   })
 
+  test('an agent that signed a withdrawn promotion finds the leader again after a partition', async () => {
+    const world = await formed({ count: 2 })
+    settle(world)
+    const [only, agent] = [leaderOf(world), defined(agentsOf(world)[0])]
+    world.drop = (_from, _to, message) => message.kind === 'signed'
+    givenTo(world, { verb: 'promote', node: agent.id })
+    world.isolate(agent)
+    world.until(() => agent.state.replication.leader === null)
+    expect(agent.disk?.voting.accepted?.plan.voters).toContain(agent.id)
+    world.rejoin(agent)
+    world.until(() => agent.state.replication.leader === only.id)
+    expect(serversOf(world)).toEqual([only.id])
+  })
+
   test('grows from one server to two even if the promoted agent has a higher Raft term than the leader', async () => {
     const world = await formed({
       count: 2,
