@@ -46,34 +46,36 @@ export async function allSubcommands(): Promise<CliCommand[]> {
 export type Mode = 'careful' | 'careless'
 
 /** Returns the arguments after `muster`. @param key the configuration key to use; random by default */
-export function drawLine(verb: CliCommand, mode: Mode, random: Random, key?: string): string[] {
+export function drawLine(subcommand: CliCommand, mode: Mode, random: Random, key?: string): string[] {
   const isCareless = mode === 'careless'
   const orWrong = (word: string): string =>
     isCareless && random.perMille(400) ? random.pick(WRONG_WORDS) : word
   const wordFor = ({ argChoices, description }: Argument | Option, placeholder: string): string =>
     random.pick(
-      argChoices ?? samplesFor(FOR_SUBCOMMANDS, `${verb.name} ${placeholder} ${description}`) ?? ANY_WORDS,
+      argChoices ??
+        samplesFor(FOR_SUBCOMMANDS, `${subcommand.name} ${placeholder} ${description}`) ??
+        ANY_WORDS,
     )
 
-  const flags = verb.command.options.flatMap((option) => {
+  const flags = subcommand.command.options.flatMap((option) => {
     if (option.long === undefined || !random.perMille(chanceOf(option, mode))) return []
     const placeholder = /[<[]([\w-]+)/.exec(option.flags)?.[1]
     if (placeholder === undefined) return [option.long]
     return [`${option.long}=${orWrong(wordFor(option, `${option.long} <${placeholder}>`))}`]
   })
   const right =
-    keyArguments(verb, mode, random, key) ??
-    verb.command.registeredArguments
+    keyArguments(subcommand, mode, random, key) ??
+    subcommand.command.registeredArguments
       .filter(({ required }) => required || random.perMille(700))
       .map((argument) => wordFor(argument, `<${argument.name()}>`))
   const words = right.map(orWrong)
   if (isCareless && random.perMille(100)) words.pop()
   if (isCareless && random.perMille(100)) words.push(random.pick(WRONG_WORDS))
-  const asksDaemon = verb.command.options.some(({ long }) => long === '--socket')
+  const asksDaemon = subcommand.command.options.some(({ long }) => long === '--socket')
   const mayBeRemote = isCareless || (asksDaemon && !flags.some((flag) => flag.startsWith('--socket')))
   const remotely = mayBeRemote && random.perMille(150) ? ['--cluster', CONTEXT] : []
   const dashes = words.some((word) => word.startsWith('-')) ? ['--'] : []
-  const line = [...verb.name.split(' '), ...flags, ...dashes, ...words]
+  const line = [...subcommand.name.split(' '), ...flags, ...dashes, ...words]
   // An earlier step may have removed the operator's key, and each setting must reach the cluster once.
   return key === undefined ? [...remotely, ...line] : line.filter((word) => !word.startsWith('--key='))
 }

@@ -30,21 +30,21 @@ type StepFactory = (machines: number) => Step
 
 export async function drawSteps(seed: number, rounds: number): Promise<Step[]> {
   const random = randomFrom(seed, 'operator')
-  const verbs = (await allSubcommands()).filter(({ name }) => !(name in NOT_DRAWN))
-  const cards = Array.from({ length: rounds }, () => random.shuffled(round(verbs, random))).flat()
+  const subcommands = (await allSubcommands()).filter(({ name }) => !(name in NOT_DRAWN))
+  const cards = Array.from({ length: rounds }, () => random.shuffled(round(subcommands, random))).flat()
   const joinsAt = random.below(cards.length / rounds / 2)
   const steps = cards.map((card, at) => card(at < joinsAt ? FOUNDERS : MACHINES))
   return steps.toSpliced(joinsAt, 0, { kind: 'join', machine: MACHINES })
 }
 
-function round(verbs: readonly CliCommand[], random: Random): StepFactory[] {
+function round(subcommands: readonly CliCommand[], random: Random): StepFactory[] {
   const typed =
-    (verb: CliCommand, mode: Mode, key?: string): StepFactory =>
+    (subcommand: CliCommand, mode: Mode, key?: string): StepFactory =>
     (machines) => ({
       kind: 'type',
       // An agent refuses most commands, so valid commands run on servers.
       machine: random.between(1, mode === 'careful' ? FOUNDERS : machines),
-      words: drawLine(verb, mode, random, key),
+      words: drawLine(subcommand, mode, random, key),
     })
   const restart = (machine: number, keys: readonly string[]): Step => ({
     kind: 'restart',
@@ -52,15 +52,15 @@ function round(verbs: readonly CliCommand[], random: Random): StepFactory[] {
     how: random.pick(['stop', 'kill', 'power cut']),
     edits: Object.fromEntries(keys.map((key) => [key, rightValue(key, random)])),
   })
-  const changing = verbs.filter(({ name }) => /^config (set|unset|add|remove)$/.test(name))
+  const changing = subcommands.filter(({ name }) => /^config (set|unset|add|remove)$/.test(name))
   const set = changing.filter(({ name }) => name === 'config set')
   const keys = random.shuffled(keysForFiles())
   const times = (count: number, card: (index: number) => StepFactory): StepFactory[] =>
     Array.from({ length: count }, (_, index) => card(index))
   return [
-    ...verbs.map((verb) => typed(verb, 'careful')),
-    ...verbs.filter(() => random.perMille(400)).map((verb) => typed(verb, 'careless')),
-    ...set.flatMap((verb) => clusterKeys().map((key) => typed(verb, 'careful', key))),
+    ...subcommands.map((subcommand) => typed(subcommand, 'careful')),
+    ...subcommands.filter(() => random.perMille(400)).map((subcommand) => typed(subcommand, 'careless')),
+    ...set.flatMap((subcommand) => clusterKeys().map((key) => typed(subcommand, 'careful', key))),
     ...times(CARELESS_CHANGES, () => typed(random.pick(changing), 'careless')),
     ...times(RESTARTS, () => (machines) => restart(random.between(1, machines), [])),
     ...times(EDITS, (index) => (machines) => {
