@@ -1,5 +1,5 @@
 /**
- * Follows docs/updating-muster.md on three servers of muster 0.3.0, with the real k3s and its add-ons, and with
+ * Follows docs/updating-muster.md on three servers of muster 0.4.0, with the real k3s and its add-ons, and with
  * SeaweedFS as the bucket. Each test builds on those before it.
  */
 import { rmSync } from 'node:fs'
@@ -7,7 +7,7 @@ import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { STATE_PATH } from '../../lab/machines/lab.ts'
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
-import { bringRelease, LEVEL_16_RELEASE, release } from '../../lab/machines/released.ts'
+import { bringRelease, RELEASE_BEFORE, release } from '../../lab/machines/released.ts'
 import {
   ADDRESS,
   createRecoverySite,
@@ -33,7 +33,7 @@ import { listedOn, SOON } from '../k3s/volume-checks.ts'
 import { leaveOut } from '../left-out.ts'
 import { expectNoneRefused } from '../releases/mixed-scenarios.ts'
 
-const NAME = 'a cluster of muster 0.3.0 with apps, a volume and off-site backups'
+const NAME = 'a cluster of muster 0.4.0 with apps, a volume and off-site backups'
 const BUCKET = 's3://backups/shop-12'
 const programs = recoveryPrograms(process.env)
 
@@ -63,7 +63,7 @@ else
       site = await createRecoverySite(await cachedProgram(), programs, (line) =>
         process.stderr.write(`${line}\n`),
       )
-      const released = await release(LEVEL_16_RELEASE)
+      const released = await release(RELEASE_BEFORE)
       const previous = bringRelease(site.lab, released)
       rmSync(released.directory, { recursive: true })
       for (const host of site.servers) host.install(previous)
@@ -87,7 +87,7 @@ else
     })
     afterAll(() => site?.lab.destroy())
 
-    it('can be updated to the current muster one machine at a time, and can then raise its format level', async () => {
+    it('can be updated to the current muster one machine at a time', async () => {
       laterRows = await rows()
       updateBeganAt = Date.now()
       const holder = (await statusOf(first(site))).cluster.address?.holder
@@ -102,11 +102,6 @@ else
         await eventually('the new daemon answers', () => host.status())
         await muster(site, 'status --wait ready', host)
       }
-      await vi.waitFor(
-        async () => expect(await muster(site, 'level status')).not.toContain('update it'),
-        SOON,
-      )
-      await muster(site, 'level raise --yes')
       expect((await statusOf(first(site))).cluster.level).toBe(LEVEL)
       await expectNoneRefused(site.servers)
     })
@@ -137,18 +132,7 @@ else
       expect(await Promise.all(site.servers.map(servingProcesses))).toEqual(processesBefore)
     })
 
-    it('gets the current muster’s readiness probe delay for Traefik once the user deletes the HelmChartConfig from 0.3.0', async () => {
-      const traefik = 'deployment/traefik -n kube-system'
-      const delay = () => kubectl(`get ${traefik} -o jsonpath={..readinessProbe.initialDelaySeconds}`)
-      expect(await delay()).not.toBe('8')
-      await kubectl('-n kube-system delete helmchartconfig traefik')
-      await vi.waitFor(async () => expect(await delay()).toBe('8'), SOON)
-      await kubectl(`rollout status ${traefik}`)
-      expect(await kubectl(`get ${traefik}`)).toMatch(/ ([23])\/\1 /)
-      await untilAnswering(site, Date.now())
-    })
-
-    it('restores muster 0.3.0’s volume backup from the bucket', async () => {
+    it('restores muster 0.4.0’s volume backup from the bucket', async () => {
       for (const host of site.servers)
         await outputOf(host.exec(['sh', '-c', `rm -rf ${STATE_PATH}/volumes/*/default/till`]))
       await muster(site, `volume restore till --at ${volumeSavedAt.toISOString()} --yes`)
@@ -157,7 +141,7 @@ else
       expect(await rows()).not.toContain(laterRows)
     })
 
-    it('restores muster 0.3.0’s datastore backup from the bucket', async () => {
+    it('restores muster 0.4.0’s datastore backup from the bucket', async () => {
       await kubectl('delete configmap before-the-update')
       await kubectl('create configmap after-the-update')
       await muster(site, `snapshot restore ${BUCKET}/before-the-update --yes`)

@@ -3,7 +3,7 @@
  * the cluster may use. Each node advertises the highest level it supports in its record (`rules`).
  *
  *     15   0.2.0, and each plan that names no level
- *     16   0.3.0 and 0.4.0
+ *     16   0.3.0 to 0.5.0
  */
 
 /** The highest format level that this release supports. */
