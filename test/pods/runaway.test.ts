@@ -22,9 +22,6 @@ const FLOOD = 'busybox yes "$(busybox head -c 48k /dev/urandom | busybox base64 
 /** Takes 300 MiB, and then more each second. The last dd keeps all its input in one buffer. */
 const leak = (mebibytes: number): string => `take() { busybox dd if=/dev/zero bs=1M count=$1 status=none; }
   (take 300; while take ${mebibytes}; do busybox sleep 1; done) | busybox dd bs=2000M iflag=fullblock of=/dev/null`
-/** cgroup v1 ignores MemoryMin. There, a limit on all pods stands in for it, which leaves the same memory to the services. */
-const EMULATE_MEMORY_MIN = `[ ! -d /sys/fs/cgroup/memory ] || systemctl set-property --runtime kubepods.slice \\
-  MemoryMax=$((${LIMITS.memoryBytes} - $(systemctl show -P MemoryMin system.slice)))`
 
 const onEveryServer = (name: string, script: string): string => `apiVersion: apps/v1
 kind: DaemonSet
@@ -120,7 +117,6 @@ describeNeeds(['containerd', 'images'], 'three servers with little CPU, memory a
   )
 
   it('report by name a pod that leaks memory faster than the kubelet can evict it, and serve their app again afterwards', async () => {
-    for (const server of site.servers) await shell(server, EMULATE_MEMORY_MIN)
     await expectSurvival('fast', leak(50), /(node-\d).*(?:killed|Evicted:).* default\/fast-/g)
     await until('the shop answers', () => requests.at(-1)?.failure === null)
   })

@@ -1,7 +1,8 @@
-/** Finds the cgroups of this machine's pods, with cgroup v1 or v2. */
+/** Finds and reads the cgroups of this machine's pods, with cgroup v1 or v2. */
 import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
+import { readTextOrNull } from './files/read.ts'
 
 /** Returns the root of the hierarchy that has a controller, which is given by its name in cgroup v1. */
 export function cgroupRoot(controller: 'freezer' | 'cpuacct' | 'memory', root = '/'): string {
@@ -25,4 +26,15 @@ export async function podCgroups(group: string, depth = 0): Promise<string[]> {
   if (POD.test(group)) return [group]
   const below = depth === DEPTH_MAX ? [] : await childCgroups(group)
   return (await Promise.all(below.map((each) => podCgroups(each, depth + 1)))).flat()
+}
+
+/** Reads a number from a cgroup's file. Returns NaN if the cgroup has just been removed. */
+export const cgroupCounter = (group: string, file: string, pattern: RegExp): number =>
+  Number(pattern.exec(readTextOrNull(join(group, file)) ?? '')?.[1])
+
+/** Counts anonymous memory and tmpfs, but not the page cache, which the kernel can reclaim. */
+export function unreclaimableBytes(group: string): number {
+  const field = (name: string): number =>
+    cgroupCounter(group, 'memory.stat', new RegExp(`^${name} (\\d+)`, 'm'))
+  return field('anon') + field('shmem') || field('total_rss') + field('total_shmem')
 }

@@ -68,7 +68,7 @@ export function openrc(paths: KubernetesPaths, root: string): InitSystem {
       // The exit code is unknown (`how: null`), because OpenRC's supervise-daemon reports it only to syslog.
       return { how: null, output }
     },
-    rotate: () => log.rotate(),
+    maintain: async () => log.rotate(),
   }
 }
 

@@ -9,6 +9,7 @@ import type { KubernetesPaths } from '../kubernetes/paths.ts'
 import { serviceFailed } from '../kubernetes/problems/kubernetes-problems.ts'
 import type { NodeRole } from '../kubernetes/program/program-info.ts'
 import { type EndedRun, environmentFilePath, type InitSystem, type ServiceStatus } from './managed-service.ts'
+import { limitPodMemory } from './pod-memory-limit.ts'
 import type { Launch } from './service.ts'
 import { systemdCommand, systemdSlice, systemdUnit, type UnitSettings, unitSettings } from './unit.ts'
 
@@ -23,6 +24,11 @@ const LAST_NAME = 'zz-muster.conf'
 const SLICE_DROP_IN = 'system.slice.d/00-muster.conf'
 
 const shell = new ResidentShell()
+
+async function show(unit: string, properties: string, ...flags: string[]): Promise<string> {
+  const args = ['show', unit, `--property=${properties}`, ...flags]
+  return (await shell.run('systemctl', args, { ...process.env }, TOOL_MS)).stdout
+}
 
 export function systemd(paths: KubernetesPaths, root: string): InitSystem {
   const { program } = paths
@@ -55,11 +61,7 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
       { path: sliceDropIn, text: systemdSlice(placed(launch), totalmem()) },
     ],
     reload: () => systemctl(kind, 'daemon-reload'),
-    async status(role) {
-      const args = ['show', unit(role), `--property=${PROPERTIES.join()}`]
-      const { stdout } = await shell.run('systemctl', args, { ...process.env }, TOOL_MS)
-      return parseShow(stdout)
-    },
+    status: async (role) => parseShow(await show(unit(role), PROPERTIES.join())),
     // Use --no-block, because systemd would otherwise wait until the server is ready.
     start(role) {
       sinceS = nowS()
@@ -73,8 +75,7 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
     },
     output: (role) => journal(role, LINES),
     endedRun: async (role) => endedRunIn(await journal(role, LINES_SEARCHED), unit(role)),
-    // journald rotates the log itself.
-    rotate: () => undefined,
+    maintain: () => limitPodMemory(root, (slice, properties) => show(slice, properties, '--value')),
   }
 }
 

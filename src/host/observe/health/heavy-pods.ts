@@ -7,8 +7,8 @@ import { totalmem } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { HeavyPods, MachineHealth, PodUsage } from '../../../core/status/health.ts'
-import { cgroupRoot, podCgroups, podUidOf } from '../../base/cgroups.ts'
-import { readDirectoryOrEmpty, readTextOrNull } from '../../base/files/read.ts'
+import { cgroupCounter, cgroupRoot, podCgroups, podUidOf, unreclaimableBytes } from '../../base/cgroups.ts'
+import { readDirectoryOrEmpty } from '../../base/files/read.ts'
 
 /** The load per core, or the fraction of memory in use, from which a machine is short of that resource. */
 const SHORT = 0.9
@@ -51,12 +51,9 @@ export async function findHeavyPods(
   return { ...(cpu && { cpu }), ...(memory && { memory }), ...(logs && { logs }) }
 }
 
-/** Returns NaN if the cgroup has just been removed. NaN reaches no threshold. */
-const counter = (group: string, file: string, pattern: RegExp): number =>
-  Number(pattern.exec(readTextOrNull(join(group, file)) ?? '')?.[1])
-
 const cpuMs = (group: string): number =>
-  counter(group, 'cpu.stat', /^usage_usec (\d+)/m) / 1e3 || counter(group, 'cpuacct.usage', /(\d+)/) / 1e6
+  cgroupCounter(group, 'cpu.stat', /^usage_usec (\d+)/m) / 1e3 ||
+  cgroupCounter(group, 'cpuacct.usage', /(\d+)/) / 1e6
 
 async function heavyOnCpu(hierarchy: string): Promise<Measured[]> {
   const coresOf = async (group: string): Promise<Measured> => {
@@ -69,14 +66,9 @@ async function heavyOnCpu(hierarchy: string): Promise<Measured[]> {
   return pods.filter(([, cores]) => cores >= Math.max(CORES_MIN, HEAVY_SHARE * total))
 }
 
-/** Counts anonymous memory and tmpfs, but not the page cache, which the kernel can reclaim. */
 async function heavyOnMemory(hierarchy: string): Promise<Measured[]> {
-  const bytesOf = (group: string): number => {
-    const field = (name: string): number => counter(group, 'memory.stat', new RegExp(`^${name} (\\d+)`, 'm'))
-    return field('anon') + field('shmem') || field('total_rss') + field('total_shmem')
-  }
   return (await podCgroups(hierarchy))
-    .map((group): Measured => [podUidOf(group), bytesOf(group)])
+    .map((group): Measured => [podUidOf(group), unreclaimableBytes(group)])
     .filter(([, bytes]) => bytes >= HEAVY_SHARE * totalmem())
 }
 

@@ -68,7 +68,7 @@ beforeEach(() => {
     disable: ask('disable'),
     output: async () => 'something',
     endedRun: async () => ({ how: 'code 1', output: 'something' }),
-    rotate: () => void asked.push('rotate'),
+    maintain: async () => void asked.push('rotate'),
   }
   service = managedService(manager, run, {
     onExit: () => undefined,
