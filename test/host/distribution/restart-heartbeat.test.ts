@@ -40,7 +40,7 @@ it.each([
   'E1226 10:00:00.000000 7 server.go:326] "Leaderelection lost"',
   'time="x" level=fatal msg="leaderelection lost for k3s-etcd"',
 ])(
-  'the Node heartbeat sent during a k3s restart updates only lastHeartbeatTime, through another server, if k3s exited with the log line: %s',
+  'muster refreshes the local Node’s lastHeartbeatTime through another server after k3s exits with the log line: %s',
   async (output) => {
     const { writes, exitAndWait } = setUp()
     await exitAndWait(output, 1)
@@ -53,7 +53,7 @@ it.each([
   },
 )
 
-it('the Node heartbeat sent during a k3s restart tries every other server until one is reachable', async () => {
+it('while k3s restarts, muster tries the other servers in turn to send Node heartbeats on behalf of the kubelet', async () => {
   const { cluster, writes, exitAndWait } = setUp()
   cluster.reachable = []
   await exitAndWait(LOST, 5)
@@ -62,7 +62,7 @@ it('the Node heartbeat sent during a k3s restart tries every other server until 
   expect(writes).toMatchObject([{ server: 'c' }])
 })
 
-it('the Node heartbeat sent during a k3s restart stops when the kubelet is back, and resumes after the next lost leader election', async () => {
+it('each time k3s exits after a lost leader election, muster sends Node heartbeats until the kubelet is back', async () => {
   const { cluster, exitAndWait, seconds } = setUp()
   await exitAndWait(LOST, 15)
   cluster.lease = '2'
@@ -71,13 +71,13 @@ it('the Node heartbeat sent during a k3s restart stops when the kubelet is back,
   expect(seconds()).toEqual([0, 10, 200])
 })
 
-it('the Node heartbeat sent during a k3s restart stops after two minutes without a kubelet, even if k3s keeps losing leader elections', async () => {
+it('muster sends Node heartbeats on behalf of a stopped kubelet for at most two minutes, even if k3s keeps exiting', async () => {
   const { exitAndWait, seconds } = setUp()
   for (let exits = 0; exits < 4; exits++) await exitAndWait(LOST, 50)
   expect(seconds().at(-1)).toBe(110)
 })
 
-it('the Node heartbeat sent during a k3s restart stops when k3s exits for a reason other than a lost leader election', async () => {
+it('muster stops sending Node heartbeats on behalf of the kubelet if k3s exits for a reason other than a lost leader election', async () => {
   const { exitAndWait, seconds } = setUp()
   await exitAndWait(LOST, 5)
   await exitAndWait('panic: invalid database', 60)
@@ -85,7 +85,7 @@ it('the Node heartbeat sent during a k3s restart stops when k3s exits for a reas
 })
 
 it.each(['False', 'Unknown'])(
-  'the Node heartbeat sent during a k3s restart does not change a Node whose Ready condition is %s',
+  'while k3s restarts, muster sends no heartbeat for a Node whose Ready condition is %s',
   async (ready) => {
     const { cluster, writes, exitAndWait } = setUp()
     cluster.ready = ready

@@ -5,7 +5,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { startContent } from '../../../src/host/downloads/content.ts'
 
 it.for(['file', 'text'])(
-  'a manifest that is added to the local download cache as a %s survives concurrent garbage collections',
+  'garbage collection does not delete a manifest while it is being added to the download cache from %s input',
   async (form) => {
     const directory = await mkdtemp(join(tmpdir(), 'muster-adoption-'))
     const content = await startContent({

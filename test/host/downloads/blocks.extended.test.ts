@@ -48,7 +48,7 @@ describe('a delta transfer of part of an OS image', () => {
     expect(await exchange(index, bytes)).toBe(bytes.length)
   })
 
-  it('rejects block IDs and data of the wrong length', async () => {
+  it('rejects a block hash list or block data whose length does not match the expected size', async () => {
     const index = await BlockIndex.of([])
     const ids = await idsOf(noise(BLOCK_BYTES))
     expect(await index.pieceOf(ids, BLOCK_BYTES + 1)).toBeNull()
@@ -57,7 +57,7 @@ describe('a delta transfer of part of an OS image', () => {
   })
 })
 
-describe('downloading an image from a peer', () => {
+describe('downloading an OS image from a peer', () => {
   const old = noise(9 * MEBIBYTE)
   const image = Buffer.concat([
     old.subarray(MEBIBYTE),
@@ -67,7 +67,7 @@ describe('downloading an image from a peer', () => {
   ])
 
   it.each([0, 10_001])(
-    'transfers little more than the changed blocks when resuming at byte %d',
+    'transfers little more than the blocks that differ from a local image, when starting at byte %d',
     async (had) => {
       const nodes = testNodes()
       const artefact = await (await nodes.start()).content.adoptLocal(await nodes.file(image))

@@ -30,10 +30,10 @@ const allConnected = async (all: readonly ContentNode[]): Promise<void> => {
 const fetched = (all: readonly ContentNode[]): Record<string, unknown>[] =>
   all.flatMap(({ log }) => log.filter(({ event }) => event === 'content.fetched').map(({ fields }) => fields))
 
-describe('a file that machines download from an origin URL and share with each other', {
+describe('in peer-to-peer downloads, a file', {
   timeout: 120_000,
 }, () => {
-  it('is downloaded from its origin once, and reaches all nodes that want it at the same moment', async () => {
+  it('that several machines request at once is fetched from its origin URL only once', async () => {
     disableOriginFallback()
     const nodes = testNodes()
     const bytes = noise(8 * MEBIBYTE)
@@ -48,7 +48,7 @@ describe('a file that machines download from an origin URL and share with each o
     expect(fetched(all).map(({ fromPeers }) => fromPeers === 0)).toContain(false)
   })
 
-  it('is available from peers only to servers if the file is a manifest, so an agent downloads from the origin', async () => {
+  it('that is a Kubernetes manifest is served to servers but not to agents', async () => {
     const nodes = testNodes()
     const text = 'kind: Secret'
     const origin = await nodes.origin(Buffer.from(text))
@@ -110,7 +110,7 @@ describe('a file that machines download from an origin URL and share with each o
     expect(honest.count('content.liar')).toBeGreaterThan(0)
   })
 
-  it('respects the rate limits for receiving and for sending', async () => {
+  it('is transferred within the configured download and upload rate limits', async () => {
     const bytes = noise(2 * MEBIBYTE)
     for (const side of ['giver', 'taker'] as const) {
       const nodes = testNodes()
@@ -158,7 +158,7 @@ describe('a file that machines download from an origin URL and share with each o
     expect(await given).toContain('nobody wants it any more')
   })
 
-  it('is downloaded by only one machine if the origin serves the wrong content, and all machines report the checksum mismatch', async () => {
+  it('with wrong content at its origin URL is fetched by only one machine, and all machines report the checksum mismatch', async () => {
     disableOriginFallback()
     const nodes = testNodes()
     const wrong = noise(6 * MEBIBYTE)
@@ -211,7 +211,7 @@ describe('a file that machines download from an origin URL and share with each o
     expect(sha256(await readFile(await content.ensure(artefact)))).toBe(artefact.sha256)
   })
 
-  it('can be made executable, and is deleted when nothing needs it any more', async () => {
+  it('is stored as an executable, and is deleted once it is no longer in use', async () => {
     const nodes = testNodes()
     const bytes = new TextEncoder().encode('#!/bin/sh\necho started\n')
     const origin = await nodes.origin(bytes)

@@ -16,8 +16,8 @@ const setUp = (...reports: WrongFileReport[]): { record: OriginRecord; reports: 
   reports,
 })
 
-describe('a peer’s report of a checksum mismatch at a download’s origin URL', () => {
-  it('makes the receiving machine avoid the origin for a minute and report the checksum that the peer found', () => {
+describe('a peer’s report that a download URL serves a file with the wrong checksum', () => {
+  it('stops the local machine from using that URL for one minute', () => {
     const { record } = setUp(ADA)
     expect(record.isReported).toBe(true)
     expect(record.hear(0)?.message).toContain(WRONG)
@@ -26,7 +26,7 @@ describe('a peer’s report of a checksum mismatch at a download’s origin URL'
     expect(record.wrong(0)).toBeNull()
   })
 
-  it('is ignored if the same peer has already sent an unconfirmed report, so that one peer cannot block the download', () => {
+  it('is ignored if the same peer’s previous report has not been verified', () => {
     const { record, reports } = setUp(ADA)
     record.hear(0)
     reports.splice(0, 1, { ...ADA, found: sha256(noise(16)) })
@@ -34,7 +34,7 @@ describe('a peer’s report of a checksum mismatch at a download’s origin URL'
     expect(record.hasFailed(MINUTE_MS)).toBe(false)
   })
 
-  it('pauses the download for twice as long if a second member also reports it', () => {
+  it('pauses downloads from that URL for two minutes instead of one if a second peer reports the same', () => {
     const { record, reports } = setUp(ADA)
     record.hear(0)
     reports.push(BEA)
@@ -42,7 +42,7 @@ describe('a peer’s report of a checksum mismatch at a download’s origin URL'
     expect([record.hasFailed(2 * MINUTE_MS - 1), record.hasFailed(2 * MINUTE_MS)]).toEqual([true, false])
   })
 
-  it('is accepted a second time from the same peer if the receiving machine has confirmed the first report at the origin', () => {
+  it('is accepted again from the same peer after the local machine has seen the mismatch itself', () => {
     const { record } = setUp(ADA)
     record.hear(0)
     record.failed(checksumMismatch(ARTEFACT, 'there', WRONG), WRONG, true, 0)
@@ -56,7 +56,7 @@ describe('a peer’s report of a checksum mismatch at a download’s origin URL'
     expect(setUp({ ...ADA, found: ARTEFACT.sha256 }).record.isReported).toBe(false)
   })
 
-  it('makes the receiving machine attribute a wrong file to the origin, even if the report arrives just after the file', async () => {
+  it('identifies that URL as the source of a corrupt download, even if the report arrives just after the download', async () => {
     const { record, reports } = setUp()
     const { signal } = new AbortController()
     const asked = record.gave(WRONG, signal)

@@ -63,7 +63,7 @@ describe('the command line of k0s', () => {
     }
   })
 
-  it('does not count as changed, so k0s is not restarted, if only the tokens or the list of servers change', () => {
+  it('needs no k0s restart if only the tokens or the list of servers change', () => {
     const text = (order: KubernetesOrder): string => restartFingerprint(order, paths, '/bin')
     const more = { secret: new Uint8Array(32).fill(8), servers: [member('bob', '10.86.0.2')] }
     expect(text(orderOf(more))).toBe(text(orderOf()))
@@ -84,7 +84,7 @@ describe('the command line of k0s', () => {
     expect(reservedFlag('k0s', [word])?.name ?? null).toBe(flag)
   })
 
-  it('determines through --enable-worker whether a server is expected to have a Kubernetes Node', () => {
+  it('tells muster to expect no Kubernetes Node for a server if it contains --enable-worker=false', () => {
     expect(hasNode(withArgs())).toBe(true)
     expect(hasNode(withArgs('--enable-worker=false'))).toBe(false)
     expect(hasNode({ ...withArgs('--enable-worker=false'), role: 'agent' })).toBe(true)
@@ -159,7 +159,7 @@ describe('the k0s network configuration', () => {
     expect(await k0sWarnings(orderOf(), paths, { machine: MACHINE, version: 'v1.36.1+k0s.0' })).toEqual([])
   })
 
-  it('selects a node-local load balancer that every worker’s architecture supports', () => {
+  it('enables only a node-local load balancer that the k0s release supports on the machine’s CPU architecture', () => {
     const balancerOn = (arch: 'amd64' | 'arm', version: string) =>
       network({}, version, arch).nodeLocalLoadBalancing
     expect(balancerOn('amd64', 'v1.35.1+k0s.0')).toEqual({ enabled: true, type: 'EnvoyProxy' })
@@ -167,14 +167,14 @@ describe('the k0s network configuration', () => {
     expect(balancerOn('arm', 'v1.35.1+k0s.0')).toEqual({ enabled: false })
   })
 
-  it('warns on a 32-bit ARM agent that the load balancer may not run', async () => {
+  it('causes a warning on a 32-bit ARM agent that the node-local load balancer of k0s may not run there', async () => {
     const agent = orderOf({ role: 'agent' })
     const around = { machine: MACHINE, version: 'v1.36.1+k0s.0' }
     expect(await k0sWarnings(agent, paths, around, 'arm')).toMatchObject([{ code: 'k0s.no-balancer' }])
     expect(await k0sWarnings(agent, paths, around, 'x64')).toEqual([])
   })
 
-  it('causes a warning that advises a k0s restart if the k0s.yaml on disk still has an outdated overlay type', async () => {
+  it('causes a warning to restart k0s if k0s.yaml still sets kube-router’s overlay-type to "subnet" instead of "full"', async () => {
     const root = testDirectory()
     const config = join(root, 'k0s.yaml')
     const around = { machine: MACHINE, version: 'v1.36.1+k0s.0' }
@@ -192,7 +192,7 @@ describe('the k0s network configuration', () => {
 describe('k0s join tokens', () => {
   const secret = new Uint8Array(32).fill(7)
 
-  it('are Kubernetes bootstrap tokens that change with the node role, the cluster secret, and each re-creation of the datastore', () => {
+  it('differ between servers and agents, between clusters, and after the datastore is re-created', () => {
     const all = [
       bootstrapToken('server', secret, 1),
       bootstrapToken('agent', secret, 1),
@@ -292,7 +292,7 @@ describe('parsing k0s output', () => {
       'other',
     ],
     ['time="x" level=error msg="Rejected: cgroup v1 is not supported"', 'no-cgroups'],
-  ])('finds why k0s exited: the log "%s" gets the reason code "%s"', (output, cause) => {
+  ])('classifies the exit log "%s" under the failure code "%s"', (output, cause) => {
     expect(K0S.exitReason(output).cause).toBe(cause)
   })
 })

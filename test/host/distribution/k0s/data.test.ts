@@ -76,7 +76,7 @@ describe('the k0s cluster data on a machine', () => {
     expect(readData(paths)).toMatchObject({ isPresent: true, hasLog: false })
   })
 
-  it('is moved aside together with the kubelet credentials, and nothing is deleted', async () => {
+  it('can be moved to a new backup directory together with the kubelet credentials', async () => {
     const marker = { genesis: orderOf().genesis, epoch: 1 }
     await writeMarker(paths.marker, marker)
     for (const path of [
@@ -169,7 +169,7 @@ describe('preparing the configuration files before k0s starts', () => {
     expect(readFileSync(paths.joinToken, 'utf8')).not.toBe('')
   })
 
-  it('moves a user-written k0s.yaml aside, and reports the move', async () => {
+  it('renames a user-written k0s.yaml and warns about the rename', async () => {
     put(paths.config, 'kind: ClusterConfig\n')
     const distro = k0sDistro({ ...options, content: null })
     await distro.writeFiles(orderOf(), runOptions)

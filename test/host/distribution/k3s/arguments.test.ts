@@ -72,7 +72,7 @@ describe('the k3s config.yaml', () => {
     expect(configFor()).not.toHaveProperty('etcd-arg')
   })
 
-  it('omits node-external-ip if k3s would use it to bypass the mesh', () => {
+  it('omits node-external-ip if --flannel-external-ip would send pod traffic outside the mesh', () => {
     expect(configFor()).toMatchObject({ 'node-ip': '10.86.0.1', 'node-external-ip': ['192.168.1.11'] })
     const plain = plainKubernetes()
     const settings = { ...plain, server: { ...plain.server, args: ['--flannel-external-ip'] } }
@@ -104,7 +104,7 @@ describe('the k3s config.yaml', () => {
     ])
   })
 
-  it('lets user arguments override muster’s defaults, but not the settings that determine cluster membership', () => {
+  it('keeps the server URL and node-ip even if the user’s arguments replace muster’s defaults', () => {
     const args = { args: ['--flannel-backend=host-gw'], env: {}, replaceArgs: false, replaceEnv: false }
     const beside = configFor({ settings: { ...plainKubernetes(), server: args } })
     expect(beside['flannel-backend']).toBeUndefined()
@@ -171,7 +171,7 @@ describe('k3s tokens', () => {
     expect(pinnedToken('ab', 'server', 'pw')).toBe('K10ab::server:pw')
   })
 
-  it('hash the CA like k3s: the whole file for a single certificate, and the root for a chain', async () => {
+  it('contain the SHA-256 of the whole CA file, or only of the root certificate if the file is a certificate chain', async () => {
     const [root, other] = await Promise.all([createAuthority('root'), createAuthority('other')])
     const below = await sign(root, { commonName: 'below', uses: ['server'] })
     const sha256 = (data: string | Buffer): string => createHash('sha256').update(data).digest('hex')

@@ -11,21 +11,24 @@ describe('`k3s --cluster-reset`', () => {
     ['v1.21', line('info', `Etcd is running, ${after}`)],
     ['v1.33', line('info', done)],
     ['v1.35', line('error', `Shutdown request received: ${JSON.stringify(done)}`)],
-  ])('counts as complete after the success message of %s', (_release, output) => {
-    expect(wasReset(output)).toBe(true)
-  })
+  ])(
+    'counts as successful if its output contains the success message that k3s %s prints',
+    (_release, output) => {
+      expect(wasReset(output)).toBe(true)
+    },
+  )
 
   it.each([
     ['was terminated', line('info', 'Starting etcd for new cluster, cluster-reset=true')],
     [
-      'has another token than the datastore',
+      'has a token that does not match the datastore',
       line(
         'error',
         'Shutdown request received: "failed to save bootstrap data: bootstrap data already found and encrypted with different token"',
       ),
     ],
     [
-      'was reset before',
+      'reports that etcd was already reset',
       line(
         'fatal',
         'Error: start managed database: Managed etcd cluster membership was previously reset, please remove the cluster-reset flag and start k3s normally.',

@@ -112,7 +112,7 @@ describe('the configuration of k3s', () => {
     expect(configuration).not.toHaveProperty('flannel-iface')
   })
 
-  it('lets user arguments take precedence, and omits muster’s defaults if the user asks to replace them', () => {
+  it('omits a default setting of muster if the user’s k3s arguments override that setting', () => {
     const plain = plainKubernetes()
     const args = ['--flannel-backend=host-gw', '--disable=traefik']
     const beside = { ...plain, server: { ...plain.server, args, env: { A: 'b' } } }
@@ -138,7 +138,7 @@ describe('the k3s configuration and token files that muster writes', () => {
     writeFiles(order, k3sConfig(order, around), paths, around)
   const read = (path: string): string => readFileSync(path, 'utf8').trim()
 
-  it('have mode 0600, and the configuration starts with muster’s header', async () => {
+  it('are readable only by their owner (mode 0600)', async () => {
     await write(k3sOrder())
     for (const path of [paths.config, paths.serverToken, paths.agentToken]) {
       expect(statSync(path).mode & 0o777).toBe(0o600)
@@ -147,7 +147,7 @@ describe('the k3s configuration and token files that muster writes', () => {
     expect(parse(read(paths.config))).toMatchObject({ 'node-name': 'ada' })
   })
 
-  it('hold different tokens for agents and servers, and the tokens include the CA hash once that hash is known', async () => {
+  it('contain different tokens for servers and agents, prefixed with the cluster CA’s hash once the CA is known', async () => {
     await write(k3sOrder())
     const secret = new Uint8Array(32).fill(7)
     const password = serverPassword(secret, 1)
@@ -201,7 +201,7 @@ describe('the configuration check before k3s starts', () => {
     })
   })
 
-  it('fails if an agent lacks the secret for joining, or if an external datastore has no endpoint', async () => {
+  it('rejects an agent without a join token, and an external datastore without an endpoint', async () => {
     const agent = k3sOrder({ role: 'agent', secret: null, agentSecret: null })
     await expect(check(agent)).rejects.toMatchObject(code('no-agent-secret'))
     const external = k3sOrder({ settings: { ...plain, external: true } })

@@ -50,7 +50,7 @@ it('pods get name servers that DHCP provides after k3s has started, and CoreDNS 
   expect(evicted).toEqual(['coredns-1'])
 })
 
-it('new name servers do not restart CoreDNS if the kubelet uses a custom resolv.conf', async () => {
+it('a change of the host’s DNS servers does not restart CoreDNS if the kubelet uses a custom resolv.conf', async () => {
   put(KUBELET, 'resolvConf: /etc/of-a-person.conf\n')
   put(OF_DHCP, 'nameserver 192.168.7.1\n')
   await servers.follow('ada', api)

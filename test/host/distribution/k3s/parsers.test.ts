@@ -47,24 +47,24 @@ describe('parsing user arguments for k3s', () => {
     },
   )
 
-  it('rejects --bind-address at bootstrap, but tolerates it in a running cluster', () => {
+  it('tolerates --bind-address in an existing cluster, although new clusters may not use that flag', () => {
     expect(reservedFlag('k3s', ['--bind-address=192.168.1.5'])).toBeNull()
     expect(reservedReason('k3s', 'bind-address')).toContain('loopback')
   })
 
-  it('allows flags, keys and variables that do not affect cluster membership', () => {
+  it('accepts settings that muster does not manage, such as --disable=traefik and HTTP_PROXY', () => {
     expect(reservedFlag('k3s', ['--disable=traefik', '--kubelet-arg=max-pods=200', '--debug'])).toBeNull()
     expect(reservedKey(['disable', 'tls-san+'])).toBeNull()
     expect(reservedVariable('k3s', { HTTP_PROXY: 'http://proxy' })).toBeNull()
   })
 
-  it('finds reserved settings in configuration keys, `key+` forms and environment variables', () => {
+  it('detects configuration keys and environment variables that only muster may set, such as cluster-init and K3S_URL', () => {
     expect(reservedKey(['disable', 'cluster-init'])).toBe('cluster-init')
     expect(reservedKey(['server+'])).toBe('server+')
     expect(reservedVariable('k3s', { K3S_URL: 'https://x' })?.name).toBe('K3S_URL')
   })
 
-  it('collects all values of a list flag, and treats `=false` as unset', () => {
+  it('collects every value of a repeated flag, and treats --flag=false as not set', () => {
     expect(
       flagValues(['--cluster-cidr=10.1.0.0/16,fd00::/56', '--cluster-cidr', '10.2.0.0/16'], 'cluster-cidr'),
     ).toEqual(['10.1.0.0/16', 'fd00::/56', '10.2.0.0/16'])
@@ -72,7 +72,7 @@ describe('parsing user arguments for k3s', () => {
     expect(isFlagSet(['--disable-agent'], 'disable-agent')).toBe(true)
   })
 
-  it('finds a reserved flag in any position and spelling', () => {
+  it('detects the forbidden flag --cluster-init at any position, with one dash or two', () => {
     fc.assert(
       fc.property(
         fc.array(fc.constantFrom('--debug', '--disable=traefik', '--v=2')),
@@ -162,7 +162,7 @@ describe('detecting the executable format of a k3s binary', () => {
   })
 })
 
-describe('the search of the k3s log for the reason why k3s exited', () => {
+describe('diagnosing a k3s exit from the k3s log', () => {
   const fatal = (message: string): string =>
     `time="2026-01-02T03:04:05Z" level=info msg="Starting k3s v1.33.10+k3s1"\ntime="2026-01-02T03:04:05Z" level=fatal msg=${JSON.stringify(message)}\n`
   const refusal = (port: number, when: string): string =>
@@ -211,13 +211,13 @@ describe('the search of the k3s log for the reason why k3s exited', () => {
     expect(k3sExitReason(fatal(message))).toEqual({ cause, text: message })
   })
 
-  it('recognises a rejected token in an agent’s retry messages', () => {
+  it('recognises "not authorized" in an agent’s retry message as a rejected join token', () => {
     const asks = 'Waiting to retrieve agent configuration; server is not ready'
     const line = `time="x" level=info msg="${asks}: failed to retrieve configuration from server: not authorized"`
     expect(k3sExitReason(line).cause).toBe('token-refused')
   })
 
-  it('uses the shutdown reason, not the errors that follow it', () => {
+  it('reports the reason in the "Shutdown request received" line, and ignores later errors', () => {
     const ending = (reason: string): string =>
       [
         'time="x" level=info msg="Starting k3s v1.35.1+k3s1 (c5b15879)"',
@@ -249,7 +249,7 @@ describe('the search of the k3s log for the reason why k3s exited', () => {
   })
 
   it.each([1, 3, 5])(
-    'gives a hint of at most 400 characters to move and keep the files if k3s rejects %i file(s) as newer than the datastore',
+    'keeps its hint within 400 characters if k3s rejects %i credential file(s) as newer than the datastore',
     (count) => {
       const files = Array(count).fill('/var/lib/rancher/k3s/server/cred/encryption-config.json').join(', ')
       for (const name of ['a', 'a'.repeat(63)]) {
@@ -273,7 +273,7 @@ describe('the search of the k3s log for the reason why k3s exited', () => {
     expect(hintOf('passwd')).not.toContain('keep them')
   })
 
-  it('names the flags that differ from the other servers', () => {
+  it('names the flags whose values differ between the local server and the other servers', () => {
     const warning = (flag: string) =>
       `time="x" level=warning msg="critical configuration mismatched: ${flag}"`
     const why =
@@ -326,7 +326,7 @@ describe('the search of the k3s log for the reason why k3s exited', () => {
 })
 
 describe('the overlap check for pod and service CIDRs', () => {
-  it('uses the k3s defaults unless flags override them', () => {
+  it('checks the default pod CIDR of k3s unless --cluster-cidr sets a different CIDR', () => {
     expect(k3sCidrOverlap([], [{ interface: 'eth0', cidr: '10.42.3.1/24' }], [])).toEqual({
       flag: 'cluster-cidr',
       range: '10.42.0.0/16',
@@ -336,7 +336,7 @@ describe('the overlap check for pod and service CIDRs', () => {
     expect(k3sCidrOverlap(args, [{ interface: 'eth0', cidr: '10.42.3.1/24' }], [])).toBeNull()
   })
 
-  it('accepts a host network that contains the whole pod CIDR only if the cluster already exists', () => {
+  it('tolerates a host subnet that contains the whole pod CIDR in an existing cluster, but not in a new cluster', () => {
     const wider = [{ interface: 'eth0', cidr: '10.1.2.3/8' }]
     expect(k3sCidrOverlap([], wider, [])).toMatchObject({ flag: 'cluster-cidr' })
     expect(k3sCidrOverlap([], wider, [], true)).toBeNull()
@@ -344,7 +344,7 @@ describe('the overlap check for pod and service CIDRs', () => {
     expect(k3sCidrOverlap([], within, [], true)).toMatchObject({ flag: 'cluster-cidr' })
   })
 
-  it('detects a server address inside a CIDR, and leaves invalid CIDRs for k3s to reject', () => {
+  it('reports a valid service CIDR that contains a server’s IP address', () => {
     const servers = [{ name: 'ada', address: '10.86.0.1' }]
     expect(k3sCidrOverlap(['--service-cidr', '10.0.0.0/8'], [], servers)?.flag).toBe('service-cidr')
     expect(k3sCidrOverlap(['--service-cidr=nonsense'], [], servers)).toBeNull()
@@ -368,7 +368,7 @@ describe('the output of `systemctl show`', () => {
   })
 })
 
-describe('the journal of a k3s that systemd restarted', () => {
+describe('parsing the journal after systemd restarted k3s', () => {
   const run = (...lines: string[]): string[] => [
     'k3s.service: Scheduled restart job, restart counter is at 1.',
     'Starting k3s.service - Lightweight Kubernetes (server), managed by muster...',
@@ -383,7 +383,7 @@ describe('the journal of a k3s that systemd restarted', () => {
     ['Main process exited, code=killed, status=9/KILL', 'signal SIGKILL'],
     ["Failed with result 'protocol'.", 'code 0'],
     ['Deactivated successfully.', 'code 0'],
-  ])('yields the exit status and reason of the previous run if systemd logged "%s"', (end, how) => {
+  ])('returns how and why the previous k3s process exited if systemd logged "%s"', (end, how) => {
     const earlier = run(
       'panic: of old',
       'k3s.service: Main process exited, code=exited, status=2/INVALIDARGUMENT',

@@ -32,7 +32,7 @@ it('flannel’s pod network is not reported as broken just because k3s is slow t
   expect(network.isLost).toBe(false)
 })
 
-it('a daemon that finds k3s already running waits longer before reporting a missing vxlan interface, and does not report host-gw routes that it never saw as lost', () => {
+it('if k3s was running before muster started, a missing flannel vxlan interface is reported only after about two minutes', () => {
   const lostAfter = (backend: string, seconds: number): boolean => {
     const network = new PodNetwork()
     network.check(backend, 'muster0', 0, '7', false)

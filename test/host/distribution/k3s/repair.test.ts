@@ -86,7 +86,7 @@ describe('when k3s credentials are repaired after a power cut,', () => {
     expect(readdirSync(at('server/tls')).join()).toContain('client-admin.crt.torn-')
   })
 
-  it('a truncated CA key is moved aside with the cached serving certificate, and the CA certificate is kept', async () => {
+  it('an empty server-ca.key is moved aside together with dynamic-cert.json, and all other files are kept', async () => {
     put({ 'server/tls/server-ca.key': '' })
     expect(await takenAway()).toEqual(['server/tls/dynamic-cert.json', 'server/tls/server-ca.key'])
   })
@@ -128,7 +128,7 @@ describe('the directory into which k3s extracts its bundled programs', () => {
 
   it.each([
     ['is kept if k3s has redirected an iptables link to a bundled program', 'xtables-nft-multi', []],
-    ['is removed if a link leads to a missing program', 'missing', [VERSION]],
+    ['is removed if a symlink in it points to a missing program', 'missing', [VERSION]],
   ])('%s', async (_, target, removed) => {
     put({ [`${BIN}/.links`]: 'aux/iptables iptables-detect.sh\n', [`${BIN}/aux/xtables-nft-multi`]: 'nft' })
     symlinkSync(target, at(`${BIN}/aux/iptables`))
@@ -163,7 +163,7 @@ describe('the directory into which k3s extracts its bundled programs', () => {
   })
 })
 
-it('empty CNI state files are removed, but the lock file is kept', async () => {
+it('CNI state cleanup deletes empty files, except for the lock file in the IP allocation directory', async () => {
   const network = 'var/lib/cni/networks/cbr0'
   put({
     [`${network}/lock`]: '',

@@ -25,12 +25,12 @@ describe('token rotation on a k3s server', () => {
   it.each([
     ['embedded etcd', null],
     ['an external datastore, for which k3s returns 400', 400],
-  ])('is complete once k3s accepts the new token, with %s', async (_, status) => {
+  ])('counts as complete if k3s already accepts the new server token and uses %s', async (_, status) => {
     expect(await renewedBy(status)).toEqual({ isRenewed: true, given: [] })
   })
 
   it.each([401, 403])(
-    'authenticates with the previous token to set the new one if k3s returns %i',
+    'uses the previous server token to set the new token if k3s rejects the new token with HTTP %i',
     async (status) => {
       const [newToken, password] = [secret, otherSecret].map((each) => serverPassword(each, order.made))
       const given = [{ newToken }, { user: 'server', password }]

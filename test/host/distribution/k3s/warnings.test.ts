@@ -78,7 +78,7 @@ describe('the embedded k3s registry', () => {
   })
 })
 
-it('a server whose k3s is too old for `muster token rotate` reports this limitation', async () => {
+it('a server reports that `muster token rotate` is unsupported if its k3s release is too old', async () => {
   expect(await k3sWarnings(k3sOrder(), paths, OLD)).toMatchObject([
     { severity: 'info', message: expect.stringContaining('muster token rotate') },
   ])
@@ -127,7 +127,7 @@ describe('the log scan of a running k3s', () => {
     'time="x" level=info msg="Waiting to retrieve agent configuration; server is not ready: https://127.0.0.1:6444/v1-k3s/config: 401 Unauthorized"'
   const logging = (text: string) => ({ currentReason: async () => k3sExitReason(text) })
 
-  it('reports a rejected join token only after an initial delay, which starts again when the scan is reset', async () => {
+  it('reports a rejected join token only after a grace period', async () => {
     const errors = new OutputErrors()
     expect(await errors.read(logging(REFUSED), 1_000)).toBeNull()
     const later = 1_000 + LOG_SCAN_DELAY_MS

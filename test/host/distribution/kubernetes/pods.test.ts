@@ -40,7 +40,7 @@ it.each(['<html>', 'null', '{}', '[]', '{"items":[{}]}'])(
   },
 )
 
-it('pod conditions and Node taints are parsed unchanged, so that a patch can write them back', () => {
+it('parsing Kubernetes API objects preserves all fields of pod conditions and Node taints', () => {
   const conditions = [{ type: 'Ready', status: 'True', observedGeneration: 2 }]
   const taints = [{ key: 'gpu', effect: 'NoExecute', timeAdded: '2026-01-02T03:00:00Z' }]
   expect(podSchema.parse({ metadata: POD, status: { conditions } }).status.conditions).toEqual(conditions)

@@ -128,7 +128,7 @@ describe('the manifest reconciler', () => {
     ])
   })
 
-  test('keeps a manifest’s file if the manifest is added back to the plan during the reconciliation that would remove the file', async () => {
+  test('does not delete the file of a manifest that is removed from the plan and immediately added again', async () => {
     const { order, seen, downloads } = started()
     order([])
     // The first pass begins here, and reads the directory.
@@ -145,7 +145,7 @@ describe('the manifest reconciler', () => {
     await expect.poll(downloads).toHaveLength(2)
   })
 
-  test('has its watchdog process hide outdated manifest files from Kubernetes, even while a reconciliation hangs', async () => {
+  test('stops k3s from applying an outdated manifest file even while a lookup in the download cache hangs', async () => {
     const { content, order, seen } = started()
     const stalled = Promise.withResolvers<null>()
     onTestFinished(() => stalled.resolve(null))
@@ -182,7 +182,7 @@ describe.each(['k3s', 'k0s'] as const)('the manifest reconciler for %s', (kind) 
     }
   })
 
-  test('keeps the Kubernetes objects of a manifest that is missing from the plan if the local copy of the plan may be outdated', async () => {
+  test('does not delete a removed manifest’s Kubernetes objects while the machine’s copy of the plan may be outdated', async () => {
     const { order, seen } = await server(kind)
     await order({ shop: ONE })
     await expect.poll(() => seen('shop')).toBe(ONE)
@@ -190,7 +190,7 @@ describe.each(['k3s', 'k0s'] as const)('the manifest reconciler for %s', (kind) 
     await expect.poll(() => seen('shop')).toBe('left alone')
   })
 
-  test('deactivates the manifest files that an earlier daemon left, and its own files when it stops', async () => {
+  test('makes Kubernetes ignore existing manifest files at daemon startup and at daemon shutdown', async () => {
     const { reconciler, order, seen } = await server(kind, ({ write }) => write('shop', ONE))
     await expect.poll(() => seen('shop')).toBe('left alone')
     await order({ shop: TWO })
@@ -199,7 +199,7 @@ describe.each(['k3s', 'k0s'] as const)('the manifest reconciler for %s', (kind) 
     expect(seen('shop')).toBe('left alone')
   })
 
-  test('has its watchdog process deactivate all manifest files when the pipe from the daemon closes', async () => {
+  test('uses a watchdog process that makes Kubernetes ignore muster’s manifest files when the daemon disconnects', async () => {
     const { directory, write, seen } = disk(kind)
     for (const name of ['shop', 'bar']) write(name, ONE)
     startManifestGuard(directory).release()
@@ -214,7 +214,7 @@ describe.each(['k3s', 'k0s'] as const)('the manifest reconciler for %s', (kind) 
   })
 })
 
-test('a watchdog process hides muster’s manifest files from k3s if the daemon stops confirming that they are current', async () => {
+test('a watchdog process makes k3s ignore muster’s manifest files if the daemon stops sending it keepalives', async () => {
   const { directory, write, seen } = disk('k3s')
   write('shop', ONE)
   const guard = startManifestGuard(directory)
@@ -234,7 +234,7 @@ test('a server reports a problem if it cannot download a manifest, while an agen
   expect(existsSync(directory.path)).toBe(false)
 })
 
-test('an unchanged manifest file is not rewritten when the daemon periodically confirms that it is current', async () => {
+test('the manifest reconciler does not rewrite unchanged manifest files when another manifest is added later', async () => {
   const { order, seen, logged } = await server('k3s')
   await order({ shop: ONE, bar: TWO })
   await expect.poll(() => [seen('shop'), seen('bar')]).toEqual([ONE, TWO])
@@ -245,7 +245,7 @@ test('an unchanged manifest file is not rewritten when the daemon periodically c
   await expect.poll(() => [seen('till'), logged.length]).toEqual([ONE, 3])
 })
 
-test('no manifest file is written for a list of manifests that has expired or been replaced by a newer list', async () => {
+test('the manifest reconciler writes no file for a desired state that is superseded or has expired', async () => {
   const { reconciler, content, order, seen, logged } = await server('k3s')
   const [one, two, bar] = [
     await content.adoptText('shop', ONE),

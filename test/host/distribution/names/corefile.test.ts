@@ -14,7 +14,7 @@ const BLOCK = corefileBlock(RACKS, 'rack-1')
 const update = (api: KubernetesApi, names = RACKS) => updateCoreDns(api, names, 'rack-1')
 
 describe('a Corefile', () => {
-  it('gets DNS entries for the cluster’s machines idempotently, and is restored exactly when they are removed', () => {
+  it('returns to its exact original text when muster’s DNS entries for machines are added and then removed', () => {
     const text = withBlock(K0S, BLOCK)
     expect(text).toContain('        10.86.0.2 rack-2.shop-12.muster\n')
     expect(withBlock(text, BLOCK)).toBe(text)
@@ -83,7 +83,7 @@ describe('the CoreDNS configuration', () => {
   )
 
   it.each([K0S, K3S])(
-    'has muster’s DNS entries removed when muster cleans up after the machine that wrote them, but not after another machine (sample Corefile %$)',
+    'loses muster’s DNS entries only in a cleanup for the machine that wrote the entries (sample Corefile %$)',
     async (corefile) => {
       const maps: Record<string, Data> = { coredns: { Corefile: corefile } }
       await update(apiWith(maps))

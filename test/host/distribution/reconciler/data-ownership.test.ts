@@ -56,9 +56,9 @@ async function meets(
   }
 }
 
-describe('local etcd data that belongs to another cluster or to a newer instance of the datastore', () => {
+describe('local etcd data that does not belong to the cluster’s current datastore', () => {
   it.each(['initialise', 'join', 'run'] as const)(
-    'is reported and left untouched when the server is about to %s the datastore',
+    'causes the problem datastore.foreign-data and is left untouched when a server is about to %s etcd',
     async (action) => {
       for (const found of [{ genesis: OTHERS }, { epoch: 3 }])
         expect(await meets(action, found)).toEqual(['end', 'datastore.foreign-data'])
@@ -69,7 +69,7 @@ describe('local etcd data that belongs to another cluster or to a newer instance
     },
   )
 
-  it('is rolled back if an unfinished datastore restore wrote the data', async () => {
+  it('is replaced by the previous data if it comes from an interrupted snapshot restore', async () => {
     expect(await meets('run', { genesis: OTHERS }, { isHalfRestored: true })).toEqual([
       'end',
       'undo',
@@ -78,7 +78,7 @@ describe('local etcd data that belongs to another cluster or to a newer instance
   })
 })
 
-it('local data from a replaced datastore is moved aside before a server creates or joins the new datastore, but never if the server is already an etcd member', async () => {
+it('after the datastore is re-created, a server moves its old etcd data aside only when it initialises or joins the new datastore', async () => {
   expect(await meets('initialise', { epoch: 1 })).toEqual(['aside', 'epoch 2'])
   expect(await meets('join', { epoch: 1 })).toEqual(['aside', 'epoch 2'])
   expect(await meets('run', { epoch: 1 })).toEqual(['end', 'datastore.foreign-data'])
@@ -89,7 +89,7 @@ it('a server whose bootstrap failed moves the partial datastore aside before ini
   expect(await meets('initialise', {}, { isBootstrapBroken: true })).toEqual(['aside', 'epoch 2'])
 })
 
-it('an empty data directory is accepted on a server that creates or joins the datastore, but is reported as a problem on an existing etcd member', async () => {
+it('an empty etcd data directory is reported as a problem only on a server that is already an etcd member', async () => {
   expect(await meets('initialise', null)).toEqual(['epoch 2'])
   expect(await meets('join', { epoch: 1, isPresent: false })).toEqual(['epoch 2'])
   expect(await meets('run', null)).toEqual(['datastore.no-data'])

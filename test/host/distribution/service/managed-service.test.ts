@@ -85,7 +85,7 @@ beforeEach(() => {
 const unitPath = (role: NodeRole): string => join(root, `${role}.service`)
 
 describe('the k3s system service', () => {
-  it('runs only while a file from muster allows it to start, and gets --cluster-init for one start only', async () => {
+  it('gets --cluster-init from a temporary file for one start only, never from its unit file', async () => {
     await service.start(LAUNCH)
     expect(service.isRunning).toBe(true)
     expect(existsSync(permitPath(run))).toBe(true)
@@ -175,7 +175,7 @@ describe('the k3s service definition', () => {
     log: '/var/log/k3s',
   }
 
-  it('for systemd quotes its arguments, and delays k3s until muster creates the file that allows the start', () => {
+  it('for systemd delays the start of k3s until muster creates the file "may-run"', () => {
     const text = systemdUnit(place)
     expect(text).toContain(
       'ExecStart="/opt/my k3s" server "--kubelet-arg=a=%%n$$HOME" "it\'s" $MUSTER_K3S_START',
@@ -184,13 +184,13 @@ describe('the k3s service definition', () => {
     expect(text).toContain('Conflicts=k3s-agent.service')
   })
 
-  it('for systemd protects the memory of k3s in its unit and its slice, up to two thirds of the machine’s', () => {
+  it('for systemd sets MemoryMin, which the slice limits to two thirds of the machine’s RAM', () => {
     expect(systemdUnit(place)).toContain('MemoryMin=1280M')
     expect(systemdSlice(place, 8 * 2 ** 30)).toContain('MemoryMin=1280M')
     expect(systemdSlice(place, 2 ** 30)).toContain('MemoryMin=682M')
   })
 
-  it('for OpenRC delays k3s until muster creates the file that allows the start', () => {
+  it('for OpenRC delays the start of k3s until muster creates the file "may-run"', () => {
     const text = openrcScript(place)
     expect(text.startsWith('#!/sbin/openrc-run\n')).toBe(true)
     // OpenRC's helpers need their own PATH, which k3s' environment must not replace.

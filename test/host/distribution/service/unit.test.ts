@@ -55,7 +55,7 @@ describe('the systemd unit of k3s', () => {
     },
   )
 
-  it('waits for muster’s permission to start, reads one-time flags from /run, and never contains cluster-init', () => {
+  it('reads flags for a single start from an environment file, and never contains --cluster-init itself', () => {
     const unit = systemdUnit(place)
     expect(unit).toContain(`until [ -e ${permitPath(place.run)} ]`)
     expect(unit).toContain(`EnvironmentFile=-${startPath(place.run)}`)
@@ -64,7 +64,7 @@ describe('the systemd unit of k3s', () => {
     expect(unit + openrcScript(place)).not.toContain('cluster-init')
   })
 
-  it('overrides the ExecStart of a drop-in left by the Kairos provider', {
+  it('takes precedence over an ExecStart in an existing override.conf drop-in', {
     tags: ['systemd'],
   }, async () => {
     const units = join(root, 'etc/systemd/system')
@@ -103,7 +103,7 @@ describe('the OpenRC script of k3s', () => {
     return run('/bin/sh', ['-e', '-c', `need() { :; }; use() { :; }; want() { :; }; . ${script}; ${then}`])
   }
 
-  it('passes all arguments verbatim, plus the flags that apply to a single start only', async () => {
+  it('passes the configured arguments to k3s verbatim, followed by one-time flags such as --cluster-init', async () => {
     writeFileSync(startPath(place.run), 'MUSTER_K3S_START="--cluster-init"\n')
     writeFileSync(permitPath(place.run), '')
     await asOpenrc('depend; start_pre; eval "$command $command_args"')
@@ -115,7 +115,7 @@ describe('the OpenRC script of k3s', () => {
     ])
   })
 
-  it('does not start k3s before muster allows it', async () => {
+  it('waits for muster to create the file "may-run" before starting k3s', async () => {
     // The permit file appears at the second `sleep`.
     const waits = `n=0; sleep() { n=$((n+1)); [ $n -lt 2 ] || : >${permitPath(place.run)}; }`
     await asOpenrc(`${waits}; MUSTER_K3S_START=; start_pre; echo $n >${root}/waited`)

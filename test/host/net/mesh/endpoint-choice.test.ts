@@ -48,8 +48,8 @@ function watch(repeats = false) {
   }
 }
 
-describe('a WireGuard connection to a peer that has not completed a handshake yet', () => {
-  it('tries the peer’s endpoints in turn, and waits longer at each endpoint after the first round', () => {
+describe('while the first WireGuard handshake with a peer is pending, muster', () => {
+  it('cycles through the peer’s endpoints, and waits longer at each endpoint once all have been tried', () => {
     const poll = watch()
     const tries: [number, string][] = []
     let current: string | null = null
@@ -68,7 +68,7 @@ describe('a WireGuard connection to a peer that has not completed a handshake ye
     ])
   })
 
-  it('restarts the handshake for each endpoint, unless packets from the peer have arrived', () => {
+  it('restarts the handshake when it switches endpoints, unless packets from the peer have arrived', () => {
     const poll = watch()
     expect(poll(0, [A, B], null).isAnew).toBe(false)
     const received = { ...seen(A), receivedBytes: 148 }
@@ -79,7 +79,7 @@ describe('a WireGuard connection to a peer that has not completed a handshake ye
     expect(other(CANDIDATE_UNHEARD_MS, [A, B], seen(A))).toMatchObject({ endpoint: B, isAnew: true })
   })
 
-  it('has its handshake restarted by only one of the two machines if both began a handshake at the same time', () => {
+  it('restarts the handshake on only one of the two machines if both initiated it at the same time', () => {
     const received = { ...seen(A), receivedBytes: 148 }
     const [one, other] = [watch(true), watch(false)]
     for (const poll of [one, other]) {
@@ -94,14 +94,14 @@ describe('a WireGuard connection to a peer that has not completed a handshake ye
     for (let now = late + 250; now < 60_000; now += 250) expect(one(now, [A], received).isAnew).toBe(false)
   })
 
-  it('soon tries an endpoint that the peer announces after the attempts have begun', () => {
+  it('soon tries an endpoint that the peer has newly announced', () => {
     const poll = watch()
     poll(0, [A], null)
     expect(poll(3 * CANDIDATE_UNHEARD_MS, [A], seen(A)).endpoint).toBeNull()
     expect(poll(3 * CANDIDATE_UNHEARD_MS + 250, [A, B], seen(A)).endpoint).toBe(B)
   })
 
-  it('does not configure the endpoint again if the peer has only one', () => {
+  it('sets the peer’s endpoint only once if the peer has a single endpoint', () => {
     const poll = watch()
     expect(poll(0, [A], null).endpoint).toBe(A)
     for (let now = 250; now < 60_000; now += 250) expect(poll(now, [A], seen(A)).endpoint).toBeNull()
@@ -120,7 +120,7 @@ describe('a WireGuard connection to a peer that has not completed a handshake ye
     expect(poll(250, [B, C], seen(A)).endpoint).toBe(B)
   })
 
-  it('keeps trying an endpoint that stays announced while other endpoints are added and withdrawn', () => {
+  it('keeps trying an endpoint that the peer still announces, even if the peer’s other endpoints change', () => {
     const poll = watch()
     poll(0, [A, B], null)
     expect(poll(250, [C, A], seen(A)).endpoint).toBeNull()
@@ -227,7 +227,7 @@ describe('a direct WireGuard connection to a peer', () => {
   })
 })
 
-it('WireGuard endpoint selection picks only endpoints that the peer announces, and never leaves an announced endpoint while the direct connection works', () => {
+it('WireGuard endpoint selection never picks an endpoint that the peer has not announced', () => {
   const endpoints = fc.subarray([A, B, C])
   const poll = fc.record({
     gapMs: fc.integer({ min: 1, max: 60_000 }),

@@ -21,7 +21,7 @@ import {
 } from './meshes.ts'
 
 describe.concurrent('in the WireGuard mesh,', () => {
-  describe('machines in the WireGuard mesh', () => {
+  describe('machines', () => {
     it('all reach each other if the mesh has three members', async ({ lab }) => {
       const hosts = await meshOf(lab, 3)
       for (const from of hosts) for (const to of hosts) await reaches(from, to.mesh)
@@ -142,7 +142,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
     })
   })
 
-  describe('the WireGuard mesh interface', () => {
+  describe('a machine’s WireGuard interface', () => {
     it('is recreated if its wireguard-go dies', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       endUserspace(a, 'SIGKILL')
@@ -150,7 +150,9 @@ describe.concurrent('in the WireGuard mesh,', () => {
       await reaches(a, b.mesh)
     })
 
-    it('has a peer restored by muster after a user removes that peer with `wg set`', async ({ lab }) => {
+    it('gets a peer back at the next reconfiguration after a user removes that peer with `wg set`', async ({
+      lab,
+    }) => {
       const [a, b] = await meshOf(lab, 2)
       const key = Buffer.from(b.peer().wireguardKey).toString('base64')
       await a.exec(`wg set ${a.interfaceName} peer ${key} remove`)
@@ -167,7 +169,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
     })
   })
 
-  describe('setting up the mesh reports a problem for', () => {
+  describe('interface setup reports a problem for', () => {
     it('a local route that overlaps the mesh CIDR', async ({ lab }) => {
       const a = lab.host(1)
       await a.exec('ip route add 10.86.3.0/24 dev eth0')
@@ -208,7 +210,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
     })
   })
 
-  describe('the `wg` and `ip` commands that configure the mesh', () => {
+  describe('the `wg` and `ip` commands that muster uses', () => {
     it('are run once for ten peers, not once for each', async ({ lab, toolsOf }) => {
       const a = lab.host(1)
       const tools = toolsOf(['ip', 'wg', 'wireguard-go'])

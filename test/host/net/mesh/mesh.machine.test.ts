@@ -18,7 +18,7 @@ import {
 } from './meshes.ts'
 
 describe.concurrent('in the WireGuard mesh,', () => {
-  describe('machines in the WireGuard mesh', () => {
+  describe('machines', () => {
     it('reach each other, with nothing but encrypted packets on the wire', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       await b.exec(`nft 'add table inet lan; add chain inet lan in { type filter hook input priority 0; }'
@@ -88,7 +88,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
     })
   })
 
-  describe('the WireGuard mesh interface', () => {
+  describe('a machine’s WireGuard interface', () => {
     it('is recreated if another program deletes it', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       await a.exec(`ip link delete ${a.interfaceName}`)
@@ -131,7 +131,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
     })
   })
 
-  describe('setting up the mesh reports a problem for', () => {
+  describe('interface setup reports a problem for', () => {
     it('a WireGuard port that is already in use, and the mesh starts once the port is free', async ({
       lab,
     }) => {
@@ -145,8 +145,11 @@ describe.concurrent('in the WireGuard mesh,', () => {
     })
   })
 
-  describe('the `wg` and `ip` commands that configure the mesh', () => {
-    it('change nothing if only the name of a peer or of the network changes', async ({ lab, toolsOf }) => {
+  describe('the `wg` and `ip` commands that muster uses', () => {
+    it('do not reconfigure WireGuard if a peer or the network is merely renamed', async ({
+      lab,
+      toolsOf,
+    }) => {
       const [a, b] = [lab.host(1), lab.host(2)]
       const tools = toolsOf(['ip', 'wg', 'wireguard-go'])
       start(a, [b.peer()], { path: tools.path })

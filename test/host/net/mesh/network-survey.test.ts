@@ -44,7 +44,7 @@ describe('the check for routes that overlap the mesh CIDR 10.86.0.0/16', () => {
     expect(overlappingRoute(CIDR, [route('10.86.0.0/16', 'muster0')], 'muster0')).toBeNull()
   })
 
-  it('finds a multipath route', () => {
+  it('reports an overlapping route that has several next hops', () => {
     const several = { dst: '10.86.1.0/24', nexthops: [{ dev: 'eth0' }, { dev: 'eth1' }] }
     expect(overlappingRoute(CIDR, [several], 'muster0')).toEqual(several)
   })
@@ -55,7 +55,7 @@ describe('the check for routes that overlap the mesh CIDR 10.86.0.0/16', () => {
     expect(overlappingRoute(CIDR, [by('10.86.0.0/16')], 'muster0')).toEqual(by('10.86.0.0/16'))
   })
 
-  it('reports a route if and only if its destination shares an address with the CIDR being checked', () => {
+  it('also works for randomly generated CIDRs, reporting exactly the routes that overlap', () => {
     const prefix = fc.tuple(fc.integer({ min: 0, max: 255 }), fc.integer({ min: 9, max: 24 }))
     const bits = (second: number, length: number) =>
       [10, second, 0, 0]
@@ -78,7 +78,7 @@ describe('an existing cluster member', () => {
     routes: [route('10.0.0.0/8')],
   })
 
-  it('rejoins the mesh even if its new LAN subnet contains the whole mesh CIDR', () => {
+  it('reports no route conflict if its LAN subnet contains the whole mesh CIDR', () => {
     expect(conflictingRoute(CIDR, lan('10.3.4.5'), 'muster0')).toBeNull()
   })
 
@@ -110,7 +110,7 @@ describe('the mesh MTU', () => {
     expect(mtu('[2001:db8::1]:51871')).toBe(1_320)
   })
 
-  it('ignores the pod network, which runs over the mesh', () => {
+  it('is not lowered by the smaller MTU of the flannel interface', () => {
     const pods = {
       links: [...links, link('flannel.1', 1_370)],
       routes: [...routes, route('10.42.0.0/16', 'flannel.1')],

@@ -25,7 +25,9 @@ describe('two machines with UDP blocked between them', () => {
     expect(await a.pings(b.mesh)).toBe(true)
   })
 
-  it('keep their connections through the mesh when the path changes', async ({ lab }) => {
+  it('keep a TCP connection over the mesh open while switching to a relayed path, and back once UDP is allowed', async ({
+    lab,
+  }) => {
     const [a, b] = await pair(lab)
     start(a, b)
     await path(a, b, 'direct')
@@ -74,7 +76,7 @@ describe('two machines with UDP blocked between them', () => {
   })
 })
 
-describe.for(['lan', 'lan6'] as const)('two machines relayed by a third over %s', (by) => {
+describe.for(['lan', 'lan6'] as const)('two machines that reach each other through a relay over %s', (by) => {
   /** @param prepare changes the first host before its daemon starts */
   const meet = async (
     lab: MeshLab,
@@ -108,7 +110,7 @@ describe.for(['lan', 'lan6'] as const)('two machines relayed by a third over %s'
       () => false,
     )
 
-  it('exchange full-size packets over an MTU of 1400, and lower the MTU if fragments are dropped', async ({
+  it('can exchange packets of the full mesh MTU even if the underlying link has an MTU of only 1400', async ({
     lab,
   }) => {
     const [a, b, relay] = await meet(lab, async (host) => {
@@ -130,7 +132,9 @@ describe.for(['lan', 'lan6'] as const)('two machines relayed by a third over %s'
   })
 })
 
-it('an active direct path lowers its MTU when the link starts to drop large packets', async ({ lab }) => {
+it('the MTU of the route to a directly connected mesh peer drops to 1280 when the link starts to lose large packets', async ({
+  lab,
+}) => {
   const [a, b] = await pair(lab)
   start(a, b)
   await path(a, b, 'direct')

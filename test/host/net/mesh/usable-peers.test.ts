@@ -43,9 +43,9 @@ describe('a mesh peer', () => {
 
   it.each([
     ['a short key', { wireguardKey: new Uint8Array(31) }],
-    ['our own key', { wireguardKey: keyOf(1) }],
+    ['the local machine’s key', { wireguardKey: keyOf(1) }],
     ['another peer’s key', { wireguardKey: keyOf(2) }],
-    ['our own address', { address: '10.86.0.1' }],
+    ['the local machine’s address', { address: '10.86.0.1' }],
     ['another peer’s address', { address: '10.86.0.2' }],
     ['an address outside the mesh CIDR', { address: '10.87.0.3' }],
     ['an invalid address', { address: '10.86.0.3/8' }],

@@ -54,7 +54,7 @@ const wanted = fc.record({
 })
 
 describe('parsing `wg show dump`', () => {
-  it('returns the state that wg printed', () => {
+  it('recovers the interface and peer settings from any generated dump', () => {
     fc.assert(
       fc.property(dump, key, (expected, secret) => {
         expect(parseDump(printDump(expected, secret))).toEqual(expected)
@@ -113,7 +113,7 @@ describe('the generated `wg set` command', () => {
     )
   })
 
-  it('keeps the temporary peer that is being used to discover the public UDP port, and removes one that an earlier daemon left', () => {
+  it('removes a temporary WireGuard peer for public port discovery only if that peer is no longer in use', () => {
     const beacon = { ...UNKNOWN, endpoint: '192.0.2.7:4001', keepaliveS: KEEPALIVE_S }
     const peers = new Map([
       ['B', beacon],

@@ -3,7 +3,7 @@ import { expect, it } from 'vitest'
 import { watchNetworkProblems } from '../../../../src/host/net/p2p/network-problems.ts'
 import { eventually } from '../../../eventually.ts'
 
-it('a machine’s addresses are announced again when the host name or the interface changes', async () => {
+it('a machine announces its addresses to peers again when its host name or network interface name changes', async () => {
   let labels = ['localhost', 'eth0']
   let [reported, renewed] = [0, 0]
   const problems = watchNetworkProblems({

@@ -4,8 +4,8 @@ import { choosePeers } from '../../../../src/host/net/p2p/dialling/redial.ts'
 import { nextPauseMs, shouldAnswer } from '../../../../src/host/net/p2p/discovery/mdns.ts'
 import { pauseMs } from '../../../../src/host/net/p2p/relay/relay-dialling.ts'
 
-describe('in a large cluster', () => {
-  it('a machine that already has enough connections dials only the disconnected peers that it needs, followed by relayed peers', () => {
+describe('in a large cluster,', () => {
+  it('a machine with enough connections dials only explicitly requested peers and peers behind a relay', () => {
     const absent = Array.from({ length: 5 }, (_, id) => ({
       id,
       written: null,
@@ -35,7 +35,7 @@ describe('in a large cluster', () => {
     expect(chosen.map(({ id }) => id)).toEqual([2, 0, 1])
   })
 
-  it('only about six machines answer each mDNS query, and a machine that already has sixteen peers rarely sends queries', () => {
+  it('only about six machines answer each mDNS query', () => {
     const seed = Array.from({ length: 1_000 }, (_, i) => i / 1_000)
     const answering = (on: number, members = on): number => {
       const peers = Math.min(on, CONNECTIONS_KEPT)
@@ -46,7 +46,7 @@ describe('in a large cluster', () => {
     expect([0, 1, 15, 16].map((peers) => nextPauseMs(4_000, peers))).toEqual([5_000, 8_000, 8_000, 300_000])
   })
 
-  it('the relay retry interval grows with the number of offline machines, up to five minutes', () => {
+  it('the delay between attempts to reach a peer through a relay grows with the number of offline machines, up to five minutes', () => {
     const HOUR_MS = 3_600_000
     expect([3, 50, 250].map((absent) => pauseMs(HOUR_MS, absent))).toEqual([30_000, 250_000, 300_000])
     expect(pauseMs(0, 250)).toBe(1_000)

@@ -27,11 +27,11 @@ it('an unreachable configured peer address is reported with severity "info" if a
   ])
 })
 
-it('the site’s own public address is not reported as unreachable, because many routers lack hairpin NAT', () => {
+it('an unreachable configured peer address causes no problem report if it is the local router’s public IP', () => {
   expect(problemsOf({ isOutside: (ip) => ip === '192.0.2.1' })).toEqual([])
 })
 
-it('a member that is already reported as unreachable causes no second problem report about its configured address', () => {
+it('an unreachable configured peer address causes no problem report of its own if it belongs to a known member', () => {
   expect(problemsOf({ isMember: (peer) => peer === 'b' }, { peer: 'b' })).toEqual([])
   expect(problemsOf({}, { peer: 'b' })).toHaveLength(1)
 })

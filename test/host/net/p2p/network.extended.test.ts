@@ -50,7 +50,7 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
     await vi.waitFor(() => expect(connectedTo(c)).toEqual(ids(a)), SOON)
   })
 
-  it('nodes that dial each other at the same moment keep one connection, and lose no message', async () => {
+  it('two machines that dial each other at the same moment stay connected and lose no message', async () => {
     const keys = await Promise.all([newKey(), newKey()])
     const ports = await Promise.all([freePort(), freePort()])
     const [a, b] = await Promise.all(
@@ -170,7 +170,7 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
     expect(a.log.filter(({ event }) => event === 'network.message.flood')).toHaveLength(1)
   })
 
-  it('a flood of bytes is throttled', async () => {
+  it('a peer that sends many maximum-size messages at once is throttled without message loss', async () => {
     const a = await peers.start()
     const attacker = await peers.stranger()
     const stream = await attacker.stream(a)
@@ -181,7 +181,7 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
     expect(performance.now() - startedAt).toBeGreaterThan(900)
   })
 
-  it('a port conflict, a non-local listen address and an invalid peer address each give an error', async () => {
+  it('startup fails with a specific error code for a port in use, a non-local listen address or an invalid peer address', async () => {
     const a = await peers.start()
     const port = a.address.split(':')[1]
     const taken = await peers.start({ listen: [a.address] }).catch((error: unknown) => error)

@@ -50,7 +50,7 @@ describe('after a rotation of the network token, the p2p network', () => {
     await vi.waitFor(() => expect(a.received).toHaveLength(1), SOON)
   })
 
-  it('rejects non-members but accepts members at a machine that knows its token is outdated and has not received the new token', async () => {
+  it('accepts only members on a machine that is still waiting for the new token', async () => {
     const known = new Set<string>()
     const a = await peers.start({ token: OLD, isOutdated: true, isMember: (peer) => known.has(peer) })
     const stranger = await peers.stranger({ token: OLD })

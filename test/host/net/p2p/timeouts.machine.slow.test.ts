@@ -173,7 +173,7 @@ describe.concurrent('in the p2p network,', () => {
     },
   )
 
-  it('a machine that finds one dead connection promptly detects which of its idle connections are dead too', async ({
+  it('a machine that finds one dead connection closes its other dead connections before their idle timeout', async ({
     onTestFinished,
   }) => {
     const agents = makeAgents()

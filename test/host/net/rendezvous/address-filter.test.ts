@@ -18,7 +18,7 @@ const useful = (seen: string | null): string[] =>
   usefulAddresses([LAN, FAR].map(multiaddr), seen, () => false)
 
 describe('a machine behind a router', () => {
-  it('publishes the router’s public IP with the machine’s listening port, and no LAN address, in the public DHT', () => {
+  it('publishes the router’s public IP instead of its own LAN address in the public DHT', () => {
     // Documentation addresses count as private, so the test needs public ones.
     expect(advertised('8.8.4.4')).toEqual(['/ip4/8.8.4.4/tcp/7946'])
     expect(
@@ -65,7 +65,7 @@ it('an address from a DHT record is dialled only if it is an IP with a TCP port,
   expect(usefulAddresses(many, '10.0.0.1', isInside)).toHaveLength(8)
 })
 
-it('a machine publishes no LAN address to a DHT until DHT nodes have reported the machine’s observed address', () => {
+it('a machine publishes no LAN address in a DHT before it knows from which IP address the DHT nodes see it', () => {
   expect(advertised(null)).toEqual([])
   expect(useful(null)).toEqual([])
 })
@@ -75,7 +75,7 @@ describe('the DHT client', () => {
   const dials = (gate: DhtConnectionGater, address: string): boolean =>
     !gate.denyDialMultiaddr(multiaddr(address))
 
-  it('dials only bootstrap nodes until it knows whether the DHT is public', async () => {
+  it('dials only its configured entry nodes until it knows whether the DHT is on the public internet', async () => {
     const [door, stranger] = [await newId(), await newId()]
     const gate = new DhtConnectionGater([`/dns4/door.example/tcp/4001/p2p/${door}`], () => false)
     expect([door, stranger].map(gate.denyDialPeer)).toEqual([false, true])

@@ -77,7 +77,7 @@ it('the rendezvous check of `muster doctor` fails if the rendezvous does not ser
   expect(door?.failure).toBe('it does not serve the DHT /other/kad/1.0.0')
 })
 
-it('machines find each other through DHT records without sending their listening addresses to the DHT server by libp2p identify', async () => {
+it('machines that find each other through a DHT server do not reveal their listening addresses to it through libp2p identify', async () => {
   const server = await startPublicNode({
     privateKey: await generateKeyPair('Ed25519'),
     addresses: { listen: ['/ip4/127.0.0.1/tcp/0'] },

@@ -94,7 +94,7 @@ async function pair(hasProtocols = true) {
   return { server, agent, signal: ending.signal }
 }
 
-it('shutdown and reset RPCs succeed even while clients that follow logs occupy all general-purpose RPC streams', async () => {
+it('RPCs to shut down or reset a machine succeed even while log streaming has exhausted the limit on RPC streams', async () => {
   const { server, agent, signal } = await pair()
   const follow = () => server.ask(agent.id, LOGS, {}, signal)
   for (let i = 0; i < PEER_CALLS.streamsMax; i++) await follow()
@@ -104,7 +104,7 @@ it('shutdown and reset RPCs succeed even while clients that follow logs occupy a
   expect(await server.prepareReset(agent, MARK, signal)).toEqual({ ok: true, way: 'muster' })
 })
 
-it('shutdown and reset RPCs from a non-member get no answer, and the reset error suggests using the target machine’s boot menu', async () => {
+it('a machine ignores shutdown and reset RPCs from a non-member', async () => {
   const { server, agent, signal } = await pair()
   members.shift()
   expect(await server.shutdown(agent.id, ORDER, signal)).toBeNull()
@@ -119,7 +119,7 @@ describe.each([
   ['sent over their own libp2p protocols', true],
   ['sent over the general-purpose RPC protocol', false],
 ])('shutdown and reset RPCs %s', (_, hasProtocols) => {
-  it('identify their sender, and only a server may prepare another machine’s reset', async () => {
+  it('are accepted from a server, but an agent’s request to reset a server is refused', async () => {
     const { server, agent, signal } = await pair(hasProtocols)
     expect(await server.shutdown(agent.id, ORDER, signal)).toEqual(REPORT)
     for (const each of [agent, server])
@@ -134,7 +134,7 @@ describe.each([
     ])
   })
 
-  it('return the reason why a machine cannot be reset', async () => {
+  it('return the target machine’s error message and hint if that machine cannot be reset', async () => {
     const { server, agent, signal } = await pair(hasProtocols)
     fault = new NoResetError('it cannot', 'its own hint')
     expect(await server.prepareReset(agent, null, signal)).toEqual({
@@ -149,7 +149,7 @@ describe.each([
   })
 })
 
-it('a long-running RPC from a server receives keepalives until it finishes or is cancelled, and the same RPC from an agent is refused', async () => {
+it('a server that calls a long-running RPC receives keepalives until the result arrives', async () => {
   const { server, agent, signal } = await pair()
   const result = Promise.withResolvers<string>()
   work = () => result.promise

@@ -14,7 +14,7 @@ test.each([
     '10.1.1.1',
   ],
 ])(
-  'the ARP requests that announce the shared address ask for the numerically closest IPs in the subnet, if the address is %s',
+  'muster announces the shared address with ARP requests for the nearest IPs in its subnet if the shared address is %s',
   (_where, address, own, first, second) => {
     expect(neighboursOf(address, own).slice(0, 2)).toEqual([first, second])
   },

@@ -92,7 +92,7 @@ it('a server announces the shared address by gratuitous ARP', async () => {
   ])
 })
 
-it('if arping is not installed, a server announces the shared address by repeatedly sending ARP requests from that address for a neighbouring IP', async () => {
+it('without arping, a server announces the shared address by sending ARP requests with that address as the sender', async () => {
   const server = startServer({ hasArping: false })
   await server.until(({ isSet }) => isSet)
   const asked = expect.stringMatching(/who-has 192\.0\.2\.8 tell 192\.0\.2\.9/)
@@ -103,7 +103,7 @@ it.each([
   ['192.0.2.9', '192.0.2.7', '10.42.0.5'],
   ['2001:db8::9', '2001:db8::7', 'fd00::5'],
 ])(
-  'acquiring the shared address %s deletes only the conntrack entries that would bypass a hostPort',
+  'a server that acquires the shared address %s deletes its conntrack entries, except for established TCP connections and flows to pods',
   async (address, client, pod) => {
     const entry = (port: number, replyFrom: string, protocol: string) =>
       `conntrack -I -t 300 -s ${client} -d ${address} -r ${replyFrom} -q ${client} -p ${protocol} ` +

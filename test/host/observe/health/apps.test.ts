@@ -91,7 +91,7 @@ describe('the reported health of an app', () => {
     )
   })
 
-  it('is "starting" if a new pod is not ready yet or a new app crashes, but not if an hour-old app crashes', async () => {
+  it('is "starting" for a recently created app whose pod is not ready, but not for an hour-old app in a crash loop', async () => {
     const isStarting = async (pods: object[], age = 3_600, ...unreachable: string[]) =>
       (await till({ deployments: [workload('till', 1, { age })], pods }, ...unreachable))?.isStarting
     expect(await isStarting([])).toBe(true)
@@ -188,7 +188,7 @@ describe('the health of an app with a local volume', () => {
     })
   })
 
-  it('is based on a volume list in which an NFS volume has no machine and a released volume has no claim', async () => {
+  it('is computed without tying NFS volumes to a machine or Released volumes to a PersistentVolumeClaim', async () => {
     const own = localVolume('data', 'rack-1')
     const shared = { ...own, spec: { claimRef: own.spec.claimRef, nfs: {} } }
     const volumes = await readVolumes(
@@ -222,8 +222,8 @@ describe('an app behind an Ingress', () => {
   })
 })
 
-describe('apps that would go down with a single machine', () => {
-  it('are listed by machine, with the Ingress controller first, and apps that have replicas elsewhere are omitted', async () => {
+describe('apps whose pods all run on one machine', () => {
+  it('are reported as a risk, grouped by machine', async () => {
     const index = await indexOf({
       ...SHOP,
       deployments: [
@@ -329,7 +329,7 @@ describe('the check for apps that are unreachable from outside', () => {
 })
 
 describe('the app health check', () => {
-  it('needs fewer than 60 Kubernetes API requests for 3,000 unreachable apps, and keeps its list of risks short', async () => {
+  it('makes fewer than 60 Kubernetes API requests for 3,000 apps', async () => {
     const names = Array.from({ length: 3_000 }, (_, n) => `app${n}`)
     const api = apiOf({
       ...SHOP,
@@ -344,7 +344,7 @@ describe('the app health check', () => {
     expect(risksOf(index)).toHaveLength(4)
   })
 
-  it('does not request the pod list in its frequent, lightweight run unless an app has no ready replica', async () => {
+  it('lists pods in its lightweight mode only if an app has no ready replica', async () => {
     const healthy = apiOf(SHOP)
     await readWorkloads(healthy, true)
     expect(healthy.asked).not.toContain('pods')
@@ -359,7 +359,7 @@ it.each([
   ['is reported as up 60 s after the restart', 60, 'Error', true],
   ['is reported as up if a reboot caused the exit', 10, 'Unknown', true],
 ])(
-  'an app whose container exited after 25 s and is ready again %s, even if its machine’s clock is behind',
+  'on a machine whose clock is behind, an app whose container exited after 25 s and is ready again %s',
   async (_, age, reason, expected) => {
     const at = (seconds: number) => ago(7_200 + seconds)
     const terminated = { reason, exitCode: 3, startedAt: at(age + 35), finishedAt: at(age + 10) }
@@ -380,7 +380,7 @@ it.each([
   },
 )
 
-it('if a machine is under disk pressure, the status names the evicted pod, and gives the pressure as the reason why an app with a volume there is down', async () => {
+it('the cluster status gives disk pressure as the cause if an app is down after eviction from the machine that has its volume', async () => {
   const full = kubernetesNode('rack-1')
   full.status.conditions.push({ type: 'DiskPressure', status: 'True' })
   const lists = {
@@ -412,7 +412,7 @@ it('the status reports an evicted pod even after its deletion, but not a pod tha
   expect(pressuresOf(await indexOf({ nodes: [full], events }))[0]).toMatch(/Evicted: shop\/leak$/)
 })
 
-it('the status reports an OOM-killed pod for ten minutes after its first kill, measured by the clock of the pod’s machine', async () => {
+it('the cluster status reports an OOM-killed pod for ten minutes, measured by the clock of the pod’s machine', async () => {
   const terminated = { reason: 'OOMKilled', finishedAt: '2020-01-01T00:00:00Z' }
   const pods = [on1({ containerStatuses: [{ lastState: { terminated } }] })]
   const linesAt = async (renewTime: string) =>

@@ -26,7 +26,7 @@ function cluster(answers: Readonly<Record<string, Partial<Record<PeerRequest['ab
   return { asked, health, status }
 }
 
-it('the health poller fetches no reports until they are requested, and answers an immediate second request from its cache', async () => {
+it('the health poller queries machines only on demand, and answers an immediate second request from its cache', async () => {
   const { asked, health } = cluster({})
   expect(asked).toEqual([])
   await health.poll()
@@ -63,7 +63,7 @@ it('the health poller fetches app health again instead of using its cache if a m
   expect((await health.poll()).apps).toEqual(apps)
 })
 
-it('the health poller ignores one machine’s malformed report, and still passes on another machine’s report that no backup exists yet', async () => {
+it('the health poller discards one machine’s malformed health report, and keeps another machine’s valid report', async () => {
   const { health } = cluster({
     [node(0).id]: { health: [{ ...MACHINE, memory: 'much' }] },
     [node(1).id]: { health: [{ ...MACHINE, backup: { at: null } }] },

@@ -28,7 +28,7 @@ it.each([
   ['v1', `memory/${V1}`, (bytes: number) => `rss 0\nshmem 0\ntotal_rss ${bytes}\ntotal_shmem 1\n`],
   ['v2', V2, (bytes: number) => `anon ${bytes}\nfile ${totalmem()}\nshmem 1\n`],
 ])(
-  'with cgroup %s, a pod is reported as a heavy memory user only if it uses a lot and the machine is short of memory',
+  'with cgroup %s, a pod that uses half of the RAM is reported as a heavy memory user only while the machine is short of memory',
   async (_, group, stat) => {
     const short = { ...IDLE, memory: 0.95 }
     write(`sys/fs/cgroup/${group}/memory.stat`, stat(4_096))

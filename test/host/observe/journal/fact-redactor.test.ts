@@ -67,7 +67,7 @@ it.each([
   'once all servers have the new token: see `muster rollout status`',
   'make a new token: `muster token new`',
 ])(
-  'secret redaction keeps ordinary words after "token:" in a problem’s suggested fix, but redacts them in its error message (text: %s)',
+  'secret redaction removes the word after "token:" from a problem’s message but not from its hint, for the text: %s',
   (text) => {
     expect(shown(text)).toMatchObject({ hint: text, message: expect.stringContaining('token: [secret] ') })
   },

@@ -76,8 +76,8 @@ describe('redaction of known secrets', () => {
   })
 })
 
-describe('the values that are collected from configuration files to be redacted from logs', () => {
-  it('include S3 keys that look like words, but not the other settings in the file', () => {
+describe('the secrets that log redaction reads from configuration files', () => {
+  it('include the access key ID and secret key of an S3 credentials file, but not the region', () => {
     const directory = mkdtempSync(join(tmpdir(), 'muster-keys-'))
     const file = join(directory, 'credentials')
     const [id, key] = ['onlylettersandnothingelse', '0b9a7c1e-4f5d-4e0a-9c38-1f2e3d4c5b6a']

@@ -35,7 +35,7 @@ describe('Prometheus counters', () => {
     expect(metrics.value('message.refused', { what: 'nothing' })).toBe(0)
   })
 
-  it('count further names and label values under "other" once the cardinality limit is reached', async () => {
+  it('group new metric names and label values under "other" once the cardinality limit is reached', async () => {
     const metrics = createMetrics()
     for (let n = 0; n < 10_000; n++) metrics.count('invented', { peer: `peer-${n}` })
     for (let n = 0; n < 10_000; n++) metrics.count(`invented.${n}`)

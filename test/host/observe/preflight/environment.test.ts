@@ -30,7 +30,7 @@ it('the preflight check reports missing cgroup controllers for both cgroup v1 an
   expect(await codes()).toEqual([])
 })
 
-it('the environment check reports a clock that is far in the past or not synchronised', async () => {
+it('the preflight check reports a system clock that is far in the past or not synchronised', async () => {
   expect(await codes(0)).toEqual(['clock.past'])
   mkdirSync(join(root, 'run/systemd/timesync'), { recursive: true })
   expect(await codes()).toEqual(['clock.unset'])

@@ -67,7 +67,7 @@ it('a boot of Kairos’ own recovery system, as opposed to muster’s, is not re
 
 const SOUND = { 'run/slots/partitions': 'COS_STATE sound /dev/sda5\n' }
 
-it('a machine with intact file systems suggests a reboot if it runs its recovery system, and reports no problem if it runs the active slot', () => {
+it('a machine that runs its recovery system although its file systems are intact reports a problem with a hint to reboot', () => {
   expect(standIn('recovery', '', SOUND)).toMatchObject({
     message: 'this machine is in recovery; its file systems are intact',
     hint: expect.stringMatching(/^`reboot` starts/),

@@ -45,7 +45,7 @@ describe.each(['ostree', 'composefs'] as const)(
       expect(await machine.boot()).toBe('v2')
     })
 
-    it('muster’s rollback discards an image that was staged in the meantime', async () => {
+    it('a rollback by muster boots the previous image even if `bootc switch` has since staged a different image', async () => {
       await machine.shell.run('bootc', ['switch', 'quay.io/os:v3'])
       await engine.rollback(1, 'all machines went back')
       expect(await machine.boot()).toBe('v1')

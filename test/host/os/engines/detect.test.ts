@@ -95,7 +95,7 @@ describe('detecting the OS update mechanism', () => {
     expect(await detectSlots(machine(shellOf({}, programs, { stdout })), AUTO)).toBe('bootc')
   })
 
-  it('keeps the backend that installed the current image, even if the host now matches another', async () => {
+  it('chooses between bootc and rpm-ostree according to which of them installed the image for the current trial boot', async () => {
     const [commit, image] = ['c'.repeat(64), 'd'.repeat(64)]
     const entry = { image: { image: {}, imageDigest: `sha256:${image}` } }
     const stdout = JSON.stringify({
@@ -124,7 +124,7 @@ describe('detecting the OS update mechanism', () => {
     expect(await detectSlots(machine(shell), { ...AUTO, exec: '/opt/slots' })).toBe('exec')
   })
 
-  it('yields a backend that hands OS-specific version references and image files to the OS’s update tool, and requires a signature if keys are configured', async () => {
+  it('selects a tool that receives OS images in its own form: a container reference for bootc, a downloaded file for RAUC', async () => {
     const digest = 'a'.repeat(64)
     const target = (source: string | null) => ({
       version: 'v2',

@@ -85,7 +85,7 @@ describe.each(disks)('an OS upgrade of Flatcar on %s', (name, make) => {
     expect(await machine.boot()).toBe('v1')
   })
 
-  it('uses cgpt commands that correctly read and set a partition’s priority, tries and successful attributes', () => {
+  it('can read and set a partition’s GPT boot attributes with cgpt', () => {
     const disk = make()
     start(disk)
     const at = (number: number): string => partitionOn(disk, number)

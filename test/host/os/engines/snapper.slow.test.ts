@@ -50,7 +50,7 @@ describe.each(kinds)('with snapper-based OS upgrades on %s,', (name, make) => {
     expect(await machine.boot()).toBe('v1')
   })
 
-  it('snapper has the output and behaviour that muster relies on', () => {
+  it('`snapper list` shows the default and active Btrfs snapshots, and `snapper rollback` selects the snapshot that boots next', () => {
     const snapshots = make()
     try {
       const listed = (): unknown => {

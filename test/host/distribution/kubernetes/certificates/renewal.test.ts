@@ -80,14 +80,14 @@ describe('expiring k3s certificates', () => {
   })
 })
 
-describe('certificates invalidated by a clock change', () => {
+describe('Kubernetes certificates that a clock change has made invalid', () => {
   const SERVER = { kind: 'k3s', role: 'server' } as const
   const inDays = (days: number): number => Date.now() + days * DAY_MS
 
   it.each([
     ['ahead', 400],
     ['back', -400],
-  ])('restart Kubernetes immediately when the clock jumps %s', async (_, days) => {
+  ])('make muster restart Kubernetes immediately after the clock jumps 400 days %s', async (_, days) => {
     await start('pki/admin.crt')
     const k0s = { kind: 'k0s', role: 'server' } as const
     const watch = new InvalidCertificateWatch(data)
@@ -96,7 +96,7 @@ describe('certificates invalidated by a clock change', () => {
     expect(await watch.mustRestart(k0s, inDays(days))).toBe(true)
   })
 
-  it('cause no restart while Kubernetes is already starting, because that start renews them', async () => {
+  it('cause no restart if they had already expired when Kubernetes started, because Kubernetes renews them at startup', async () => {
     await start()
     const watch = new InvalidCertificateWatch(data)
     await watch.noteStart(SERVER, inDays(400))

@@ -28,7 +28,7 @@ it('a machine with cgroup v1 refuses an upgrade to a Kubernetes release that req
   await expect(step('v1.34.3+k3s1', 'v1.35.1+k3s1')).resolves.toBeUndefined()
 })
 
-it('a machine with cgroup v1 accepts the upgrade if a kubelet flag or file allows cgroup v1', async () => {
+it('a machine with cgroup v1 accepts an upgrade to Kubernetes 1.35 if a kubelet flag or configuration file sets failCgroupV1 to false', async () => {
   const taken = ['--kubelet-arg=fail-cgroupv1=false']
   await expect(step('v1.34.3+k3s1', 'v1.35.1+k3s1', taken)).resolves.toBeUndefined()
   const configurations = join(pathsIn(root).data, 'agent/etc/kubelet.conf.d')

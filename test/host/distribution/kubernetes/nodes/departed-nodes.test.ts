@@ -14,7 +14,7 @@ const NODE: KubernetesNode = {
 }
 
 describe('the Kubernetes Node of a machine that left the cluster', () => {
-  it('is deleted by muster, which patches the Node and finally removes its k3s finalizers if the deletion does not complete', async () => {
+  it('has its k3s finalizers removed if its deletion stays stuck', async () => {
     const asked: string[] = []
     const api = {
       deleteNode: async (name: string) => asked.push(`delete ${name}`) > 0,

@@ -187,7 +187,7 @@ describe('draining a Node', () => {
     await drainer().uncordon()
   })
 
-  test('fails with an API error at the uncordon step if the name of the machine’s Node cannot be determined', async () => {
+  test('throws a Kubernetes API error when uncordoning if the lookup of the Node’s name fails', async () => {
     const unknown = drainer({
       name: () => {
         throw silence()

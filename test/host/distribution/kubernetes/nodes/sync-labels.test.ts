@@ -27,7 +27,7 @@ describe('applying the configured labels and taints to a Node', () => {
     },
   ]
 
-  it('merges all matching rules, lets later rules win, and deduplicates taints', () => {
+  it('merges all configuration rules that match the Node, and the last rule wins a conflict', () => {
     expect(labelsAndTaintsFor(rules, 'edge-1', 'server')).toEqual({
       labels: { 'example.org/a': '2' },
       taints: ['a=b:NoExecute', 'edge:NoSchedule'],

@@ -46,7 +46,7 @@ describe('garbage collection of downloads keeps', () => {
 })
 
 describe('a preinstalled k3s binary', () => {
-  it('is offered to other machines for download once it is known to be the binary that the cluster settings require', async () => {
+  it('is offered to other machines for download if its checksum matches the cluster settings', async () => {
     const root = testDirectory()
     const text = "#!/bin/sh\necho 'k3s version v1.33.10+k3s1 (0123)'\n"
     const local = putFile(join(root, 'named'), text, 0o755)

@@ -212,7 +212,7 @@ describe('a new cluster that needs a k3s binary', () => {
     expect(served).toEqual([`${LATER}/sha256sum-${ARCH}.txt`, `${LATER}/${K3S_FILES[ARCH]}`])
   })
 
-  it('does not download k3s from the internet if a server has it preinstalled, even if that server has not found its binary yet', async () => {
+  it('waits for a server’s preinstalled k3s instead of downloading k3s from the internet', async () => {
     const [a, b] = [await machine('a'), await machine('b', { own: OLDER })]
     expect(await attempt(a)).toMatchObject({ code: 'k3s.on-its-way', severity: 'info' })
     await gets(b, OLDER)
@@ -229,7 +229,7 @@ describe('a new cluster that needs a k3s binary', () => {
     await gets(a, TESTED)
   })
 
-  it('downloads no k3s until the user sets distribution.version, if k3s is preinstalled only on an agent', async () => {
+  it('asks the user to set distribution.version before downloading k3s if only an agent has k3s preinstalled', async () => {
     const a = await machine('a')
     await machine('b', { role: 'agent', own: OLDER })
     await reports(a, /agent b has v1\.35\.7/, /muster config set distribution\.version v1\.35\.7/)
@@ -238,7 +238,7 @@ describe('a new cluster that needs a k3s binary', () => {
     await gets(a, OLDER, OLDER)
   })
 
-  it('agrees on one k3s version even if its muster versions have different defaults', async () => {
+  it('agrees on one k3s version even if its machines run muster releases with different default k3s versions', async () => {
     const [a, b] = [await machine('a'), await machine('b', { tested: LATER })]
     await Promise.all([gets(a, TESTED), gets(b, LATER)])
     await found(a)
@@ -248,7 +248,7 @@ describe('a new cluster that needs a k3s binary', () => {
 })
 
 describe('a running cluster', () => {
-  it('gives its k3s version to a joining machine whose muster defaults to a newer k3s, even if no server responds at first', async () => {
+  it('makes a joining machine use the cluster’s k3s version instead of a newer default, even if no server responds at first', async () => {
     const [a, b] = [await machine('a', { own: OLDER }), await machine('b', { role: 'agent', tested: LATER })]
     await gets(a, OLDER)
     await found(a)
@@ -261,7 +261,7 @@ describe('a running cluster', () => {
     expect(mirror.requests).toEqual([])
   })
 
-  it('keeps its k3s version when muster is updated, and can return to that version after an upgrade', async () => {
+  it('still uses its original k3s version after an update to a muster release with a newer default k3s version', async () => {
     const a = await machine('a')
     await gets(a, TESTED)
     await found(a)
@@ -274,7 +274,7 @@ describe('a running cluster', () => {
     expect(await attempt(again)).toBe(TESTED)
   })
 
-  it('lets a machine keep using the k3s binary that it got from a server before a muster update, even while all other machines are off', async () => {
+  it('lets an agent use its previously downloaded k3s binary while all other machines are off', async () => {
     const a = await machine('a', { role: 'agent' })
     await gets(a, OLDER, OLDER)
     await found(a)
@@ -282,7 +282,7 @@ describe('a running cluster', () => {
     expect(await attempt(a)).toBe(OLDER)
   })
 
-  it('has a server download only the cluster’s k3s release for a machine of another architecture', async () => {
+  it('downloads k3s on behalf of a machine with a different CPU architecture only in the version that the cluster runs', async () => {
     const a = await machine('a', { own: OLDER })
     await gets(a, OLDER)
     await found(a)
@@ -302,7 +302,7 @@ describe('a running cluster', () => {
 describe('without internet access, a missing k3s binary', () => {
   const HINTS = /access to the internet .* on one \w+ server as \/usr\/local\/bin\/k3s, or load a bundle/
 
-  it('is reported as a problem, and all machines obtain the binary once the user installs k3s on one server', async () => {
+  it('is copied to the other machines once the user installs k3s on one server', async () => {
     const [a, b] = [await machine('a', { isOffline: true }), await machine('b', { isOffline: true })]
     await reports(a, /k3s is not installed .* cannot get k3s v1\.36\.3\+k3s1 from http/, HINTS)
     put(b, binary(OLDER))

@@ -146,7 +146,7 @@ describe('finding the k3s binary', () => {
     expect(dirname((await find(null, artefact(script(VERSION)))).path)).toBe(dirname(paths.binary))
   })
 
-  it('downloads a pinned binary once and verifies it', async () => {
+  it('downloads the binary that the cluster settings specify only once, and verifies its checksum', async () => {
     const settings = artefact(script(VERSION), 'https://example.org/k3s')
     await expect(find(null, settings)).rejects.toMatchObject({
       problem: { code: 'k3s.not-fetched', hint: expect.stringContaining(sha256(script(VERSION))) },

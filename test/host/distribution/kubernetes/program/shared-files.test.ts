@@ -10,7 +10,7 @@ import { startContent } from '../../../../../src/host/downloads/content.ts'
 
 const AUTHORITY = { sha256: 'a'.repeat(64), path: '/var/lib/k0s/pki/ca.crt' }
 
-test('a file that Kubernetes needs is registered for download by peers once, and is registered again only after a period in which Kubernetes did not need the file', async () => {
+test('offering the same Kubernetes file to peers twice adds it to the download cache once, unless the file was marked as unused in between', async () => {
   const offered: string[] = []
   const library: ArtefactStore = {
     ensure: async () => AUTHORITY.path,
@@ -29,7 +29,7 @@ test('a file that Kubernetes needs is registered for download by peers once, and
   expect(offered).toHaveLength(2)
 })
 
-test('a Kubernetes file that peers can download is not garbage-collected until Kubernetes no longer needs it', async ({
+test('the download cache keeps a k3s binary available to peers until the binary is marked as unused', async ({
   onTestFinished,
 }) => {
   const directory = await mkdtemp(join(tmpdir(), 'muster-shared-'))

@@ -39,13 +39,13 @@ it('after a datastore restore, pods are deleted only from those Nodes in the bac
   ])
 })
 
-it('after a restore, only the leader deletes the pods of obsolete Nodes', async () => {
+it('after a datastore restore, a server that is not the leader deletes no pods from Nodes whose machines no longer exist', async () => {
   const { calls, api, nodes } = setUp()
   expect(await nodes.release(k3sOrder({ epoch: 2 }), [ADA, BOB, OLD], api, 0)).toEqual([])
   expect(calls).toEqual([])
 })
 
-it('rescheduling pods after a datastore restore waits up to three minutes until every machine can run pods', async () => {
+it('after a datastore restore, the leader waits up to three minutes for all machines to be ready before it reschedules pods', async () => {
   const { api, nodes } = setUp()
   expect(await nodes.release(LEADER, [ADA, OLD], api, 0)).toEqual([])
   expect(await nodes.release(LEADER, [ADA, { ...BOB, ready: false }, OLD], api, 179_000)).toEqual([])

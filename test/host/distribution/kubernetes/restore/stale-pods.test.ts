@@ -39,7 +39,7 @@ async function stops(...orders: KubernetesOrder[]): Promise<boolean[]> {
   return results
 }
 
-it('after a datastore restore, an agent stops its old pods exactly once, as soon as the restored datastore is available', async () => {
+it('an agent stops the pods from before a datastore restore exactly once, when the restored datastore becomes available', async () => {
   expect(await stops(agent(1), agent(2, []), agent(2), agent(2))).toEqual([false, false, true, false])
 })
 
@@ -51,12 +51,12 @@ it('updating muster stops no pods if the last datastore restore was completed be
   expect(await stops(agent(2), k3sOrder({ epoch: 3 }))).toEqual([false, false])
 })
 
-it('an agent whose muster is updated during a restore still stops its stale pods', async () => {
+it('an agent stops the pods from before a datastore restore even if muster is updated during the restore', async () => {
   expect(await stops(agent(2, []), agent(2))).toEqual([false, true])
 })
 
 it.each(['reset', 'join'] as const)(
-  'during a datastore restore, a server stops its old pods exactly once, before it starts to %s the datastore',
+  'a server stops the pods from before a datastore restore exactly once when it is about to %s the etcd cluster',
   async (action) => {
     const order = k3sOrder({ action, epoch: 2 })
     expect(await stops(order, order)).toEqual([true, false])
@@ -67,7 +67,7 @@ it('promoting an agent to a server does not stop its running pods', async () => 
   expect(await stops(agent(2), k3sOrder({ action: 'join', epoch: 2 }))).toEqual([false, false])
 })
 
-it('a restore stops no pods on a machine where muster never started Kubernetes', async () => {
+it('a datastore restore stops no pods on a machine where muster never started Kubernetes', async () => {
   rmSync(join(state, 'started.json'))
   expect(await stops(k3sOrder({ action: 'join', epoch: 2 }))).toEqual([false])
 })

@@ -27,7 +27,7 @@ it.each([
   expect(withNoProxy(given, k3sOrder(), machine)).toEqual(expected)
 })
 
-it('NO_PROXY is not added to the environment of Kubernetes if the user chooses to replace that whole environment', () => {
+it('muster does not add NO_PROXY to the environment of k3s if the user’s variables are set to replace muster’s defaults', () => {
   const plain = plainKubernetes()
   const settings = { ...plain, server: { ...plain.server, replaceEnv: true } }
   expect(withNoProxy({ HTTPS_PROXY }, k3sOrder({ settings }), machine)).toEqual({ HTTPS_PROXY })

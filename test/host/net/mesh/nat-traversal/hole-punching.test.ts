@@ -114,7 +114,7 @@ it.for<[Router, Router]>([
   expect(ends).toEqual([LINK, LINK])
 })
 
-it('hole punching succeeds between overloaded machines that take 1.5 s per step', async () => {
+it('hole punching finds a direct path between overloaded machines that respond with a delay of 1.5 s', async () => {
   vi.useFakeTimers()
   onTestFinished(() => void vi.useRealTimers())
   const searching = search(['port-restricted', 'port-restricted'], 1_500)
@@ -122,7 +122,7 @@ it('hole punching succeeds between overloaded machines that take 1.5 s per step'
   expect((await searching).found.map(({ direct }) => direct)).toEqual([true, true])
 })
 
-it('hole punching runs each step once despite duplicate messages', async () => {
+it('hole punching sends only one probe and one reply if it receives the same coordination message 1,000 times', async () => {
   const sent: TunnelMessage[] = []
   const probe = vi.fn(async () => undefined)
   const search = new HolePunching(

@@ -50,13 +50,13 @@ describe('in NAT traversal, a machine', () => {
   })
 })
 
-it('a forwarded IPv6 endpoint uses brackets, and is not announced twice', () => {
+it('an IPv6 address at which peers dialled a machine is announced as the WireGuard endpoint [address]:port, unless it is already announced', () => {
   const seen = [{ endpoint: null, dialled: 'fd00::2' }]
   expect(publicEndpoints(seen, new Set(), PORT).endpoints).toEqual([`[fd00::2]:${PORT}`])
   expect(publicEndpoints(seen, new Set([`[fd00::2]:${PORT}`]), PORT).endpoints).toEqual([])
 })
 
-describe('when a machine asks its peers in turn which public IP and port they see for it,', () => {
+describe('a machine that learns its public IP and port from its peers', () => {
   const peers = ['c1', 'a2', 'c2', 'a3', 'a4', 'a5'] as NodeId[]
   /** Polls four peers per round, and returns the result after each round. */
   const rounds = (observations: ObservedEndpoints, sees: (peer: NodeId) => string | null, from: number) =>
@@ -68,7 +68,7 @@ describe('when a machine asks its peers in turn which public IP and port they se
       return outside(observations.all(from + round))
     })
 
-  it('it announces no public endpoint from behind a symmetric NAT, whichever peers it asks', () => {
+  it('announces no public endpoint if it is behind a symmetric NAT', () => {
     const ports = new Map<string, string>([
       ['c1', '203.0.113.7:40001'],
       ['c2', '203.0.113.7:40002'],
@@ -79,7 +79,7 @@ describe('when a machine asks its peers in turn which public IP and port they se
     )
   })
 
-  it('one member that changes its report does not change the announced endpoint', () => {
+  it('keeps announcing the endpoint that most peers report if one peer reports a different port', () => {
     const observations = new ObservedEndpoints()
     const honest = '203.0.113.7:51871'
     rounds(observations, () => honest, 0)
@@ -87,7 +87,7 @@ describe('when a machine asks its peers in turn which public IP and port they se
     expect(outside(observations.all(100))).toEqual({ endpoints: [honest], nat: 'steady' })
   })
 
-  it('the machine announces a newly reported endpoint, even if another peer reported a different endpoint a minute earlier', () => {
+  it('prefers a newly reported endpoint to an endpoint that another peer reported a minute earlier', () => {
     const observations = new ObservedEndpoints()
     const say = (peer: string, endpoint: string, at: number): void =>
       observations.add(peer as NodeId, { endpoint, dialled: null }, at)
@@ -96,7 +96,7 @@ describe('when a machine asks its peers in turn which public IP and port they se
     expect(outside(observations.all(60_000)).endpoints).toEqual(['203.0.113.7:40002'])
   })
 
-  it('it keeps its announced endpoint if no peer answers, and replaces it at once if the router assigns a new port', () => {
+  it('keeps its announced endpoint until the peers report a new port, even if they stop answering for a while', () => {
     const observations = new ObservedEndpoints()
     const steady = (endpoint: string) => ({ endpoints: [endpoint], nat: 'steady' })
     expect(rounds(observations, () => '203.0.113.7:40001', 0).at(-1)).toEqual(steady('203.0.113.7:40001'))

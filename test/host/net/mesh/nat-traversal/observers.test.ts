@@ -35,7 +35,7 @@ it('to learn its public IP and port, a machine behind a NAT keeps asking several
   expect(sum(counts.slice(20))).toBe(4 * 4)
 })
 
-it('to learn its public IP and port, a machine eventually asks every peer, even while it retries peers that had no answer', () => {
+it('a machine eventually asks every peer for the machine’s public IP and port, even if most peers cannot tell', () => {
   const observers = new Observers()
   const seen = new Set<string>()
   asked(observers, false, (peer) => {
@@ -53,14 +53,11 @@ it('to learn its public IP and port, a machine asks all peers again after it mov
 })
 
 it.each([
-  ['once if the peer knows the answer', true, 1],
-  ['ten times if the peer has no answer', false, 10],
-])(
-  'to learn its public IP and port, a machine asks a peer as soon as they are directly connected, and does so %s',
-  (_, sees, times) => {
-    const observers = new Observers()
-    for (let round = 0; round < 30; round++) observers.next(PEERS, false, new Set())
-    const counts = asked(observers, false, () => sees, PEERS.slice(4, 5))
-    expect(counts.slice(0, times + 1)).toEqual([...Array(times).fill(1), 0])
-  },
-)
+  ['once if the peer reports them', true, 1],
+  ['ten times if the peer cannot tell', false, 10],
+])('a machine asks a newly connected peer for the machine’s public IP and port %s', (_, sees, times) => {
+  const observers = new Observers()
+  for (let round = 0; round < 30; round++) observers.next(PEERS, false, new Set())
+  const counts = asked(observers, false, () => sees, PEERS.slice(4, 5))
+  expect(counts.slice(0, times + 1)).toEqual([...Array(times).fill(1), 0])
+})

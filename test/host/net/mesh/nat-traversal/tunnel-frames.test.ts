@@ -59,7 +59,7 @@ it('an unknown TCP tunnel message from a later release is ignored', () => {
   expect(decodeTunnelMessage(Uint8Array.of(0, 99, 1, 2, 3))).toBeNull()
 })
 
-it('a tunnel frame counts as a WireGuard datagram only with a valid type and length', () => {
+it('the WireGuard-over-TCP tunnel treats a frame as a WireGuard datagram only if the frame has a valid message type and length', () => {
   const message = (first: number, length: number): Uint8Array => new Uint8Array(length).fill(first, 0, 1)
   expect([1, 2, 3, 4].map((kind) => isWireguardMessage(message(kind, 32)))).toEqual([true, true, true, true])
   expect([message(0, 32), message(5, 32), message(4, 31), message(71, 100)].some(isWireguardMessage)).toBe(

@@ -68,7 +68,7 @@ it('a connection through the UDP relay becomes usable only once both peers have 
   }, SOON)
 })
 
-it('no UDP relay access ticket is obtained for a peer that is already connected directly', async () => {
+it('a machine gets no credentials for relaying UDP to a peer to which it is directly connected', async () => {
   const relay = await peers.start()
   const a = await peers.start({ listen: [], peers: [relay.address] })
   await vi.waitFor(() => expect(a.network.connected()).toHaveLength(1), SOON)

@@ -117,13 +117,13 @@ describe('the UDP relay’s estimate of CPU time per datagram', () => {
     expect(prices.at(-1)).toBeCloseTo(0.03, 3)
   })
 
-  it('stays bounded if the daemon spends most of its CPU time on work other than relaying', () => {
+  it('stays at or below 0.2 ms even if the daemon spends most of its CPU time on other work', () => {
     expect(Math.max(...pay(500, 0.03, 900))).toBe(0.02)
     expect(Math.max(...pay(2_000, 0.03, 900))).toBeLessThanOrEqual(0.2)
   })
 })
 
-it('a ping to the UDP relay carries the client’s access ticket, and the reply has the same length as the ping', () => {
+it('the UDP relay’s reply to a ping has the same length and client credential as the ping', () => {
   const ticket = new Uint8Array(16).fill(9)
   // Pad the ping to a full datagram, as the previous release does for its first pings.
   const ping = Buffer.concat([pingWith(ticket), Buffer.alloc(BYTES)])

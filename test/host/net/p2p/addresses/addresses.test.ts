@@ -97,7 +97,7 @@ describe('when peer addresses are parsed and announced,', () => {
     )
   })
 
-  it('mesh addresses are never announced, and link-local and loopback addresses only as fallbacks', () => {
+  it('a machine never announces its mesh address, and announces a link-local or loopback address only if it has no LAN address', () => {
     const addresses = ['127.0.0.1', '10.86.0.4', 'fe80::5', '169.254.3.3', '192.168.1.5'].map((ip) =>
       parseAddress(ip),
     )

@@ -40,7 +40,7 @@ const LAN = { ...held('eth0', '192.168.1.5', 24), ...held('cni0', '10.42.1.1', 2
 const inside = (changes: Partial<ClusterSettings>, interfaces: Interfaces = LAN) =>
   clusterInternalBy({ ...SETTINGS, ...changes }, clusterCidrs, () => interfaces)
 
-describe('the cluster-internal IP ranges, which daemons must not use to reach each other,', () => {
+describe('the cluster-internal IP ranges that peer discovery ignores', () => {
   it('include a shared address as soon as the plan adds that address, without a daemon restart', () => {
     const kubevip = {
       eip: '192.168.1.99',
@@ -86,7 +86,7 @@ describe('the cluster-internal IP ranges, which daemons must not use to reach ea
     expect([moved('192.168.1.99'), moved('192.168.1.98')]).toEqual([true, false])
   })
 
-  it('omit the pod CIDR if the machine’s LAN overlaps that CIDR, so that machines on the LAN still find each other', () => {
+  it('do not include the pod CIDR if the machine’s LAN overlaps that CIDR', () => {
     const taken = inside({}, held('eth0', '10.42.0.7', 24))
     expect([taken('10.42.0.8'), taken('10.42.2.9'), taken('10.43.0.1')]).toEqual([false, false, true])
   })
@@ -96,7 +96,7 @@ describe('the cluster-internal IP ranges, which daemons must not use to reach ea
       expect(inside({ distribution, k3s: null })('10.42.2.0')).toBe(false)
   })
 
-  it('are never announced, dialled or stored', () => {
+  it('are filtered out of both a machine’s announced addresses and its stored peer addresses', () => {
     const own = ['/ip4/10.42.1.0/tcp/7946', '/ip4/192.0.2.5/tcp/7946'].map((text) => multiaddr(text))
     expect(announcedAddresses(own, inside({})).map(String)).toEqual(['/ip4/192.0.2.5/tcp/7946'])
     const moved = {

@@ -68,7 +68,7 @@ it.each<[string, Ways, boolean]>([
   expect(judged(ways)).toBe(areElsewhere)
 })
 
-it('a machine does not change its classification of the servers as local or at another site while one server is disconnected', () => {
+it('a disconnected server does not change whether a machine considers itself at a different site from the servers', () => {
   const far = { via: 'x' }
   expect(judged([far, far], [far, null])).toBe(true)
   expect(judged([far, { dialledAt: null }], [far, null])).toBe(false)

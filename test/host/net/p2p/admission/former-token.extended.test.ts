@@ -7,9 +7,9 @@ afterEach(() => peers.end())
 const [OLD, NEW] = [1, 2]
 const SOON = { timeout: 120_000, interval: 50 }
 
-describe('a machine that has only a former network token', () => {
+describe('a machine whose network token has been replaced by a rotation', () => {
   it.each(['dials', 'is dialled'])(
-    'causes a problem report on itself and on its peer when it %s',
+    'reports token.refused when it %s, and the member at the other end reports token.former-there',
     async (how) => {
       const former = [{ psk: pskOf(OLD), mdnsTag: '_old._udp.local' }]
       const member = await peers.start({ token: NEW, former, isMember: () => false })

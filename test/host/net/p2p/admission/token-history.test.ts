@@ -43,7 +43,7 @@ it('after a network token rotation, the old token’s key is kept so that member
   await eventually(() => expect(readFormerKeys(directory).map((key) => key.mdnsTag)).toEqual(tags))
 })
 
-it('a machine that knows of a rotation but lacks the new token marks its token as outdated', async () => {
+it('a machine marks its network token as outdated if it learns of a token rotation without receiving the new token', async () => {
   const { token, network } = await joined()
   token.rotate({ generation: 1, genesis, secret: null })
   expect(token.newest()).toBeNull()

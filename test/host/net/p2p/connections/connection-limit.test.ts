@@ -6,7 +6,7 @@ import {
 
 afterEach(() => vi.useRealTimers())
 
-it('the connection limit allows every member plus a fixed number of non-members', () => {
+it('the libp2p connection limit equals the current number of members plus a fixed allowance for non-members', () => {
   vi.useFakeTimers()
   let limit = NON_MEMBER_CONNECTIONS_MAX
   let members = 3

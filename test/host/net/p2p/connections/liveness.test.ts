@@ -82,13 +82,13 @@ describe('the check for dead peer connections', () => {
     return { agent, leader }
   }
 
-  it('uses a longer timeout for the acknowledgement of a reply than for that of a request', () => {
+  it('declares a peer dead if the peer does not acknowledge a reply within 12 s', () => {
     const { agent, leader } = afterHeartbeat()
     expect([agent.owed(LATER_ANSWER_MS - 1), leader.dead(LATER_DEAD_MS - 1)]).toEqual([[], []])
     expect([agent.owed(LATER_ANSWER_MS), leader.dead(LATER_DEAD_MS)]).toEqual([['leader'], ['agent']])
   })
 
-  it('applies the normal request timeout to a new request that follows an answered request', () => {
+  it('declares a peer dead after 5 s without a reply, even if the peer answered the previous request', () => {
     const { agent, leader } = afterHeartbeat()
     agent.sent('leader', false, 4_000)
     leader.heard('agent', false, 4_000)
@@ -108,7 +108,7 @@ describe('the check for dead peer connections', () => {
     expect(liveness.dead(1_000 + DEAD_MS)).toEqual(['b'])
   })
 
-  it('declares no peer dead because the local process was suspended', () => {
+  it('does not count time during which the local process was suspended towards a peer’s timeout', () => {
     const liveness = new Liveness()
     liveness.begin('b', 0)
     liveness.sent('b', false, 1_000)
@@ -117,7 +117,7 @@ describe('the check for dead peer connections', () => {
     expect(liveness.dead(3_602_000 + DEAD_MS)).toEqual(['b'])
   })
 
-  it('gives peers more time on a busy machine, and still notices a dead one', () => {
+  it('extends its timeout by a limited amount while the local machine is overloaded', () => {
     /** Counts the polls until an unresponsive peer is declared dead, if each poll is late by `lateMs`. */
     const pollsUntilDead = (lateMs: number): number => {
       const liveness = new Liveness()

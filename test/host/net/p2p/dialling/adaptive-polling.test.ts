@@ -8,7 +8,7 @@ afterEach(() => {
   vi.useRealTimers()
 })
 
-it('the loop that connects to peers runs often while there are peers to dial, rarely when idle, and speeds up again on request', () => {
+it('the timer for dialling peers fires often while there are peers to dial, and rarely when there are none', () => {
   let hasWork = true
   let count = 0
   const during = (ms: number): number => {

@@ -30,7 +30,7 @@ it('the peer store keeps the newest 16 addresses of a peer whose address changes
   expect(targets.known()[0]?.addresses.slice(0, 2)).toEqual([LAN, ofNight(101)])
 })
 
-it('the peer store keeps the last working address, however many addresses the peer announces', () => {
+it('the peer store keeps a peer’s last working address, however many new addresses that peer announces', () => {
   const targets = new PeerStore(
     'self',
     () => true,
@@ -50,7 +50,7 @@ it('the peer store keeps the last working address, however many addresses the pe
   expect(target && dialOrder(target).map(String)[0]).toBe(router)
 })
 
-it('a peer host that is configured with several ports counts as connected if one port answers, unless that port leads back to the local machine', () => {
+it('a host that is configured as a peer on two ports counts as connected if another machine is connected on either port', () => {
   const targets = new PeerStore(
     'self',
     (peer) => peer === 'other',

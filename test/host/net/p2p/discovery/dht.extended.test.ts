@@ -50,7 +50,7 @@ describe('the distributed hash table (DHT) for peer discovery', { timeout: 300_0
     await vi.waitFor(async () => expect(new Set(await found(b))).toEqual(new Set(['term 2'])), SOON)
   })
 
-  it('returns at least two answers per lookup if several peers hold the value', async () => {
+  it('returns a value from at least two peers if several peers store that value', async () => {
     const a = await start()
     const others = await Promise.all([1, 2, 3].map(() => start([a])))
     a.network.publish(KEY, bytes('term 4'))
@@ -117,7 +117,7 @@ describe('a machine’s local store of DHT records', () => {
     }
   })
 
-  it('limits the number and size of peer entries, but always keeps the entry of the local machine', async () => {
+  it('limits the number and size of peer address records, but always keeps the machine’s own record', async () => {
     const store = new DhtStore()
     const self = peerIdFromPrivateKey(await generateKeyPair('Ed25519'))
     const peerKey = (name: string): Key => ({ toString: () => `/peers/${name}` }) as Key
@@ -136,7 +136,7 @@ describe('a machine’s local store of DHT records', () => {
     expect(store.get(own)).toBe(huge)
   })
 
-  it('drops provider records but keeps peer entries', () => {
+  it('discards libp2p content provider records, and stores peer address records', () => {
     const store = new DhtStore()
     const [provider, peer] = ['/dht/provider/x/y', '/peers/x'].map(
       (path) => ({ toString: () => path }) as Key,

@@ -53,13 +53,13 @@ function measured(connection: Connection, pingMs: () => number, meshMs: number |
 const being = [{ id: 'peer', ms: null }]
 
 describe('in latency measurement, a peer', () => {
-  it('is listed as "still being measured" until its round-trip time has proved to be low', async () => {
+  it('is reported as not yet measured until a low round-trip time is observed', async () => {
     const { told } = measured(await besides(), () => 3)
     expect(told).toEqual([being])
     await eventually(() => expect(told).toEqual([being, []]))
   })
 
-  it('counts as low-latency even if its busy daemon answers pings slowly', async () => {
+  it('on a fast link counts as low-latency even if its daemon takes 300 ms to answer pings', async () => {
     const { told } = measured(await besides(), () => 300)
     await eventually(() => expect(told).toEqual([being, []]))
   })
@@ -82,14 +82,14 @@ describe('in latency measurement, a peer', () => {
   })
 })
 
-it('a relayed peer counts as low-latency if its mesh path is fast', async () => {
+it('a peer whose libp2p connection is relayed counts as low-latency if its round-trip time over WireGuard is 15 ms', async () => {
   vi.useFakeTimers()
   const { told } = measured(RELAYED, () => 180, 15)
   await vi.advanceTimersByTimeAsync(20 * 60_000)
   expect(told).toEqual([being, []])
 })
 
-it('a relayed peer counts as high-latency once its direct mesh path proves slow', async () => {
+it('a peer whose libp2p connection is relayed counts as high-latency if its round-trip time over WireGuard is 160 ms', async () => {
   vi.useFakeTimers()
   const { told } = measured(RELAYED, () => 180, 160)
   await vi.advanceTimersByTimeAsync(60_000)

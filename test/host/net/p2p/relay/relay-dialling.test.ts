@@ -53,7 +53,7 @@ it('a machine does not connect to a peer through a relay before it has tried to 
   expect(await askedAfter(() => false, false)).toBe(Number.POSITIVE_INFINITY)
 })
 
-it('a machine tries a relay within 2 s if a dialled peer does not answer, but waits up to about 10 s for a direct handshake in progress', async () => {
+it('a machine falls back to a relay within 2 s if a peer does not answer, or after about 10 s if the direct handshake hangs', async () => {
   expect(await askedAfter(() => false)).toBeLessThanOrEqual(2)
   expect(await askedAfter((ip, seconds) => ip === IP && seconds < 5)).toBe(5)
   // A handshake that never finishes delays the relay only for a limited time.

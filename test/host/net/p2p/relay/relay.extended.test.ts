@@ -93,7 +93,7 @@ describe('two peers that accept no inbound connections', () => {
   })
 })
 
-describe('a peer that is banned from the p2p network', () => {
+describe('a revoked peer', () => {
   it('cannot connect through a relay that has not yet learned of the revocation', async () => {
     const relay = await peers.start()
     const [a, b] = await meet(relay)
@@ -107,7 +107,7 @@ describe('a peer that is banned from the p2p network', () => {
     expect(isConnected(b, a)).toBe(false)
   })
 
-  it('is no longer used as a relay', async () => {
+  it('is no longer used by other machines as a relay', async () => {
     const relay = await peers.start()
     const [a, b] = await meet(relay)
     b.network.setRevoked([relay.id])

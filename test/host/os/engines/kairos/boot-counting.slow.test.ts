@@ -24,8 +24,8 @@ async function upgrade(machine: GrubMachine, image: typeof v1, attempt: number):
   return started
 }
 
-describe('a Kairos machine’s active slot that fails to boot', () => {
-  it('is tried three times before GRUB boots the passive slot, and is then retried once immediately and once at each power-on', async () => {
+describe('if a Kairos machine’s current OS image fails to boot,', () => {
+  it('GRUB falls back to the passive slot after three attempts, and retries the active slot at each power-on', async () => {
     await using machine = await upgraded()
     machine.broken.add('active')
     expect(await machine.powerOn()).toBe('active active active passive active passive')
@@ -36,7 +36,7 @@ describe('a Kairos machine’s active slot that fails to boot', () => {
     expect(machine.commandLine).not.toContain('muster.fell')
   })
 
-  it('is marked as good again after an upgrade reinstalls the same image in that slot', async () => {
+  it('a successful reinstallation of the same image marks the active slot as good again', async () => {
     await using machine = await fresh()
     await machine.powerOn()
     await upgrade(machine, v2, 1)
@@ -48,7 +48,7 @@ describe('a Kairos machine’s active slot that fails to boot', () => {
     expect((await machine.engine().status()).slots[0]?.state).toBe('good')
   })
 
-  it('falls back to the recovery system without a boot loop if the passive slot fails too', async () => {
+  it('the machine ends up in the recovery system without a boot loop when the passive slot fails too', async () => {
     await using machine = await upgraded()
     machine.broken.add('active').add('passive')
     expect(await machine.powerOn()).toBe(
@@ -57,14 +57,14 @@ describe('a Kairos machine’s active slot that fails to boot', () => {
     expect(await machine.powerOn()).toBe('active passive recovery')
   })
 
-  it('still falls back to the recovery system if the Kairos OEM partition is missing', async () => {
+  it('GRUB falls back to the recovery system even without the Kairos OEM partition', async () => {
     await using machine = await fresh()
     machine.hasOem = false
     machine.broken.add('active')
     expect(await machine.powerOn()).toBe('active active active recovery active recovery')
   })
 
-  it('never falls back to an image that was rolled back', async () => {
+  it('GRUB falls back to the recovery system rather than to an image that was rolled back', async () => {
     await using machine = await fresh()
     await machine.powerOn()
     await upgrade(machine, v2, 1)
@@ -75,25 +75,28 @@ describe('a Kairos machine’s active slot that fails to boot', () => {
   })
 })
 
-describe('repeated power cuts during boot', () => {
-  it.each([2, 3, 4, 6, 7])('(%i in a row) still end with the active slot running', async (count) => {
-    for (const install of [fresh, upgraded]) {
-      await using machine = await install()
-      await cuts(machine, count)
-      expect(await machine.powerOn()).toMatch(/active$/)
-      await cuts(machine, 2)
-      expect(await machine.powerOn()).toBe('active')
-    }
-  })
+describe('a Kairos machine that repeatedly loses power during boot', () => {
+  it.each([2, 3, 4, 6, 7])(
+    'still ends up running its active slot after %i power cuts in a row',
+    async (count) => {
+      for (const install of [fresh, upgraded]) {
+        await using machine = await install()
+        await cuts(machine, count)
+        expect(await machine.powerOn()).toMatch(/active$/)
+        await cuts(machine, 2)
+        expect(await machine.powerOn()).toBe('active')
+      }
+    },
+  )
 })
 
-describe('a power cut at any write after a successful boot', () => {
+describe('a power cut while muster records a successful boot', () => {
   it.each([
     ['active', upgraded, 0],
     ['passive', upgraded, 3],
     ['recovery', fresh, 3],
   ] as const)(
-    'of the %s image leaves a machine that next boots the active slot if that works, and otherwise a fallback image',
+    'of the %s image does not stop the machine from booting a working image afterwards',
     async (slot, install, before) => {
       for (const isBroken of slot === 'active' ? [false] : [false, true]) {
         for (let step = 0, isCut = true; isCut; step++) {
@@ -158,12 +161,12 @@ describe('the GRUB menu', () => {
   })
 })
 
-describe('compatibility with release 0.1.0:', () => {
+describe('for compatibility with muster 0.1.0,', () => {
   it.each([
     ['old', RELEASED_GRUB],
     ['new', GRUB_CONFIG],
   ])(
-    'the %s grub.cfg boots OS images that alternate between 0.1.0 and the current release',
+    'the %s grub.cfg boots the active slot after an upgrade from a 0.1.0 OS image and after a downgrade back to it',
     async (_, config) => {
       await using machine = await GrubMachine.installed({ active: old, passive: null, recovery: old, config })
       for (const [i, next] of [v1, old, null].entries()) {
@@ -175,19 +178,19 @@ describe('compatibility with release 0.1.0:', () => {
     },
   )
 
-  it('a failing machine boots its recovery system instead of a 0.1.0 image in the passive slot, because that image lacks the k3s version check', async () => {
+  it('a machine whose active slot fails boots its recovery system rather than a 0.1.0 image in the passive slot', async () => {
     await using machine = await GrubMachine.installed({ active: v1, passive: old, recovery: v1 })
     machine.broken.add('active')
     expect(await machine.powerOn()).toBe('active active active recovery active recovery')
   })
 
-  it('after running a 0.1.0 recovery image, the machine next boots the active slot', async () => {
+  it('a machine boots its active slot again after running a 0.1.0 recovery image', async () => {
     await using machine = await GrubMachine.installed({ active: v1, passive: null, recovery: old })
     await cuts(machine, 3)
     expect([await machine.powerOn(), await machine.powerOn()]).toEqual(['recovery', 'active'])
   })
 
-  it('with the 0.1.0 grub.cfg, a current image that boots from the passive slot reports that the active slot could not be loaded', async () => {
+  it('a corrupt active slot is reported as bad after the 0.1.0 grub.cfg falls back to the passive slot', async () => {
     await using machine = await GrubMachine.installed({
       active: v2,
       passive: v1,

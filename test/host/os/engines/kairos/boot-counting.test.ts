@@ -67,6 +67,6 @@ it.each([
   expect(triesLeft(new Map([['muster_tries', count]]), isBooted)).toBe(left)
 })
 
-it('the "image unreadable" flag that an older GRUB configuration sets is not reported as the reason for booting the recovery system', () => {
+it('muster_why=unreadable in grubenv is not reported as the reason why a machine booted its recovery system', () => {
   expect(fallbackTriggerOf({ slot: 'recovery' }, new Map([['muster_why', 'unreadable']]))).toBeUndefined()
 })

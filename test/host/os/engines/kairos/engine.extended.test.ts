@@ -65,7 +65,7 @@ describe.each<Grub>(['muster', 'kairos'])('a Kairos OS upgrade with the GRUB con
     expect((await machine.engine().status()).fallback).toMatchObject({ reason: 'died' })
   })
 
-  it('boots the previous image if GRUB cannot load the new image, and reports the cause only with muster’s own GRUB configuration', async () => {
+  it('falls back to the previous image if GRUB cannot load the new image', async () => {
     const machine = await machineOn(grub)
     expect(await upgrade(machine, unreadable)).toEqual({ slot: 'passive', version: 'v1' })
     const { fallback } = await machine.engine().status()
@@ -179,7 +179,7 @@ describe('before it changes any slot, the Kairos upgrade backend rejects', () =>
     expect((await machine.engine().status()).staged).toBeNull()
   })
 
-  it('activating an image that is not staged or has changed since staging', async () => {
+  it('a request to boot an OS image that is not staged or has changed since staging', async () => {
     const machine = await machineOn('muster')
     const arm = () => machine.engine().arm({ attempt: 1, digest: v2.digest })
     await expect(arm()).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_NOT_STAGED' })
@@ -194,7 +194,7 @@ describe('before it changes any slot, the Kairos upgrade backend rejects', () =>
     await expect(machine.engine().stage(v1)).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_TRIAL' })
   })
 
-  it('confirming an image that is not running', async () => {
+  it('a request to mark an OS image as good if the machine did not boot that image', async () => {
     const machine = await machineOn('muster')
     await upgrade(machine, panics)
     await expect(machine.engine().confirm(1)).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_NOT_BOOTED' })
@@ -219,7 +219,7 @@ describe('before it changes any slot, the Kairos upgrade backend rejects', () =>
   })
 })
 
-it('a Kairos machine ends up on its previous image if staging, activating, confirming and rolling back an image are each run twice', async () => {
+it('each step of a Kairos OS upgrade and rollback can be run twice, and the machine still ends up on its previous image', async () => {
   const machine = await machineOn('muster')
   for (let i = 0; i < 2; i++) await machine.engine().stage(v2)
   for (let i = 0; i < 2; i++) await machine.engine().arm({ attempt: 1, digest: v2.digest })

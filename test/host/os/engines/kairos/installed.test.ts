@@ -40,7 +40,7 @@ function setUp(): Fixture {
   return { disk, path: here, visits: () => visits }
 }
 
-it('a normally unmounted OS slot partition is mounted separately for each read, but not for a repeated read whose result is cached', async () => {
+it('reading the same file twice from the unmounted partition that holds the OS slots mounts the partition only once', async () => {
   const { disk, path, visits } = setUp()
   const [text, size, digest] = await Promise.all([disk.read(path), disk.size(path), disk.digest(path)])
   expect([String(text), size, digest.length]).toEqual(['one', 3, 64])
@@ -49,7 +49,7 @@ it('a normally unmounted OS slot partition is mounted separately for each read, 
   expect(visits()).toBe(3)
 })
 
-it('a normally unmounted OS slot partition is mounted once for a batch of writes, and later reads return the new data instead of cached data', async () => {
+it('after a write to the partition that holds the OS slots, reads return the new data instead of cached data', async () => {
   const { disk, path, visits } = setUp()
   expect(await disk.size(path)).toBe(3)
   await disk.writable(async () => {
@@ -76,7 +76,7 @@ describe('an installed Kairos machine', () => {
   it.each([
     ['in /oem', '/dev/sda2', 'oem/grubenv'],
     [
-      'next to the images if GRUB cannot read an encrypted /oem',
+      'on the partition with the OS images if /oem is encrypted',
       '/dev/mapper/vda2',
       'run/initramfs/cos-state/grubenv',
     ],
