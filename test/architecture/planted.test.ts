@@ -216,7 +216,7 @@ describe('the check for broken references in comments and docs', () => {
     expect(violations[0]?.at).toBe('src/core/planted.ts:2')
   })
 
-  it('reports broken links and unknown rule numbers in docs', () => {
+  it('reports a docs page that links to a missing file or cites a rule number that docs/protocol.md lacks', () => {
     const text = 'By rule 7, see [the plan](../src/core/plan/os.ts) and [more](lost.md#here).'
     expect(pageErrors(known, { path: 'docs/planted.md', text })).toEqual([
       'docs/planted.md links to docs/lost.md#here, which does not exist',
@@ -241,7 +241,7 @@ describe('the check for broken references in comments and docs', () => {
     ])
   })
 
-  it('accepts existing targets and the files of other projects', () => {
+  it('accepts a comment that mentions only existing files, existing protocol rules and files of other projects', () => {
     const text = '// plan/os.ts, ../docs/protocol.md, rules 1 and 2, k0s: docs/nllb.md, dist/muster.mjs'
     expect(errorsOf((source) => mentionErrors(known, source), 'src/core/planted.ts', text)).toEqual([])
   })
@@ -280,7 +280,7 @@ it.for([
   ],
   ['setInterval(poll, 1)', 'context.clock', 'features/backups/peers.ts'],
 ] as const)(
-  'the architecture check rejects `%s` and suggests %s, except in the exempted file %s, whose exemption it reports once unused',
+  'the architecture check rejects the code `%s` and suggests using %s instead, but allows that code in the exempted file %s',
   ([text, fix, exempt]) => {
     expect(errorsOf(sharedToolErrors, 'src/features/a/planted.ts', text)).toMatchObject([
       { message: expect.stringContaining(fix) },

@@ -121,10 +121,13 @@ describe('npm run check', () => {
     expect(stages).toEqual(expect.arrayContaining([TYPES, CORE, LINT, UNUSED, tests]))
   })
 
-  it.for(plants)('fails in `$tool` for the faulty file $path', ({ tool, path, expected }) => {
-    const lines = (output.get(tool) ?? '').split('\n').filter((line) => line.includes(path))
-    expect(lines.join('\n')).toMatch(expected)
-  })
+  it.for(plants)(
+    'reports an error from `$tool` for the deliberately faulty file $path',
+    ({ tool, path, expected }) => {
+      const lines = (output.get(tool) ?? '').split('\n').filter((line) => line.includes(path))
+      expect(lines.join('\n')).toMatch(expected)
+    },
+  )
 
   it('reports an unused export and an unused npm package in its knip step', () => {
     expect(output.get(UNUSED)).toContain('plantedExport')

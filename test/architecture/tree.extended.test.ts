@@ -17,7 +17,7 @@ describe('the source tree', () => {
   const sources = readSources(ROOT, ['src', 'test', 'sim', 'lab', 'scripts'])
   const core = sources.filter(({ path }) => COMPONENTS.core?.files.test(path))
 
-  it('contains files of every component that the architecture checks define, and more than 200 files in total', () => {
+  it('has at least one file that matches each component’s path pattern in the architecture checks', () => {
     for (const [name, { files }] of Object.entries(COMPONENTS))
       expect(
         sources.some(({ path }) => files.test(path)),
@@ -36,11 +36,11 @@ describe('the source tree', () => {
     expect(importCycles(sources.filter(({ path }) => path.startsWith('src/')))).toEqual([])
   })
 
-  it('has no core layer that imports from a higher layer', () => {
+  it('has no file in src/core that imports from a higher layer of src/core', () => {
     expect(core.flatMap(coreLayerErrors)).toEqual([])
   })
 
-  it('has no feature module whose daemon code reads the system clock directly or takes the member list from the status document', () => {
+  it('has no daemon code in src/features that reads the system clock directly or reads the member list from the status output', () => {
     expect(sources.flatMap(featureErrors)).toEqual([])
   })
 
@@ -61,7 +61,7 @@ describe('the source tree', () => {
     expect(sources.flatMap((source) => compatibilityErrors(OLDEST, source))).toEqual([])
   })
 
-  it('refers only to files and protocol rules that exist', () => {
+  it('has no comment or docs page that refers to a missing file, or to a rule number that docs/protocol.md lacks', () => {
     const known = readKnown(ROOT, sources)
     const pages = readPages(ROOT)
     expect(known.rules.size).toBe(26)

@@ -12,7 +12,7 @@ beforeAll(async () => {
 })
 
 it.each(['host', 'container'])(
-  'AppArmor keeps wg from reading a key file on the %s, and the error names AppArmor',
+  'if AppArmor stops WireGuard’s `wg` from reading a key file on the %s, muster’s error names AppArmor',
   (node) => {
     expect(linesOf('profile'), output).toContain('wg (enforce)')
     expect(linesOf(`${node}: key file`).join(), output).toMatch(

@@ -60,22 +60,25 @@ async function armed(on: QemuMachine, image: PreparedImage, attempt = 1): Promis
   return on.order({ verb: 'arm', attempt, digest: image.digest, stepwise: false })
 }
 
-itIfLong('three consecutive upgrades each keep the previous image in the passive slot', async () => {
-  await using on = await machine()
-  let before = 'v1'
-  for (const [attempt, image] of [v2, v1, v2].entries()) {
-    await armed(on, image, attempt)
-    const { version, status } = await on.reboot()
-    expect(version).toBe(image.version)
-    expect(status.trial).toMatchObject({ attempt, isBooted: true })
-    const confirmed = await on.order({ verb: 'confirm', attempt })
-    expect(confirmed).toMatchObject({ booted: { slot: 'active', digest: image.digest }, trial: null })
-    // The first image was installed with the disk, so muster does not know its digest.
-    if (attempt > 0) expect(confirmed.slots[1]?.version).toBe(before)
-    before = version
-  }
-  expect((await on.reboot()).version).toBe('v2')
-})
+itIfLong(
+  'each of three consecutive OS upgrades keeps the previous OS image in the passive slot',
+  async () => {
+    await using on = await machine()
+    let before = 'v1'
+    for (const [attempt, image] of [v2, v1, v2].entries()) {
+      await armed(on, image, attempt)
+      const { version, status } = await on.reboot()
+      expect(version).toBe(image.version)
+      expect(status.trial).toMatchObject({ attempt, isBooted: true })
+      const confirmed = await on.order({ verb: 'confirm', attempt })
+      expect(confirmed).toMatchObject({ booted: { slot: 'active', digest: image.digest }, trial: null })
+      // The first image was installed with the disk, so muster does not know its digest.
+      if (attempt > 0) expect(confirmed.slots[1]?.version).toBe(before)
+      before = version
+    }
+    expect((await on.reboot()).version).toBe('v2')
+  },
+)
 
 it('a machine falls back to its previous OS image, and reports why, if the new image’s init exits', async () => {
   await using on = await machine()
@@ -146,7 +149,7 @@ const started = (on: QemuMachine): string =>
   [...on.console.matchAll(/\] Command line: .*?\/cOS\/(\w+)\.img/g)].map(([, slot]) => slot).join(' ')
 
 itIfLong(
-  'a machine boots the passive slot if its confirmed OS image panics, and the recovery system if the root file system is missing',
+  'a machine boots the passive slot if the active slot panics, and the recovery system if the passive slot also fails to boot',
   async () => {
     await using on = await machine()
     await on.order({ verb: 'spoil', slot: 'active', how: 'panics' })
@@ -192,30 +195,27 @@ const STEPS = [
 const PASSIVE = [9, 12] as const
 const RISKIEST_STEP = 12
 
-describe('after a power cut during an OS upgrade,', () => {
+describe('an OS upgrade that a power cut interrupts', () => {
   const chosen = STEPS.map((step, i) => ({ step, i })).filter(({ i }) => TEST_LONG || i === RISKIEST_STEP)
 
-  it.each(chosen)(
-    'before step $i ($step), the machine boots and the upgrade can be repeated',
-    async ({ i }) => {
-      await using on = await machine()
-      const seen = await upgradeUntil(on, i)
-      expect(seen).toEqual(STEPS.slice(0, i + 1))
-      await on.cutPower()
-      const { version, status } = await on.boot()
-      if (i < STEPS.length - 1) {
-        const slot = i >= PASSIVE[0] && i <= PASSIVE[1] ? 'passive' : 'active'
-        expect({ version, slot: status.booted.slot }).toEqual({ version: 'v1', slot })
-        await armed(on, v2, 2)
-        expect((await on.reboot()).version).toBe('v2')
-      } else {
-        expect(version).toBe('v2')
-        expect(status.trial).toMatchObject({ attempt: 1, isBooted: true })
-      }
-    },
-  )
+  it.each(chosen)('before step $i ($step) leaves the machine able to boot and upgrade', async ({ i }) => {
+    await using on = await machine()
+    const seen = await upgradeUntil(on, i)
+    expect(seen).toEqual(STEPS.slice(0, i + 1))
+    await on.cutPower()
+    const { version, status } = await on.boot()
+    if (i < STEPS.length - 1) {
+      const slot = i >= PASSIVE[0] && i <= PASSIVE[1] ? 'passive' : 'active'
+      expect({ version, slot: status.booted.slot }).toEqual({ version: 'v1', slot })
+      await armed(on, v2, 2)
+      expect((await on.reboot()).version).toBe('v2')
+    } else {
+      expect(version).toBe('v2')
+      expect(status.trial).toMatchObject({ attempt: 1, isBooted: true })
+    }
+  })
 
-  itIfLong('while the image is written, the machine boots and the upgrade can be repeated', async () => {
+  itIfLong('while the image is being written can be repeated after the old OS has booted', async () => {
     await using on = await machine()
     await upgradeUntil(on, 5)
     await on.limitWrites(Math.round(v2.size / 40))

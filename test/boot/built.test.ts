@@ -90,7 +90,7 @@ it('the built OS image contains no settings of the build host and no machine ide
   expect(await textIn(system, '/etc/machine-id')).toBe('')
 })
 
-describe('netplan and cloud-init in the built OS image', () => {
+describe('validation with the built OS image’s netplan and cloud-init', () => {
   const root = () => join(directory, 'root')
   beforeAll(async () => {
     mkdirSync(root())
@@ -98,7 +98,7 @@ describe('netplan and cloud-init in the built OS image', () => {
     return () => execa('umount', ['--lazy', root()])
   }, SLOW_MS)
 
-  it.each(VALIDATED_FILES.map(([text, fault]) => [fault ? 'reject' : 'accept', text, fault] as const))(
+  it.each(VALIDATED_FILES.map(([text, fault]) => [fault ? 'rejects' : 'accepts', text, fault] as const))(
     '%s the cloud-config fragment %j',
     async (_, text, fault) => {
       const file = join(directory, 'judged.yaml')
@@ -113,7 +113,7 @@ describe('netplan and cloud-init in the built OS image', () => {
 })
 
 it(
-  'a failed second `image build` keeps the existing OS image, and a successful one replaces it and reuses the operator key',
+  'a second `image build` replaces the existing disk image only if the build succeeds',
   async () => {
     const [text, key] = [cloudConfig, join(directory, 'lab.pem')].map((path) => readFileSync(path, 'utf8'))
     const { ino } = statSync(built.file)

@@ -107,17 +107,17 @@ describe('a machine whose network interfaces are listed in the cloud-config', ()
   })
 })
 
-describe('a machine with an unlisted interface, after one account was removed from its cloud-config,', () => {
+describe('a machine rebooted with a network interface that its cloud-config does not list', () => {
   beforeAll(async () => {
     await site.ssh("sed -i '/name: bob/d; s/^hostname: shop/hostname: other/' /oem/90_custom.yaml && sync")
     await site.bootWith('unnamed')
   })
 
-  it('gets its address by DHCP, and keeps its name and its SSH keys', async () => {
+  it('gets its IP address by DHCP, and keeps its host name and SSH keys', async () => {
     expect(await site.waitFor('hostname')).toBe(name)
   })
 
-  it('keeps the remaining user’s home directory, and rejects the removed user’s login', async () => {
+  it('rejects SSH logins of a user who was removed from the cloud-config, and keeps another user’s home directory', async () => {
     expect(await site.ssh('stat -c %U ~', 'anna')).toBe('anna')
     await expect(site.ssh('true', 'bob')).rejects.toThrow('Permission denied')
   })

@@ -88,7 +88,7 @@ it('the disk image records the digest of its OS image, and contains a cloud-conf
   expect(await read('oem', 'stat /90_custom.yaml')).toMatch(/Mode: {2}0600[\s\S]*User: +0 /)
 })
 
-it('the disk image can be grown on a larger disk with the initrd’s sfdisk command', async () => {
+it('sfdisk can grow the disk image’s persistent partition to fill a larger disk', async () => {
   const larger = join(directory, 'larger.img')
   await execa('cp', ['--sparse=always', disk, larger])
   await execa('truncate', ['-s', '8G', larger])

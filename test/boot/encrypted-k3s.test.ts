@@ -74,11 +74,14 @@ function runScenario(program: string, archives: string): void {
     expect(await a.qemu.readableOf([harmless, PASSWORD, sold, ...keys.split('\n')])).toEqual([harmless])
   })
 
-  step('after a power cut, Tang unlocks the disk and the app resumes with its data', async () => {
-    await a.powerOn()
-    await a.shows('login:')
-    await a.eventually(`[ $(cat ${BOOKS} | wc -l) -gt 1 ]`, POLL_MS)
-    expect(await a.run(`head -n 1 ${BOOKS}`)).toBe(sold)
-    expect(await a.run('muster disk check')).toMatch(/^protected/)
-  })
+  step(
+    'after a power cut, a Tang server unlocks the encrypted disk and an app resumes with its data',
+    async () => {
+      await a.powerOn()
+      await a.shows('login:')
+      await a.eventually(`[ $(cat ${BOOKS} | wc -l) -gt 1 ]`, POLL_MS)
+      expect(await a.run(`head -n 1 ${BOOKS}`)).toBe(sold)
+      expect(await a.run('muster disk check')).toMatch(/^protected/)
+    },
+  )
 }

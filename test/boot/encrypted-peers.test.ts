@@ -82,7 +82,7 @@ step('the encrypted data partition grows to fill the disk, and no systemd unit h
   expect(await a.run('muster disk check')).toMatch(/^protected.*(\n[bc] unlocks it){2}$/)
 })
 
-step('no secret is readable on the raw encrypted disks', async () => {
+step('the raw bytes of encrypted disks expose no network token, passphrase, log or volume data', async () => {
   await all((box) =>
     box.run(
       `echo ${SECRETS.volume} | tee ${VOLUME} /usr/local/muster/note; logger ${SECRETS.log}; journalctl --sync; sync`,
@@ -125,7 +125,7 @@ step(
 )
 
 step(
-  'two of three machines unlock each other’s encrypted disks while the third is off, and the last unlock server cannot be removed',
+  '`node remove` refuses to remove a machine that is needed to unlock another machine’s encrypted disk',
   async () => {
     await b.powerOn()
     await ready('a', 'b')
@@ -168,7 +168,7 @@ step(
 )
 
 step(
-  'a machine that is installed later binds its encrypted disk to unlock servers automatically, and again after a factory reset',
+  'a machine added to an existing cluster sets up two unlock servers for its encrypted disk, also after a factory reset',
   async () => {
     c = await site.install('c', 'shop', { time })
     const joins = async (): Promise<string> => {

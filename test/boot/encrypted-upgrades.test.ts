@@ -35,7 +35,7 @@ beforeAll(async () => {
 afterAll(() => site[Symbol.asyncDispose]())
 
 step(
-  'an encrypted machine rejects an OS upgrade whose cloud-config writes a file that is not world-readable, even if the new image does not configure encryption',
+  'an encrypted machine rejects an OS image whose embedded cloud-config would store a private file unencrypted',
   async () => {
     const system = site.path('private.img')
     await site.person.muster('image', 'extract', site.path('shop.img'), system)

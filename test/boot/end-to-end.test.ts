@@ -93,7 +93,7 @@ step('`image build` creates an OS image and an operator key that belong to the i
 })
 
 step(
-  'the network installer asks before erasing Windows, and tracks the machine until it has joined',
+  '`image serve` asks before erasing a machine’s Windows disk, and reports when that machine has joined the cluster',
   async () => {
     await using serving = laptop.begin(SCENARIO.serve.text)
     await serving.until('switch the machines on')
@@ -108,13 +108,16 @@ step(
   },
 )
 
-step('after a network installation, the laptop’s CLI reaches the cluster without further setup', async () => {
-  const { nodes } = await whenReady()
-  const version = expect.stringMatching(/^20\d\d\.\d\d\.\d\d-\d{4}$/)
-  expect(nodes).toMatchObject([{ role: 'server', os: { slot: 'active', version } }])
-  expect(await laptop.type('muster --cluster shop-12 status')).toContain(nodes[0]?.name)
-  expect(await laptop.shell(`find . ! -user ${USER}`)).toBe('')
-})
+step(
+  'after `image serve` has installed a machine, remote `muster status` works with no more setup',
+  async () => {
+    const { nodes } = await whenReady()
+    const version = expect.stringMatching(/^20\d\d\.\d\d\.\d\d-\d{4}$/)
+    expect(nodes).toMatchObject([{ role: 'server', os: { slot: 'active', version } }])
+    expect(await laptop.type('muster --cluster shop-12 status')).toContain(nodes[0]?.name)
+    expect(await laptop.shell(`find . ! -user ${USER}`)).toBe('')
+  },
+)
 
 step(
   'a machine that was installed over the network accepts an SSH login, and has Secure Boot enabled',

@@ -77,7 +77,7 @@ async function publish(root: string): Promise<string> {
 }
 
 it(
-  'blank machines form a cluster whose shared address survives a power cut and an OS upgrade',
+  'machines installed over the network form a cluster whose shared address still responds after a power cut and an OS upgrade',
   async () => {
     await using laptop = await lan.serve(image)
     await using running = new AsyncDisposableStack()

@@ -194,7 +194,7 @@ it('BIOS and UEFI machines install over the network, alongside an existing DHCP 
   expect(outputFor(3)).toContain('has a CPU or firmware type that the image does not support')
 })
 
-it('the network installer prompts for each machine, and only the confirmed disk is erased', async () => {
+it('`image serve` asks before erasing each machine’s disk, and erases only the disk that the user confirms', async () => {
   await using lan = await InstallLan.of(directory, 2)
   await using laptop = await lan.serveAtTerminal(image)
   const windows = await makeWindowsDisk(join(directory, 'sold.img'), 2e9)

@@ -30,7 +30,7 @@ function defineTests(base: string): void {
     expect(freeKiB).toBeGreaterThan((SPARE_GIB - 1) * 2 ** 20)
   })
 
-  it('boots the new OS image after an upgrade, which runs the cloud-config’s before-upgrade and after-upgrade-chroot stages', async () => {
+  it('runs the cloud-config’s before-upgrade and after-upgrade-chroot hooks during an OS upgrade', async () => {
     const status = await machine.upgradeTo('v2')
     expect(status.rollout).toMatchObject({ state: 'done', reason: null })
     expect(status.nodes).toMatchObject([{ os: { slot: 'active', version: 'v2' } }])

@@ -103,7 +103,7 @@ it('the watchdog resets the machine when its kernel hangs', async () => {
   await machine.cutPower()
 })
 
-it('the recovery system repairs an erased superblock of the persistent partition, and the machine then boots its active slot with its identity and date intact', async () => {
+it('the recovery system repairs an erased superblock of the persistent partition, and the machine then boots normally with the same node identity', async () => {
   const shown = watchConsole()
   await destroy('persistent', 4_096)
   await machine.powerOn()

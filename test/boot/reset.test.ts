@@ -183,7 +183,7 @@ it('the factory reset in the boot menu lists the machine’s volumes, and erases
   await untilShown(shown, 'Nothing was erased')
 })
 
-it('a confirmed factory reset erases the machine, which rejoins as a new node', async () => {
+it('a factory reset from the boot menu erases a machine after the user types "erase", and the machine rejoins as a new node', async () => {
   const shown = await chooseReset()
   expect(shown()).toContain(`shop/${identities[1]?.name}`)
   await machine.type('erase\n')

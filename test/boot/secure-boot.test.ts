@@ -66,7 +66,7 @@ async function expectInstalled(machine: QemuMachine, output = IS_SECURE): Promis
   expect(machine.console.match(/Loading muster's installer/g)).toHaveLength(1)
 }
 
-it('a Secure Boot machine installs over the network alongside an existing DHCP server', async () => {
+it('`image serve` installs the OS on a Secure Boot machine in a LAN that already has a DHCP server', async () => {
   await using lan = await InstallLan.of(directory, 1)
   await using laptop = await lan.serve(image)
   await using machine = await switchedOn(AS_SOLD, lan.card(1), lan)
@@ -75,7 +75,7 @@ it('a Secure Boot machine installs over the network alongside an existing DHCP s
   expect(laptop.text).not.toContain('Secure Boot off')
 })
 
-it('a Secure Boot machine installs over the network with --dhcp', async () => {
+it('`image serve --dhcp` installs the OS on a Secure Boot machine in a LAN that has no other DHCP server', async () => {
   await using lan = await InstallLan.of(directory, 1)
   lan.endDhcp()
   await using _ = await lan.serve(image, '--dhcp')
@@ -83,7 +83,7 @@ it('a Secure Boot machine installs over the network with --dhcp', async () => {
   await expectInstalled(machine)
 })
 
-it('a Secure Boot machine installs from a USB stick that also boots on BIOS', async () => {
+it('the same USB installer installs the OS on both a Secure Boot machine and a BIOS machine', async () => {
   const stick = await stickOf(image)
   await using machine = await switchedOn(AS_SOLD, stick)
   await expectInstalled(machine)
@@ -91,7 +91,7 @@ it('a Secure Boot machine installs from a USB stick that also boots on BIOS', as
   await expectInstalled(older, IS_UP)
 })
 
-it('Secure Boot firmware rejects the GRUB from `image serve --unsigned`, and the command reports that GRUB is not signed', async () => {
+it('`image serve --unsigned` reports that its boot loader is not signed when a Secure Boot machine refuses to boot it', async () => {
   await using lan = await InstallLan.of(directory, 1)
   await using laptop = await lan.serve(image, '--unsigned')
   expect(laptop.text).toContain('machines need Secure Boot off')

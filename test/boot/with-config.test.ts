@@ -83,7 +83,7 @@ beforeAll(async () => {
 beforeEach(({ onTestFailed }) => onTestFailed(() => void process.stderr.write(rack.screens)))
 afterAll(() => ending.disposeAsync())
 
-describe('with `upgrade --with-config`, a machine that 0.2.0 installed', { timeout: SLOW_MS }, () => {
+describe('a machine upgraded from muster 0.2.0 with `upgrade --with-config`', { timeout: SLOW_MS }, () => {
   beforeAll(async () => {
     const [site, released] = [await siteOf(1), await release(LEVEL_15_RELEASE)]
     ending.defer(() => rmSync(released.directory, { recursive: true }))
@@ -111,14 +111,14 @@ describe('with `upgrade --with-config`, a machine that 0.2.0 installed', { timeo
   })
 })
 
-describe('with `upgrade --with-config`, a server and an agent', { timeout: SLOW_MS }, () => {
+describe('`muster upgrade --with-config` on a two-machine cluster', { timeout: SLOW_MS }, () => {
   beforeAll(async () => {
     const network = { ethernets: { lan: { match: { name: 'e*' }, 'link-local': [], 'accept-ra': false } } }
     await build(pair, 'offline', { ...NEXT, network })
     return await start(pair, 'next')
   }, SLOW_MS)
 
-  it('receive only the changed parts of a rebuilt OS image, and the command lists the cloud-config changes', async () => {
+  it('uploads only the changed parts of a rebuilt OS image, and lists the cloud-config changes in a dry run', async () => {
     await rack.ready()
     const { stdout, stderr } = await operator.run([
       '--cluster',
@@ -136,7 +136,7 @@ describe('with `upgrade --with-config`, a server and an agent', { timeout: SLOW_
     expect(Number(/sent (\d+) MiB of changes .*\(100 %\)/.exec(stderr)?.[1])).toBeLessThan(50)
   })
 
-  it('fall back to the previous OS image if the new network configuration disconnects them', async () => {
+  it('halts the rollout and keeps the previous configuration if the new network settings disconnect a machine', async () => {
     const rollout = await operator.rollOut('upgrade', disk('offline'), ...UPGRADE, '--health-deadline', '5m')
     expect(rollout).toMatchObject({
       state: 'halted',

@@ -16,7 +16,7 @@ it('`muster adopt` asks the daemon to accept the state on the disk as this machi
   expect(lab().daemon.commands).toEqual(['adopt', 'adopt'])
 })
 
-it('`muster adopt` exits with 1 if the state on the disk already belongs to this machine', async () => {
+it('`muster adopt` exits with 1 if the daemon replies that the disk already belongs to the local machine', async () => {
   await lab().start()
   lab().daemon.answer = {
     ok: false,

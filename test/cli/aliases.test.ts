@@ -37,7 +37,7 @@ it('the CLI does not rewrite a cluster name or a command argument that is spelt 
     expect(resolveAlias(line.split(' ')).join(' ')).toBe(line)
 })
 
-it('the alias `act` of the `lock` command works with --cluster NAME, and the commands suggested in its hints include --cluster NAME', async () => {
+it('`muster act`, an alias of `muster lock`, works on a remote cluster selected with --cluster NAME', async () => {
   const { newKey, type } = laptop(lab().directory)
   const key = await newKey('me.pem')
   const member = await startMember()

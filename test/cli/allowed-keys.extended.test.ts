@@ -126,12 +126,12 @@ describe('a remote operator', () => {
     expect(lab().daemon.orders.map(({ by }) => by.basis)).toEqual([{ settings: { operators: [admin.id] } }])
   })
 
-  it('can create a key in a directory that does not exist yet', async () => {
+  it('can create an operator key file in a directory that does not exist yet', async () => {
     const { newKey } = laptop(lab().directory)
     expect((await newKey('new/place/me.pem')).id).toMatch(/^12D3KooW/)
   })
 
-  it('gets exit code 1 when passing a path on a cluster member to `upgrade` or `snapshot restore`', async () => {
+  it('is refused with exit code 1 when asking `upgrade` or `snapshot restore` to read from a member’s file system', async () => {
     const { type, member } = await withOperators()
     const ran = await type(['--cluster', 'boss', 'upgrade', 'dir:/etc', '--yes'])
     expect([ran.code, ran.stderr]).toEqual([1, expect.stringMatching(/a file on a cluster member/)])

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { configChanges } from '../../src/cli/rollout/config-changes.ts'
 import type { DaemonClient } from '../../src/host/api/client.ts'
 
-it('the CLI asks all machines about their configuration files in parallel, and lists the results in the same machine order as the status', async () => {
+it('the CLI queries all machines in parallel when it lists the cloud-config changes of an upgrade', async () => {
   const nodes = [...'abcdefg'].map((name) => ({ id: name, name, role: 'agent', alive: name !== 'c' }))
   const lastAsked = Promise.withResolvers<void>()
   const client = {

@@ -55,7 +55,7 @@ describe('muster config check', () => {
     expect(documentOf(ran)).toMatchObject({ error: { code: 'MUSTER_E_CONFIG' }, faults })
   })
 
-  it('exits with 2 for a missing file', async () => {
+  it('exits with 2 if the given configuration file does not exist', async () => {
     const { code, stderr } = await run(['config', 'check', '/nonexistent.yaml'])
     expect(code).toBe(2)
     expect(stderr).toContain('/nonexistent.yaml')

@@ -141,7 +141,7 @@ describe('the CLI, when managing a remote cluster,', () => {
     expect(member.daemon.recoveries).toHaveLength(1)
   })
 
-  it('sends all requests of `recover` to the same member behind a load balancer, and fails if that member cannot be reached again', async () => {
+  it('sends all requests of `muster recover` to the same member, even through a load balancer', async () => {
     const { contexts, type, key, member } = await met()
     const other = await startMember()
     other.lets({ operators: [key.id] })
@@ -263,8 +263,8 @@ describe('the shared address of a remote cluster', () => {
   })
 })
 
-describe('the remote cluster that the CLI uses by default', () => {
-  it('is selected by `context use NAME`, deselected by `context use` without a name, and ignored if --socket is given', async () => {
+describe('a remote cluster saved as a CLI context', () => {
+  it('is the default target of commands after `context use NAME`, unless --socket is given', async () => {
     const { type } = await met()
     await lab().start()
     lab().daemon.current = {
@@ -303,7 +303,7 @@ describe('the remote cluster that the CLI uses by default', () => {
     expect(ran.stderr).toContain('see `muster --cluster shop status`')
   })
 
-  it('is no longer shown by `context list` after `context remove` deletes its context', async () => {
+  it('disappears from `context list` after `context remove`', async () => {
     const { type } = await met()
     await type(['context', 'use', 'shop'])
     expect((await type(['context', 'remove', 'shop'])).code).toBe(0)

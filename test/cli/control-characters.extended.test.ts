@@ -67,7 +67,7 @@ describe('untrusted text from peers', () => {
     expect(plain(text)).toBe(expected)
   })
 
-  it('never puts control characters on the terminal, as text or as JSON', async () => {
+  it('is printed by the CLI without control characters, in both text and JSON output', async () => {
     await lab().start()
     const commands = [['status'], ['status', '--json'], ['history'], ['history', '--json'], ['adopt']]
     await fc.assert(

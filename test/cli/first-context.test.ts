@@ -34,7 +34,7 @@ async function adviceAfter(...members: readonly ConnectedMember[]): Promise<stri
 
 const site = () => readContexts(contexts).all.get('shop-12')
 
-it('`image serve` saves the machines that it installed as trusted members in the CLI context, and omits other machines that have the network token', async () => {
+it('`image serve` saves only the machines that it installed itself as trusted members in the CLI context', async () => {
   await changeContexts(contexts, () => ({
     sites: new Map([['shop-12', { addresses: ['192.0.2.10:7948'], key }]]),
   }))
@@ -74,7 +74,7 @@ it('`image serve` reports an invalid contexts.yaml and continues', async () => {
   expect(await adviceAfter(member(1))).toMatch(/could not be added.*contexts\.yaml[\s\S]*muster context add/)
 })
 
-it('when the first machine has joined, `image serve` warns if the OS image allows no remote access', async () => {
+it('`image serve` warns that the OS image does not enable remote access, but only once a machine has joined the cluster', async () => {
   cluster = { ...cluster, port: 0 }
   expect(await adviceAfter()).toBe('')
   expect(await adviceAfter(member(1))).toContain('lacks `remote` or `operators`')
@@ -88,7 +88,7 @@ it('`image serve` saves the rendezvous address and all server IDs in the CLI con
   expect(Object.keys(site()?.members ?? {})).toEqual(servers.map(({ id }) => id))
 })
 
-it('a CLI context created by `image serve` trusts only its saved members once all machines of a single-server cluster have joined', async () => {
+it('`image serve` marks the CLI context’s list of trusted members as complete once one server and all expected agents have joined', async () => {
   cluster = { ...cluster, port: 0, rendezvous: ['192.0.2.7:4002'] }
   await adviceAfter(member(1), { ...member(2), role: 'agent' }, { ...member(3), role: 'agent' })
   expect(site()?.seen).toEqual(expect.any(String))

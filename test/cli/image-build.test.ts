@@ -67,7 +67,7 @@ describe('`muster image build`', () => {
     expect(warnings).toEqual([expect.stringContaining(keyFile), expect.stringContaining(person.contexts)])
   })
 
-  it('creates a CLI context without known machines, for which `muster status` suggests the complete `context add` command', async () => {
+  it('creates a CLI context that lists no members yet, so that `muster status` tells the user to run `context add`', async () => {
     const { keyFile } = await admitted(`${MUSTER}  address: 192.0.2.10\n`)
     const ran = await run(['--cluster', 'shop-12', 'status'], { env: { MUSTER_CONTEXTS: person.contexts } })
     expect(ran.stderr).toContain(`muster context add shop-12 192.0.2.10:7948 --key ${keyFile}`)
@@ -90,7 +90,7 @@ describe('`muster image build`', () => {
     await expect(admitted(MUSTER)).rejects.toThrow(`${key} cannot be read`)
   })
 
-  it('under sudo makes the invoking user own the key, the context and new folders', async () => {
+  it('makes the user who ran sudo the owner of the operator key, contexts.yaml and new directories', async () => {
     const env = { SUDO_USER: 'nobody', HOME: '/root' }
     const found = await personOf({ env })
     // SUDO_USER is ignored unless the process runs as root.
@@ -104,7 +104,7 @@ describe('`muster image build`', () => {
 })
 
 describe('the cloud-config for an image build', () => {
-  it('can specify packages, and files relative to its own folder', () => {
+  it('can list extra packages, and can give image.files as a path relative to the cloud-config’s directory', () => {
     mkdirSync(join(directory, 'ours'))
     const text = `packages: [htop, g++]\nimage: {files: ours, arch: arm64, mirror: "http://mirror/debian/"}\n`
     expect(readSystemRecipe(saved(`${text}${MUSTER}`))).toEqual({
@@ -151,14 +151,14 @@ describe('the cloud-config for an image build', () => {
   })
 })
 
-describe('`image make` warns that nobody could access the installed machines', () => {
+describe('`muster image make`', () => {
   const warning = async (more: string): Promise<string | undefined> => {
     const { stderr } = await run(['image', 'make', join(directory, 'os.tar'), saved(`${MUSTER}${more}`)])
     expect(stderr).toContain('os.tar does not exist')
     return /^warning: .*nobody can get into.*/m.exec(stderr)?.[0]
   }
 
-  it('unless the cloud-config enables remote access for an operator key or has a login account', {
+  it('warns if the cloud-config sets up neither a login account nor remote access with an operator key', {
     tags: ['root'],
   }, async () => {
     const operators = `  operators: [${makeOperatorKey(join(directory, 'me.pem')).operator}]\n`

@@ -59,7 +59,7 @@ describe('the recovery key for encrypted disks, which `image build` generates,',
     await expect(build(null)).rejects.toThrow('no terminal')
   })
 
-  it('is written to the given key file if that file does not exist, and is otherwise read from the file, which may be UTF-16 but must contain a valid key', async () => {
+  it('is saved to the file named by --recovery-key, unless that file already contains a key to use', async () => {
     const { publicHalf } = await build(null, files.path('key'))
     expect(recoveryPair(readFileSync(files.path('key'), 'utf8'))).toMatchObject({ publicHalf })
     expect(statSync(files.path('key')).mode & 0o777).toBe(0o600)
@@ -110,7 +110,7 @@ describe('the image setting disk_encryption', () => {
     },
   )
 
-  it('is rejected by `image make` for an OS image that muster did not build, and must be enabled to use `image build --recovery-key`', async () => {
+  it('is rejected by `image make` for an OS image that muster did not build', async () => {
     expect((await run(['image', 'make', 'os.tar', saved(ON)])).stderr).toContain(
       'only in images that muster builds itself',
     )

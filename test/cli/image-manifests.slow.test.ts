@@ -36,7 +36,7 @@ muster:
   return run(['image', 'make', tree, config, '--output', files.path(`${name}.img`)])
 }
 
-it('`image make` produces a disk image whose cloud-config can load both a large manifest copied from the build host and a manifest inside the OS image', async () => {
+it('`image make` includes the configured Kubernetes manifests in the disk image, whether they come from the build host or the OS image', async () => {
   const made = await make('fine', SHOP)
   expect(made.code, made.stderr).toBe(0)
   const image = await readDiskImage(files.path('fine.img'))

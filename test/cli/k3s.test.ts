@@ -28,7 +28,7 @@ const file = (name: string, text: string, mode = 0o755): string =>
   putFile(join(lab().directory, name), text, mode)
 const program = (version: string): string => `#!/bin/sh\necho "k3s version ${version} (0123abcd)"\n`
 
-describe('muster k3s upgrade', () => {
+describe('upgrading Kubernetes with `muster k3s upgrade` or `muster k0s upgrade`', () => {
   it('uploads a local binary and rolls it out to all machines', async () => {
     const path = file('k3s', program('v1.36.3+k3s1'))
     const { code, stderr } = await muster('k3s', 'upgrade', path, '--yes')
@@ -44,7 +44,7 @@ describe('muster k3s upgrade', () => {
     })
   })
 
-  it('offers a rollback for a patch upgrade, but not for a minor upgrade', async () => {
+  it('suggests the rollback command after a patch-version upgrade, but not after a minor-version upgrade', async () => {
     const k3s = { ...plainKubernetes(), version: 'v1.36.1+k3s1' }
     const back = '`muster rollout rollback --settings` undoes it'
     lab().daemon.planSettings = { index: 4, settings: { ...settings, k3s } }
@@ -86,7 +86,7 @@ describe('muster k3s upgrade', () => {
     expect([changes, lab().daemon.filesTaken]).toEqual([[], []])
   })
 
-  it('prints where the machines store the new k3s binary, and records the new version in the reason for the change', async () => {
+  it('prints the path at which the machines store the new k3s binary', async () => {
     const { stderr } = await muster('k3s', 'upgrade', file('k3s', program('v1.36.3+k3s1')), '--yes')
     expect(stderr).toMatch(/\/var\/lib\/muster\/k3s\/bin\/k3s.* \/usr\/local\/bin\/k3s, is left unchanged/)
     expect(lab().daemon.orders[0]?.by.why).toContain('changed: distribution.version to v1.36.3+k3s1')
@@ -153,14 +153,14 @@ describe('muster k3s upgrade', () => {
     })
   })
 
-  it('has a counterpart, `muster k0s upgrade`, that exits with 2 and asks for a binary if given only a version number', async () => {
+  it('exits with 2 and asks for a binary if given only a k0s version number', async () => {
     lab().daemon.planSettings = { index: 4, settings: { ...settings, distribution: 'k0s' } }
     const { code, stderr } = await muster('k0s', 'upgrade', 'v1.36.3+k0s.0', '--yes')
     expect([code, stderr]).toEqual([2, expect.stringContaining('muster k0s upgrade ./k0s')])
     expect(lab().daemon.orders).toEqual([])
   })
 
-  it('is suggested in the error message if the user runs `muster k0s upgrade` on a k3s cluster', async () => {
+  it('suggests the k3s command if the user runs the k0s command on a k3s cluster', async () => {
     expect((await muster('k0s', 'upgrade', './k0s', '--yes')).stderr).toContain('`muster k3s upgrade`')
   })
 })
@@ -172,7 +172,7 @@ describe('muster rollout rollback', () => {
   const before = { ...plainKubernetes(), version: 'v1.36.3+k3s1' }
 
   it.each(['halted', 'done'] as const)(
-    'restores the previous settings when their rollout is %s',
+    'restores the previous k3s settings if the last settings rollout is %s',
     async (state) => {
       lab().daemon.current = { ...readyStatus(), rollout: rollout('distribution', state) }
       lab().daemon.planSettings = { index: 4, settings, before }

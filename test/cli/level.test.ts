@@ -58,7 +58,7 @@ it('`level raise` does not ask for confirmation if the leader would refuse the c
   expect(carriedOut()).toEqual([])
 })
 
-it('`level status --json` prints the format levels and the outdated OS slots', async () => {
+it('`level status --json` prints the current and highest format levels, and the machines with an older muster in a fallback or recovery image', async () => {
   expect(JSON.parse((await muster('level status --json')).stdout)).toEqual({
     level: 15,
     highest: 16,

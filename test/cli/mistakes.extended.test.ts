@@ -43,7 +43,7 @@ it('the CLI refuses to remove the operator key in use, or to make that key read-
   }
 })
 
-it('`operator remove` exits with 0 for a key that is not authorized, unless the key looks like a mistyped authorized key or the cluster has no leader', async () => {
+it('`operator remove` prints "nothing to remove" for an unknown key, but fails if the key looks like a typo of an authorized key', async () => {
   const { muster, other, daemon } = await shop()
   const absent = `operator remove 12D3KooW${'a'.repeat(44)} --yes`
   expect(await muster(absent)).toMatchObject({
@@ -58,7 +58,7 @@ it('`operator remove` exits with 0 for a key that is not authorized, unless the 
   expect(await muster(absent)).toMatchObject({ code: 1 })
 })
 
-it('`context add` points an existing context at another cluster only with --replace, and a command started earlier does not write the old members back', async () => {
+it('`context add` requires --replace to point an existing context at another cluster', async () => {
   const { muster, own, saved, contexts } = await shop()
   const before = saved()
   const depot = await startMember()
@@ -115,7 +115,7 @@ it('confirmation prompts and status hints name the remote cluster that the CLI u
     expect((await muster(line)).stdout).toContain('`muster --cluster shop rollout rollback`')
 })
 
-it('in hints about a remote cluster, the CLI adds --cluster to exactly those suggested commands that can run remotely', async () => {
+it('the CLI adds --cluster NAME to a command suggested in a hint only if that command can run remotely', async () => {
   const local = /^(up|doctor|adopt|reset|run|bundle|screen|disk|config print|exec-credential|api-proxy)\b/
   const wrong = (await allSubcommands()).filter(({ name, command }) => {
     const isRemote = command.options.some(({ long }) => long === '--socket') && !local.test(name)

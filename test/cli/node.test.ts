@@ -152,7 +152,7 @@ it('`muster node list` shows members and pending machines', async () => {
 describe('muster lock', () => {
   const act = { kind: 'join', node: 'rack-2', attempt: 5, ageMs: 65_000, by: null }
 
-  it('shows a held disruption lock and its number in `lock list`, and sends that number to the daemon in `lock break`', async () => {
+  it('shows a held disruption lock with `lock list`, and asks the daemon to release that lock with `lock break`', async () => {
     lab().daemon.become({ ...readyStatus(), act })
     expect((await run(at('act', 'list'))).stdout).toMatch(/^5: join on rack-2, for /)
     expect((await run(at('act', 'break', '--yes'))).code).toBe(0)
@@ -166,7 +166,7 @@ describe('muster lock', () => {
     expect(JSON.parse((await run(at('act', 'list', '--json'))).stdout).acts[0].kind).toBe('upgrade')
   })
 
-  it('lists the agents that are in the middle of an OS upgrade, and `lock break` cancels the entry with the given number', async () => {
+  it('lists one numbered lock per rebooting agent, and `lock break NUMBER` asks the daemon to release the chosen lock', async () => {
     const turns = [6, 7].map((attempt) => ({ ...act, kind: 'reboot', node: `rack-${attempt}`, attempt }))
     lab().daemon.become({ ...readyStatus(), turns })
     expect((await run(at('act', 'list'))).stdout).toMatch(/^6: reboot on rack-6, .*\n7: reboot on rack-7,/)
@@ -241,7 +241,7 @@ describe('muster config apply', () => {
     expect(await changes('  operators: []\n')).toMatchObject({ changes: [{ key: 'operators', to: [] }] })
   })
 
-  it('only prints a changed setting with --dry-run, and sends the same change to the daemon with --yes', async () => {
+  it('prints a changed setting without applying it with --dry-run, and applies the change with --yes', async () => {
     lab().daemon.planSettings = { index: 4, settings }
     const path = file('  admission: approve\n')
     expect((await run(at('config', 'apply', '--dry-run', path))).stdout).toBe('  admission: open → approve\n')
@@ -293,7 +293,7 @@ describe('muster config apply', () => {
     expect((await run(at('config', 'apply', '--dry-run', path))).stdout).toBe('  admission: open → approve\n')
   })
 
-  it('exits with 2 for an invalid file', async () => {
+  it('exits with 2 if the configuration file has a misspelt key', async () => {
     lab().daemon.planSettings = { index: 4, settings }
     const { code, stderr } = await run(at('config', 'apply', '--yes', file('  admision: approve\n')))
     expect(code).toBe(2)

@@ -95,7 +95,7 @@ describe('muster recover', () => {
     expect((await run(at('--dry-run'))).code).toBe(1)
   })
 
-  it('signs the new cluster generation with the operator key', async () => {
+  it('signs the request for a new cluster generation with the operator key given in --key', async () => {
     await lab().start()
     lab().daemon.surveyAnswer = SURVEY
     const key = join(lab().directory, 'operator.pem')

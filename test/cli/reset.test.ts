@@ -78,7 +78,7 @@ describe('`muster reset`, when sent to a running daemon,', () => {
   })
 })
 
-describe('`muster reset`, when acting directly on the state directory,', () => {
+describe('`muster reset`, when it resets a machine without using the daemon,', () => {
   it('moves the state directory’s contents into a timestamped subdirectory, and prints that subdirectory’s path', async () => {
     const { code, stdout } = await run(['reset', '--yes', '--state', state])
     expect(code).toBe(0)
@@ -103,7 +103,7 @@ describe('`muster reset`, when acting directly on the state directory,', () => {
     expect(isUntouched()).toBe(false)
   })
 
-  it('prompts before it moves anything', async () => {
+  it('asks for confirmation before it moves the contents of the state directory', async () => {
     const argv = ['reset', '--state', state]
     const declined = await run(argv, { stdin: 'n\n', isInteractive: true })
     expect(declined.code).toBe(1)
@@ -128,7 +128,7 @@ describe('`muster reset`, when acting directly on the state directory,', () => {
     expect(readdirSync(state).sort()).toEqual(['identity', LOCK_FILE].sort())
   })
 
-  it('exits with 2 if both --socket and --state are given, or the state directory is unknown', async () => {
+  it('exits with 2 if both --socket and --state are given, or if neither --state nor a configuration names the state directory', async () => {
     expect((await run(['reset', '--yes', '--state', state, '--socket', lab().socket])).code).toBe(2)
     const env = { MUSTER_CONFIG: '/nonexistent.yaml', MUSTER_SOCKET: lab().socket }
     const unknown = await run(['reset', '--yes'], { env })

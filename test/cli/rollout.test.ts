@@ -141,7 +141,7 @@ describe('muster rollout status --watch', () => {
     ['server', { act }],
     ['agent', { turns: [act] }],
   ])(
-    'exits with 1 after the rollout is aborted, once no reachable %s is still being changed',
+    'exits with 1 for an aborted rollout only once the %s that was being upgraded has timed out',
     async (_, way) => {
       const failingRequests = (lastSeenMs: number, reason: string | null): StatusDocument => ({
         ...withRollout({ state: 'aborted', reason }),

@@ -38,7 +38,7 @@ const script = (text: string): string[] => ['/bin/sh', '-c', text]
 const noted = (): string => readFileSync(join(directory, 'note'), 'utf8')
 
 describe('muster run', () => {
-  it('runs the command under the disruption lock, returns its exit code, and waits for the lock’s release', async () => {
+  it('runs the user’s command while holding the disruption lock, and exits with that command’s exit code', async () => {
     await giving()
     const ran = await lockRun(script(`printf '%s' "$0" > ${directory}/note; exit 7`))
     expect(ran.code).toBe(7)
@@ -77,7 +77,7 @@ describe('muster run', () => {
     expect(daemon.errands).toEqual([{ cancelled: 7 }])
   })
 
-  it('waits to start the user’s command until the daemon reports that a majority of the servers permits the start', async () => {
+  it('starts the user’s command only after a majority of the servers has given permission', async () => {
     await giving()
     const { daemon } = lab()
     daemon.guardedCommandAnswers.push(LATER('a majority of the servers must permit it'))
@@ -139,7 +139,7 @@ describe('muster run', () => {
     expect(daemon.errands).toEqual([])
   })
 
-  it('releases the disruption lock and exits with 125 if the timeout expires before the user’s command may start', async () => {
+  it('releases the disruption lock and exits with 125 if it times out waiting for permission to start the user’s command', async () => {
     await giving()
     const { daemon } = lab()
     daemon.guardedCommandAnswers = Array(60).fill(LATER('not yet'))

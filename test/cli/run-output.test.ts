@@ -19,7 +19,7 @@ function ranOn(machine: string, files: Readonly<Record<string, string>>): void {
 }
 
 describe('muster rollout output', () => {
-  it('prints the output of each machine’s last guarded command without secrets or escape sequences, and names the machines that do not respond', async () => {
+  it('prints the output of each machine’s last guarded command, with secrets and escape sequences removed', async () => {
     await lab().start()
     const log = 'Size  Used\n 28G  \x1b[31m3G\x07\n10 %\r100 %\r\nhunter2\n'
     ranOn('rack-1', { command: 'df -h', code: '0\n', log })

@@ -59,7 +59,7 @@ describe('muster config set', () => {
     expect(lab().daemon.orders[0]?.by.why).toBe('changed: servers, replace_after')
   })
 
-  it('preserves all other k3s settings, including secrets and numeric-looking strings', async () => {
+  it('preserves all other k3s settings when it changes one k3s setting', async () => {
     await config(['set', '--yes', 'distribution.registry', 'true'])
     expect(ordered()).toMatchObject({ settings: { k3s: { ...k3s, registry: true } } })
   })
@@ -83,7 +83,7 @@ describe('muster config set', () => {
     expect(ordered()).toMatchObject({ settings: { k3s: { ...k3s, kubevip: null } } })
   })
 
-  it('uploads an inline manifest before it changes the settings', async () => {
+  it('uploads a Kubernetes manifest given as inline text, and records the manifest’s checksum in the cluster settings', async () => {
     const text = 'apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n'
     await config([
       'set',
@@ -179,8 +179,8 @@ describe('muster config set', () => {
   })
 })
 
-describe('muster config add, remove and unset', () => {
-  it('treat a k3s argument such as --disable=traefik as a list item, not as an option of muster', async () => {
+describe('the `muster config` subcommand', () => {
+  it('`add` or `remove` treats --disable=NAME as an item of distribution.args, not as a CLI option', async () => {
     await config(['add', 'distribution.args', '--disable=servicelb', '--yes'])
     expect(ordered()).toMatchObject({
       settings: { k3s: { server: { args: ['--disable=traefik', '--disable=servicelb'] } } },
@@ -189,12 +189,12 @@ describe('muster config add, remove and unset', () => {
     expect(ordered()).toMatchObject({ settings: { k3s: { server: { args: [] } } } })
   })
 
-  it('list the existing items if the item to remove is not found', async () => {
+  it('`remove` prints a list setting’s items if the item to remove is not among them', async () => {
     const { code, stderr } = await config(['remove', '--yes', 'distribution.args', '--disable=traefic'])
     expect([code, stderr]).toEqual([2, expect.stringContaining('it contains --disable=traefik')])
   })
 
-  it('revert to the preinstalled k3s binary only with --allow-downgrade', async () => {
+  it('`unset` requires --allow-downgrade to clear the k3s version and download settings', async () => {
     const words = ['unset', '--yes', 'distribution.version', 'distribution.download']
     const { code, stderr } = await config(words)
     expect([code, stderr, ordered()]).toEqual([1, expect.stringContaining('--allow-downgrade'), undefined])
@@ -202,7 +202,7 @@ describe('muster config add, remove and unset', () => {
     expect(ordered()).toMatchObject({ settings: { k3s: { version: null, artefacts: [] } } })
   })
 
-  it('reset a setting to its default value if the setting is named in `config unset`', async () => {
+  it('`unset` resets the named setting to its default value', async () => {
     await config(['unset', '--yes', 'admission'], {}, { ...settings, admission: 'approve' })
     expect(ordered()).toMatchObject({ settings: { admission: 'open' } })
   })
@@ -326,7 +326,7 @@ describe('muster config apply', () => {
     expect(ordered()).toMatchObject({ settings: { k3s: PROGRAM_ALONE } })
   })
 
-  it('resets a k3s version that the file omits only with --allow-downgrade', async () => {
+  it('clears the cluster’s k3s version setting if the configuration file omits it and --allow-downgrade is given', async () => {
     await config(['apply', '--yes', '--allow-downgrade', file('')])
     expect(ordered()).toMatchObject({ settings: { k3s: plainKubernetes() } })
   })
@@ -336,12 +336,12 @@ describe('muster config apply', () => {
     expect(ordered()).toMatchObject({ settings: { k3s: PROGRAM_ALONE } })
   })
 
-  it('refuses an outdated file that would downgrade k3s', async () => {
+  it('refuses a configuration file that names an older k3s version, and suggests --allow-downgrade', async () => {
     const { code, stderr } = await config(['apply', '--yes', '--keep', file(', version: v1.35.0+k3s1')])
     expect([code, stderr, ordered()]).toEqual([1, expect.stringContaining('--allow-downgrade'), undefined])
   })
 
-  it('keeps the cluster’s manifests if the configuration file lists none, and warns that k0s deletes a manifest’s objects if the file renames the manifest', async () => {
+  it('keeps the cluster’s Kubernetes manifests if the configuration file lists none', async () => {
     const manifests = [{ name: 'shop-1-4', url: null, sha256: SUM }]
     await config(['apply', '--yes', file('')], {}, { ...settings, k3s: { ...k3s, manifests } })
     expect(ordered()).toMatchObject({ settings: { k3s: { manifests } } })
@@ -366,7 +366,7 @@ describe('muster config apply', () => {
     })
   })
 
-  it('warns that resetting omitted settings would restart k3s, but gives no such warning with --keep', async () => {
+  it('warns that k3s would restart if the settings missing from the configuration file were reset, unless --keep is given', async () => {
     const images = `, images: [{name: shop.tar, checksum: ${OTHER}}]`
     const kept = await config(['apply', '--keep', file(images)], { isInteractive: true, stdin: 'n\n' })
     expect(kept.stderr).toContain('distribution.images')
@@ -381,7 +381,7 @@ describe('muster config apply', () => {
     expect(ordered()).not.toHaveProperty('settings.vpnCidr')
   })
 
-  it('prints both the internal name and the configuration key of each change with --json', async () => {
+  it('lists a changed setting in --json output under both its stored name (k3s.registry) and its configuration key (distribution.registry)', async () => {
     const { changes, settings: named } = documentOf(
       await config(['apply', '--dry-run', '--json', file(', registry: true')]),
     ) as { changes: object[]; settings: object[] }
@@ -404,7 +404,7 @@ describe('the cluster setting failover_after', () => {
     return putFile(path, `muster:\n  token: ${token}\n${more}`, 0o600)
   }
 
-  it('is changed by `config set failover_after`, which announces no restart or rollout', async () => {
+  it('is changed by `config set` without a warning about a restart or rollout', async () => {
     const words = ['set', 'failover_after', '30s']
     const { stderr } = await config(words, { isInteractive: true, stdin: 'y\n' })
     expect(stderr).toContain('failover_after: not set → 30s')
@@ -417,7 +417,7 @@ describe('the cluster setting failover_after', () => {
     ['at 0 s', 0],
     ['at 6 s', 6_000],
   ])(
-    'stays %s when the k3s environment variables change, or when `config apply` gets a file without it',
+    'stays %s if `config set` or `config apply` changes only the k3s environment variables',
     async (_, ms) => {
       await config(['set', '--yes', 'distribution.env', '{A: b}'], undefined, planned(ms))
       expect(orderedMs()).toBe(ms)

@@ -70,7 +70,7 @@ describe('muster sites', () => {
     expect((await type(['sites'])).stdout).toMatch(/site-0 +no access .*not authorized/)
   })
 
-  it('warns that the CLI keeps trusting any holder of the network token if a newly reached cluster’s members cannot be saved in contexts.yaml', async () => {
+  it('prints a security warning if it cannot save a cluster’s trusted members in contexts.yaml', async () => {
     const { type, members, contexts } = await knowing(1)
     writeFileSync(contexts, `    site: ${members[0]?.id}\n`, { flag: 'a' })
     // A directory in place of a stale lock file prevents writing, even for root.
@@ -134,7 +134,7 @@ describe('muster sites', () => {
   })
 
   it.for(['sites', 'context list', 'status'])(
-    'and other commands that read CLI contexts: `muster %s` exits with 2 if MUSTER_CONTEXTS names a missing file',
+    'fails like other commands if MUSTER_CONTEXTS names a missing file: `muster %s` exits with 2',
     async (line) => {
       const { code, stderr } = await laptop(lab().directory).type(line.split(' '))
       expect([code, stderr]).toEqual([2, expect.stringContaining('which does not exist')])

@@ -168,7 +168,7 @@ describe('muster status --wait', () => {
     expect(stderr).toContain('no daemon answers')
   })
 
-  it('exits with 1 if the daemon responded and then stopped', async () => {
+  it('exits with 1 at the timeout, and says that the daemon no longer answers, if the daemon stopped during the wait', async () => {
     lab().daemon.current = formingStatus()
     const over = new AbortController()
     const waiting = run(status('--wait', 'ready'), { timeout: over.signal })

@@ -79,7 +79,7 @@ describe('the screen of muster top', () => {
     [15, 60],
     [24, 80],
     [60, 200],
-  ])('fits into %d rows of %d columns, and always shows the chosen machine', (rows, columns) => {
+  ])('fits into %d rows of %d columns, and keeps the selected machine visible', (rows, columns) => {
     const busy = seen({ ...busyStatus(), nodes: crowd(300).nodes })
     for (const keys of [[], ['end'], ['down', 'down']]) {
       const lines = shown(busy, room(rows, columns), ...keys).split('\n')

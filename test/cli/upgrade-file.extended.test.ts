@@ -240,7 +240,7 @@ describe('muster --cluster NAME upgrade FILE', () => {
     expect(offsets).toEqual([])
   })
 
-  it('has a companion command, `image extract`, that writes the OS image to a file for hosting on a web server', async () => {
+  it('can be replaced by an upgrade from a URL, for which `image extract` writes the OS image and prints its digest', async () => {
     const file = join(work, 'system.img')
     const { stdout } = await computer.type(['image', 'extract', at('shop-12.img'), file])
     expect(stdout).toContain(`http://SERVER/system.img@sha256:${sumOf(system)}`)
@@ -260,7 +260,7 @@ describe('an OS image upload to a member that has an older image', () => {
     next = Buffer.concat([system, randomBytes(1.5 * 2 ** 20), old.subarray(system.length)])
   })
 
-  it('sends only the changed blocks, and the dry run reports their size', async () => {
+  it('sends only the blocks that differ between the two images, and reports the size sent', async () => {
     const { code, stderr } = await upgrade(written('next.img', next), '--dry-run')
     expect(stderr).toMatch(/sent 2 MiB of changes for (\d+) MiB of \1 MiB \(100 %\)/)
     expect(code).toBe(0)
@@ -295,7 +295,7 @@ describe('muster upgrade --with-config', () => {
     )
   }
 
-  it('lists the cloud-config changes, and uploads the same OS image, without the network token, that `image extract --with-config` writes', async () => {
+  it('uploads an OS image that includes the new cloud-config settings but not the network token', async () => {
     const disk = await diskWith('users: [{name: anna, passwd: s3cret}]')
     const { stderr } = await upgrade(disk, '--with-config', '--yes')
     expect(stderr).toMatch(/including local edits.*adds the account anna.*sent 0 MiB/s)

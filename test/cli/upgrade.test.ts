@@ -100,7 +100,7 @@ describe('muster upgrade', () => {
     },
   )
 
-  it('exits with 1 and prints the daemon’s error in a dry run if a container image with a name of over 300 characters does not exist', async () => {
+  it('reports "there is no such image" in a dry run for a missing container image, even if the image name is very long', async () => {
     const { code, stderr } = await upgrade(`docker://r.test/${'os/'.repeat(100)}os:latest`, '--dry-run')
     expect(code).toBe(1)
     expect(stderr).toContain('there is no such image')
@@ -252,7 +252,7 @@ describe('muster upgrade in a script', () => {
     ['done', false],
     ['halted', true],
   ] as const)(
-    'given the OS image that the machines already run, whose last rollout is %s, prints JSON with "changed": %s',
+    'given the already running OS image after a rollout in the state "%s", prints JSON with "changed": %s',
     async ([state, changed]) => {
       report(1, state, SUM)
       expect(documentOf(await upgrade(IMAGE, '--yes', '--json'))).toMatchObject({ changed })

@@ -81,7 +81,7 @@ write_files:
     ],
     ['an envsubst template', '#cloud-config\nhostname: $NAME\n'],
   ])(
-    'copies a cloud-config that is %s to its output unchanged, and appends no $ or { that the template engine could expand',
+    'preserves the template syntax of a cloud-config that is %s, and adds no $ or { characters',
     async (_, own) => {
       const { stdout } = await userData(own + BLOCK)
       expect(stdout.slice(0, own.length)).toBe(own)

@@ -33,7 +33,7 @@ it.each([
   [['node', 'revoke', node(0).id], 'until you restore them on another machine'],
   [['node', 'replace', 'rack-1', 'rack-4'], 'only if it has the old disk'],
   [['reset'], 'until the machine rejoins'],
-])('the command %j lists the machine’s local volumes before it prompts', async (words, fate) => {
+])('the CLI command %j lists the departing machine’s volumes in its prompt', async (words, fate) => {
   has({ ...volume('till', 'rack-1'), backupAgeMs: 720_000 }, volume('stock', 'rack-2'))
   const question = await asked(...words)
   expect(question).toContain(fate)
@@ -80,7 +80,7 @@ it('`node remove --yes` lists the first twenty affected volumes on stderr', asyn
   expect(stderr).toMatch(/shop\/db-19: \/storage\/db-19 \(no backup\)\n *and 5 more/)
 })
 
-it('`node remove` warns in its prompt if the affected volumes are unknown, and proceeds after confirmation', async () => {
+it('`node remove` warns in its confirmation prompt if it cannot determine which volumes are on the machine', async () => {
   const ran = await run(at('node', 'remove', 'rack-2'), { isInteractive: true, stdin: 'y\n' })
   expect(ran.stderr).toContain('it is not known which volumes this affects')
   expect([ran.code, lab().daemon.orders.length]).toEqual([0, 1])

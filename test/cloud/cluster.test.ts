@@ -129,7 +129,7 @@ async function expectPodNetwork(machine: DebianMachine): Promise<void> {
   expect(await get(url)).toContain('Package: ')
 }
 
-it('three machines behind ufw form one k3s cluster, and are the same cluster after a reboot', async () => {
+it('three machines with the ufw firewall form a k3s cluster that keeps its identity after a reboot', async () => {
   // The fake k3s runs a real etcd.
   const customize = testedK3s.binary === null ? `ln -s ${SHARED_PATH}/etcd* /usr/bin` : ''
   const instance = { userData: await cloud().userData(await cloudConfig()), machineId: '', customize }
@@ -158,7 +158,7 @@ it('three machines behind ufw form one k3s cluster, and are the same cluster aft
   if (images !== null) await expectPodNetwork(first)
 })
 
-it('clones with one host name and one machine ID form a cluster without multicast', async () => {
+it('cloned VMs with the same host name and machine ID form a cluster through a static peer address when multicast is blocked', async () => {
   const peer = cloud().origin.host.address.replace(/\d+$/, String(cloud().lab.hosts.length + 1))
   const block = filled(shownFile(PAGE, 'peers:'), { 'muster1…': TOKEN, '10.0.0.11, 10.0.0.12': peer })
   const runcmd = [

@@ -14,7 +14,7 @@ import {
 
 const cloud = useCloud()
 
-it('a stock image forms a cluster from merged user data, and listens only on the documented ports', async () => {
+it('a VM booted with the output of `muster user-data` forms a cluster, and listens only on the documented ports', async () => {
   const own = filled(shownFile(PAGE, '/etc/motd'), { 'muster:\n  token: muster1…\n': MESH_ONLY })
   const machine = await cloud().boot({ userData: await cloud().userData(own), machineId: 'uninitialized' })
   await expectCloudInitDone(machine)

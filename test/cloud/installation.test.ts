@@ -64,7 +64,7 @@ it('installing muster from user data waits for the network and for apt’s lock'
   await readyStatus(machine)
 })
 
-it('generated user data also works as vendor data, and a new instance ID neither reinstalls muster nor changes the cluster', async () => {
+it('muster installs from cloud-init vendor data, and is not reinstalled when the VM’s instance ID changes', async () => {
   const machine = await cloud().boot({
     userData: await cloud().userData(MESH_ONLY),
     machineId: '',

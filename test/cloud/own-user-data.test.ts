@@ -53,7 +53,7 @@ it.each<[string, 'done' | 'error', () => object]>([
   expect((await cloudInitStatus(machine)).stdout).toContain(`status: ${status}`)
 })
 
-it('muster starts if scripts-user is cloud-init’s only final module, and stays disabled once the owner disables it', async () => {
+it('muster’s service stays disabled after `systemctl disable`, even if cloud-init reruns user scripts at every boot', async () => {
   const machine = await bootWith(cloud(), {
     cloud_final_modules: [['scripts-user', 'always']],
     runcmd: ['echo boot >>/var/log/boots'],
@@ -66,7 +66,7 @@ it('muster starts if scripts-user is cloud-init’s only final module, and stays
   expect(await unitState(machine, 'muster')).toBe('disabled inactive')
 })
 
-it('installing muster from user data continues after user commands that disable cloud-init and reboot', async () => {
+it('installing muster from user data completes even if the user’s runcmd disables cloud-init and reboots the machine', async () => {
   const machine = await bootWith(cloud(), {
     bootcmd: [route('add')],
     runcmd: ['touch /etc/cloud/cloud-init.disabled', 'rm -r /var/lib/cloud/scripts', 'reboot'],

@@ -155,7 +155,7 @@ it('cloud-init reads the same user settings from the output of `muster user-data
   await fc.assert(property, { numRuns: 500, maxSkipsPerRun: 1, endOnFailure: true })
 })
 
-it('given a cloud-config with a stray character, `muster user-data` either rejects it or preserves the values that cloud-init reads from it', async () => {
+it('`muster user-data` either rejects a cloud-config with a randomly inserted character, or preserves the meaning of that cloud-config', async () => {
   const property = fc.asyncProperty(
     file,
     fc.nat(),

@@ -176,7 +176,7 @@ describe('configuration validation', () => {
     ])
   })
 
-  it('rejects machine counts that exceed the size of the mesh CIDR, and a `max_nodes` or `founders` setting too small for the expected machines', () => {
+  it('rejects a mesh CIDR, `max_nodes` value or `founders` list that is too small for the expected number of machines', () => {
     expect(errorsIn(muster('vpn: {cidr: 10.86.0.0/24}', 'max_nodes: 300'))).toEqual([
       errorAt('5 muster.max_nodes', '300', '10.86.0.0/24', '254'),
     ])
@@ -206,7 +206,7 @@ describe('the configuration key distribution.kind', () => {
   })
 
   it.each(['etcd', 'none'])(
-    'set to "%s" makes k3s-only keys an error, and the mesh CIDR must still avoid the Kubernetes address ranges',
+    'causes k3s-only keys such as distribution.args to be rejected if it is set to "%s"',
     (kind) => {
       const text = (line: string): string => `${without}  distribution: {kind: ${kind}${line}}\n`
       expect(errorsIn(text(', version: v1.33.10+k3s1, args: []'))).toEqual([

@@ -82,7 +82,7 @@ const EXPECTED: Readonly<Record<string, unknown>> = {
 }
 
 describe('the example configurations', () => {
-  it('are all covered by this test file', () => {
+  it('each have an entry in the tests’ table of expected settings', () => {
     expect(EXAMPLES.sort()).toEqual(Object.keys(EXPECTED).sort())
   })
 
@@ -99,11 +99,11 @@ describe('the example configuration reference.yaml', () => {
     return config
   }
 
-  it('contains the defaults, and so is equivalent to minimal.yaml', () => {
+  it('parses to the same settings as the example minimal.yaml, because it sets only default values', () => {
     expect(usual('reference.yaml')).toEqual(usual('minimal.yaml'))
   })
 
-  it('has every key, set or as a comment', () => {
+  it('lists every configuration key, either set or commented out', () => {
     const text = readFileSync(path('reference.yaml'), 'utf8')
     const names = musterKeys().flatMap((key) => key.split('.'))
     const uncommented = text.replace(/^( *)# (([a-z0-9_]+): .*)$/gm, (line, indent, rest, key) =>

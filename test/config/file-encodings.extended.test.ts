@@ -43,7 +43,7 @@ describe('a configuration file', () => {
       muster('discovery: {mdns: Yes, dht: "true"}', 'admission: Open '),
     ],
     ['with spaces inside of quotes', muster('vpn: {cidr: "10.86.0.0/16 "}')],
-  ])('%s is parsed to the intended settings', (_how, text) => {
+  ])('%s gives the same network ID as a plainly formatted file', (_how, text) => {
     expect(networkOf(text)).toBe(network)
   })
 
@@ -146,7 +146,7 @@ describe('a cloud-config', () => {
       muster(),
       'this file is ignored: its name does not end in .yaml',
     ],
-  ])('that %s is named, with the reason, in the "no configuration" error', (_, name, text, message) => {
+  ])('that %s is ignored, and the "no configuration" error says why', (_, name, text, message) => {
     const { machine, root } = inPlaces(name, text)
     const [none, why] = errorsOf([], root)
     expect(none?.message).toMatch(/^no configuration/)
@@ -204,7 +204,7 @@ describe('the error hint for an invalid configuration file', () => {
     expect(errorsOf([files.write('stray.yaml', text)])[0]?.hint).toContain(is)
   })
 
-  it('only suggests the spelling muster.token if that key is misspelt as `tokn`', () => {
+  it('is "did you mean muster.token?" if the key `token` is misspelt as `tokn`', () => {
     const errors = errorsOf([files.write('key.yaml', `muster: {tokn: ${TOKEN}}\n`)])
     expect(errors.map(({ hint }) => hint)).toEqual(['did you mean muster.token?'])
   })
@@ -254,7 +254,7 @@ describe('reading a network token', () => {
     expect(kept(text)).toBe(foreign)
   })
 
-  it('succeeds with only MUSTER_TOKEN_FILE and no configuration file, unless /etc/muster contains a misnamed muster.yaml.txt', () => {
+  it('from MUSTER_TOKEN_FILE needs no configuration file, but fails if /etc/muster has only a misnamed muster.yaml.txt', () => {
     const machine = testFiles()
     const more = { root: machine.directory, env: { MUSTER_TOKEN_FILE: machine.write('token', TOKEN) } }
     expect(read([], more)).toMatchObject({ settings: { expect: 3 }, sources: [] })
@@ -264,7 +264,7 @@ describe('reading a network token', () => {
     )
   })
 
-  it('keeps a cluster’s network ID if an earlier release derived that ID from only the first line of a multi-line EdgeVPN token', () => {
+  it('keeps the network ID of an existing cluster that was formed with only the first line of a multi-line EdgeVPN token', () => {
     files.write('token', wrapped)
     const config = read([files.write('member.yaml', 'muster: {token_file: token, expect: 3}\n')])
     const first = kept(wrapped.split('\n')[0] ?? '')
@@ -340,7 +340,7 @@ describe('a configuration file with thousands of unknown keys', () => {
       'and 9980 more keys from here on are outside the `muster:` block',
     ],
     ['inside the muster block', muster(...keys), 'and 9980 more unknown keys from here on'],
-  ])('%s produces errors for only the first twenty', (_where, text, last) => {
+  ])('%s gets errors for twenty keys and a count of the rest', (_where, text, last) => {
     const errors = errorsOf([files.write('large.yaml', text)])
     expect(errors).toHaveLength(21)
     expect(errors.at(-1)?.message).toBe(last)

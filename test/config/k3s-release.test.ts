@@ -9,7 +9,7 @@ function read(env: Record<string, string>) {
   return { ...readReleaseSource(env, errors), refused: errors.map(({ key }) => key) }
 }
 
-it('k3s is downloaded from the official release named in the manual if the override variables are unset or empty', () => {
+it('k3s is downloaded from its official GitHub release if MUSTER_K3S_MIRROR and MUSTER_K3S_TESTED are unset or blank', () => {
   expect(read({ MUSTER_K3S_MIRROR: '', MUSTER_K3S_TESTED: ' ' })).toEqual({ ...OFFICIAL_K3S, refused: [] })
   expect(releaseUrl(read({}), 'v1.36.3+k3s1', 'k3s-arm64')).toBe(
     'https://github.com/k3s-io/k3s/releases/download/v1.36.3%2Bk3s1/k3s-arm64',

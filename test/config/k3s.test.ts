@@ -26,7 +26,7 @@ describe('the k3s configuration', () => {
     expect(k3sOf()).toEqual(plainKubernetes())
   })
 
-  it('accepts every supported key', () => {
+  it('is parsed into the corresponding cluster settings if every supported key is set', () => {
     const { settings, k3s } = withKeys(
       'version: v1.33.10+k3s1',
       'bin: /opt/k3s',
@@ -264,7 +264,7 @@ describe('validation of the configured k3s arguments', () => {
     expect(settings.cluster.k3s?.server.args).toEqual(['--with-node-id'])
   })
 
-  it('also rejects the environment variable K3S_URL, which is equivalent to a flag that muster manages', () => {
+  it('rejects the environment variable K3S_URL, because muster itself chooses the server to join', () => {
     expect(errorsIn('env: {K3S_URL: "https://other:6443"}')).toEqual([
       errorAt('4 muster.distribution.env.K3S_URL', 'cannot be set', 'initialises'),
     ])

@@ -356,7 +356,7 @@ describe('reading a cloud-config for a current Kairos release', () => {
 describe('translating the Kubernetes settings of a Kairos cloud-config', () => {
   const p2p = `p2p: {network_token: ${EDGEVPN}}`
 
-  it('applies the `k3s-agent:` block only to agents if k3s-agent.enabled is true', () => {
+  it('applies the arguments and environment of an enabled `k3s-agent:` block to agents, but not to servers', () => {
     const { settings } = readText(
       `${p2p}\nk3s-agent: {enabled: true, args: [--x], env: {A: b}, replace_args: true, replace_env: true}`,
     )

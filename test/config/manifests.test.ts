@@ -59,7 +59,7 @@ describe('a Kubernetes manifest in distribution.manifests', () => {
     expect(configOf('[{file: shop.yaml}]').manifests[0]?.text).toContain('kind: Namespace')
   })
 
-  it('is not required: if the list is empty, the cluster settings have no `manifests` key', () => {
+  it('is optional, and an empty list adds no `manifests` key to the cluster settings', () => {
     expect(Object.keys(configOf('[]').settings.cluster.k3s ?? {})).not.toContain('manifests')
   })
 
@@ -88,7 +88,7 @@ describe('a Kubernetes manifest in distribution.manifests', () => {
     ])
   })
 
-  it('is accepted only if its configured checksum matches the file either before or after CRLF is converted to LF', () => {
+  it('that has CRLF line endings is accepted with the checksum of either its CRLF or its LF form', () => {
     const saved = SHOP.replaceAll('\n', '\r\n')
     files.write('shop.yaml', saved)
     for (const text of [saved, SHOP])
@@ -98,7 +98,7 @@ describe('a Kubernetes manifest in distribution.manifests', () => {
     ])
   })
 
-  it('causes a warning about a duplicate YAML key in a configuration check, but not when the daemon loads the configuration', () => {
+  it('that has a duplicate YAML key causes a warning in `config check`, but not at daemon startup', () => {
     files.write('shop.yaml', `${SHOP}kind: Namespace\n`)
     const told = (mayBeMember: boolean) =>
       read([write('[shop.yaml]')], { mayBeMember }).warnings.filter(({ code }) => code === 'config.manifest')

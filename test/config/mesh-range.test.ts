@@ -37,7 +37,7 @@ describe('mesh CIDR validation', () => {
     ['10.43.128.0/24', /^overlaps with 10\.43\.0\.0\/16, which Kubernetes uses for services/],
     ['10.40.0.0/14', /^overlaps with 10\.42\.0\.0\/16/],
   ])(
-    'rejects %s only if Kubernetes is used, because that range overlaps the default pod or service range',
+    'rejects %s for a Kubernetes cluster, because that range overlaps the default pod or service range',
     (cidr, error) => {
       expect(cidrError(cidr)).toBeNull()
       expect(kubernetesError(cidr)).toMatch(error)

@@ -159,7 +159,7 @@ describe('reading a configuration file', () => {
 })
 
 describe('a randomly generated configuration with a token for three machines', () => {
-  it('is either rejected, or expects three machines, allows at least three nodes and has a listen address', () => {
+  it('is either rejected with a ConfigError, or parsed to settings that allow a three-machine cluster', () => {
     fc.assert(
       fc.property(document, (data) => {
         const block = typeof data.muster === 'object' ? data.muster : {}

@@ -131,7 +131,7 @@ describe('the `expect` setting (the expected number of machines)', () => {
     expect(read([testFiles().write('muster.yaml', muster('expect: 3'))]).settings.expect).toBe(3)
   })
 
-  it('lengthens the default search for peers before bootstrap if only one machine is expected', () => {
+  it('makes a machine search for peers for 30 s by default before bootstrap if its value is 1', () => {
     const files = testFiles()
     const token = `muster: {token: ${tokenFor(1)}, distribution: {kind: etcd}}`
     expect(read([files.write('alone.yaml', token)]).settings.settleMs).toBe(30_000)
@@ -151,9 +151,9 @@ describe('the `expect` setting (the expected number of machines)', () => {
   })
 
   it.each([
-    ['of muster', tokenFor(null)],
-    ['of EdgeVPN', EDGEVPN],
-  ])('is required with a token %s that has no cluster size', (_whose, token) => {
+    ['muster', tokenFor(null)],
+    ['EdgeVPN', EDGEVPN],
+  ])('is required if the %s token does not encode a cluster size', (_whose, token) => {
     const files = testFiles()
     const without = files.write('without.yaml', muster().replace(TOKEN, token))
     expect(errorsOf([without]).map(short)).toEqual([

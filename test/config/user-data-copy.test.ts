@@ -39,7 +39,7 @@ describe('a top-level muster block in cloud-init’s cached user data', () => {
     ['muster.conf', `muster: {token: ${tokenFor(5)}}`, 'does not end in .yaml'],
     ['extra.yaml', 'muster: {discovery: {mdns: false}}', 'cloud-config.txt: muster: is ignored, because'],
   ])(
-    'is not used as a fallback if /etc/muster/%s exists but is unusable, which is an error',
+    'does not prevent a configuration error if /etc/muster/%s exists but is unusable',
     (name, text, message) => {
       writeCopy()
       files.write(`etc/muster/${name}`, text)
@@ -52,7 +52,7 @@ describe('a top-level muster block in cloud-init’s cached user data', () => {
     expect(read).toThrow(`${copy}:8: muster.tokn`)
   })
 
-  it('must be present if the machine has no other configuration, or loading fails with "no configuration found"', () => {
+  it('is required if the machine has no other configuration: without the block, loading fails with "no configuration found"', () => {
     writeCopy('k3s:\n    enabled: true\n')
     expect(read).toThrow('no configuration found')
   })

@@ -40,7 +40,7 @@ const textOf = (name: string): string => readFileSync(files.path(name), 'utf8')
 const written = (name: string) => parse(textOf(name), { version: '1.1' })
 
 describe('a machine’s netplan configuration', () => {
-  it('contains only the cloud-config’s network entry for that machine, plus a fallback default route for k3s', () => {
+  it('contains only the cloud-config’s network entry that matches the machine’s MAC address, plus a fallback default route', () => {
     expect(boot(THREE_MACHINES)).toEqual([])
     expect(written(NETPLAN).network.ethernets).toEqual({
       two: {
@@ -242,7 +242,7 @@ describe('applying the cloud-config at boot', () => {
   })
 })
 
-describe('cloud-config settings shipped with an OS upgrade', () => {
+describe('cloud-config settings embedded in an OS upgrade image', () => {
   const OEM = 'oem/90_custom.yaml'
   const CARL = { users: ['carl'] }
   /** Boots an OS image with these keys, and returns the account names. */
@@ -326,7 +326,7 @@ describe('cloud-config settings shipped with an OS upgrade', () => {
     expect(bootSystem(1, CARL)).toEqual(['carl'])
   })
 
-  it('are not saved if the machine’s cloud-config is invalid YAML, and that file stays unchanged', () => {
+  it('are not merged into the machine’s own cloud-config file if that file is invalid YAML', () => {
     bootSystem(1, CARL)
     files.write(OEM, `${HEAD}[`)
     expect(() => keepCarried(files.directory)).toThrow('not valid YAML')

@@ -101,8 +101,8 @@ describe('validation of a cloud-config’s machine settings', () => {
     ['runcmd: ["test -e /srv/done || reboot", reboot-notifier]', []],
     ['users:\n- name: anna\n  ssh_authorized_keys:', []],
   ]
-  it.each(accepted.map(([text, keys]) => [text, keys.join(' and ') || 'nothing', keys] as const))(
-    'accepts %j and warns about %s',
+  it.each(accepted.map(([text, keys]) => [text, keys.join(' and ') || 'none', keys] as const))(
+    'accepts the fragment %j, with warnings for these keys: %s',
     (text, _warned, keys) => {
       expect(read(`${HEAD}${text}`)).toMatchObject({
         machineErrors: [],
@@ -111,7 +111,7 @@ describe('validation of a cloud-config’s machine settings', () => {
     },
   )
 
-  it('also runs in `muster config check FILE`', async () => {
+  it('reports its errors in the output of `muster config check FILE`', async () => {
     const { code, stdout } = await run(['config', 'check', files.write('a.yaml', `${HEAD}runcmd: [reboot]`)])
     expect(stdout).toMatch(
       /`muster image build` would refuse the file:\n.*a.yaml:3: runcmd.0: runs at every boot/,

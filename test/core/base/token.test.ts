@@ -150,7 +150,7 @@ describe('network token validation', () => {
     expect(errorOf(() => parseToken(text))).toBe(issue)
   })
 
-  test('reports the matching reason if a token is built with an invalid secret, cluster size, network name or cluster ID', () => {
+  test('refuses to create a token with an invalid secret, cluster size, network name or cluster ID', () => {
     expect(errorOf(() => makeToken(new Uint8Array(31), 3, 'shop', null))).toBe('truncated')
     expect(errorOf(() => makeToken(SECRET, 0, 'shop', null))).toBe('expect')
     expect(errorOf(() => makeToken(SECRET, 1.5, 'shop', null))).toBe('expect')

@@ -32,7 +32,7 @@ describe('the quorum of machines needed to form a new cluster', () => {
     [6, 4],
     [7, 5],
     [10, 6],
-  ])('with an expected size of %i is %i of those machines', (expected, quorum) => {
+  ])('of %i expected machines is %i', (expected, quorum) => {
     expect(bootstrapQuorum(expected)).toBe(quorum)
   })
 
@@ -161,7 +161,7 @@ describe('bootstrap', () => {
     expect(lastOf(a, 'promise').promise.candidate).toBe(b.id)
   })
 
-  test('forms no cluster if one of three expected machines has a token that is restricted to an existing cluster’s ID', async () => {
+  test('forms no cluster if one of three expected machines has a pinned token', async () => {
     const pin = (await createWorld({ count: 1 })).actor(0).settings.networkId
     const world = await createWorld({ count: 3, settings: (i) => (i === 2 ? { pin } : {}) })
     world.pass(60_000)
@@ -246,7 +246,7 @@ describe('a node that receives a Paxos prepare request for bootstrap', () => {
     expect(c.state.durable.founding.term).toBeGreaterThan(3_500)
   })
 
-  test('refuses the request if the node is already a cluster member, and the candidate adopts that cluster’s genesis', async () => {
+  test('refuses the request if the node is already a cluster member', async () => {
     const world = await createWorld({ count: 4, expect: 3, off: (i) => i === 3 })
     world.pass(2_000)
     const late = world.actor(3)
@@ -278,7 +278,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     return { world, candidate, first: JSON.stringify(first.genesis.members.map(({ id }) => id)) }
   }
 
-  test('is adopted by the next proposer if a node reports in its promise that it has accepted that proposal', async () => {
+  test('is reused by the next proposer if a node’s Paxos promise reports the proposal as already accepted', async () => {
     const { world, candidate, first } = await halfAccepted(1)
     world.until(() => geneses(world).size > 0)
     const others = world.actors.filter((actor) => actor !== candidate)
@@ -309,7 +309,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     expect(terms[0]).toBeLessThan(terms[1] ?? 0)
   })
 
-  test('is chosen by highest term if the nodes’ promises report several accepted proposals', async () => {
+  test('with the highest term is chosen if the Paxos promises report several accepted proposals', async () => {
     const world = await quiet()
     const [a, b] = [world.actor(0), world.actor(1)]
     world.hear(a, b.id, prepare(9))
@@ -324,7 +324,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
 })
 
 describe('during bootstrap, a signed vote for a proposed genesis', () => {
-  test('is not counted if it comes from an unknown node or signs something else', async () => {
+  test('is not counted if the sender is unknown or the signature does not match the proposal', async () => {
     const world = await createWorld({ count: 3, off: () => true })
     world.drop = (_from, _to, message) => message.kind === 'accepted'
     for (const actor of world.actors) world.switchOn(actor)

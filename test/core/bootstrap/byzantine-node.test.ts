@@ -46,8 +46,8 @@ function delayMs(world: TestWorld, founders: readonly Actor[], attack: (round: n
   return world.now - from
 }
 
-describe('a malicious node cannot delay bootstrap', () => {
-  test('beyond a timeout by claiming to have data of an earlier cluster', async () => {
+describe('despite a malicious node, bootstrap', () => {
+  test('completes after a timeout if that node keeps claiming to have the datastore of an earlier cluster', async () => {
     const { world, founders, attacker } = await withAttacker(3)
     for (const founder of founders) world.switchOn(founder)
     const claim = { datastore: true, founding: false }
@@ -62,7 +62,7 @@ describe('a malicious node cannot delay bootstrap', () => {
     expect(ms).toBeLessThan(ORPHAN_DATA_MS + 10_000)
   })
 
-  test('beyond a timeout by advertising a series of unverifiable clusters', async () => {
+  test('completes after a timeout if that node keeps advertising clusters that do not exist', async () => {
     const { world, founders, attacker } = await withAttacker(3)
     world.drop = () => true
     for (const founder of founders) world.switchOn(founder)
@@ -76,7 +76,7 @@ describe('a malicious node cannot delay bootstrap', () => {
   })
 
   test.each([3, 4, 5])(
-    'of %i machines for a minute or more by repeatedly starting new Paxos rounds',
+    'of %i machines completes within a minute if that node keeps starting new Paxos rounds',
     async (count) => {
       for (const leap of [1, 1_000]) {
         for (const reach of [1, 2, count]) {
@@ -97,7 +97,7 @@ describe('a malicious node cannot delay bootstrap', () => {
     },
   )
 
-  test('for a minute or more by refusing every other Paxos proposer, even while it is a proposer itself', async () => {
+  test('completes within a minute if that node refuses the Paxos requests of all honest nodes', async () => {
     for (const stands of [false, true]) {
       const { world, founders, attacker } = await withAttacker(3)
       world.drop = (_from, _to, message) => message.kind === 'propose'
@@ -122,7 +122,7 @@ describe('a malicious node cannot delay bootstrap', () => {
     }
   })
 
-  test('for a minute or more by repeating a Paxos prepare request for the same term', async () => {
+  test('completes within a minute if that node keeps repeating the same Paxos prepare request', async () => {
     const { world, founders, attacker } = await withAttacker(3)
     world.drop = () => true
     for (const founder of founders) world.switchOn(founder)

@@ -123,7 +123,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     })
   })
 
-  test('stops a node that accepted it from sending further promises for that term', async () => {
+  test('that a node has accepted makes the node send no promise for a later prepare request in the same term', async () => {
     const { world, candidate, acceptor, message } = await caught()
     world.hear(acceptor, candidate.id, message)
     expect(sent(acceptor, 'accepted')).toHaveLength(1)
@@ -132,7 +132,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     expect(sent(acceptor, 'promise')).toHaveLength(before)
   })
 
-  test('is accepted again after a restart, while a different proposal in the same term is rejected', async () => {
+  test('is rejected by a node that accepted a different proposal in the same term, even after the node restarts', async () => {
     const { world, candidate, acceptor, message } = await caught()
     world.hear(acceptor, candidate.id, message)
     world.switchOff(acceptor)
@@ -192,7 +192,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     expect(proposalError(stepOf(world, acceptor), { genesis, layers: [alone] })).toContain('proposes another')
   })
 
-  test('is rejected unless it agrees with the attached Paxos promises and has secrets encrypted for exactly the servers that it names', async () => {
+  test('is rejected if it contradicts the attached Paxos promises, or lacks the encrypted secrets for one of its servers', async () => {
     const { world, candidate, acceptor, message } = await caught()
     const first = defined(message.proposal.layers[0])
     const { layer } = signedAnew({ world, candidate })
@@ -231,7 +231,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
 })
 
 describe('a Paxos promise during bootstrap', () => {
-  test('counts only if its node signed it for this term, with proof of any accepted genesis', async () => {
+  test('is counted by the proposer only if the sender signed the promise for the current term', async () => {
     const world = await createWorld({ count: 3, off: () => true })
     world.drop = (_from, _to, { kind }) => kind === 'promise'
     for (const actor of world.actors) world.switchOn(actor)
@@ -253,7 +253,7 @@ describe('a Paxos promise during bootstrap', () => {
     expect(counts(node, promised)).toBe(true)
   })
 
-  test('that reports an accepted genesis must include a valid proposal for that genesis', async () => {
+  test('that claims to have accepted a genesis is valid only if the matching proposal is attached', async () => {
     const { world, acceptor, message } = await caught()
     const { proposal } = message
     const step = stepOf(world, acceptor)
