@@ -61,7 +61,7 @@ beforeAll(async () => {
 })
 afterAll(() => cluster.lab.destroy())
 
-it('a machine reports its encrypted disk as unprotected while it is alone, and once two more machines start, each uses the other two as unlock servers', async () => {
+it('a lone machine reports its encrypted disk as unprotected until two more machines join and become its unlock servers', async () => {
   await a.startDaemon({ upArguments: [] })
   await problemsOn(a).toEqual(['disk.unprotected.a'])
   for (const host of [b, c]) await host.startDaemon({ upArguments: [] })
@@ -87,7 +87,7 @@ it('a machine that joins later binds its encrypted disk to unlock servers, and c
   await d.stop()
 })
 
-it('a disk still unlocks after its machine changes address and loses IPv6', async () => {
+it('an encrypted disk can still be unlocked over the network after its machine gets a new IP address and disables IPv6', async () => {
   await c.kill9()
   const move = `echo 1 >/proc/sys/net/ipv6/conf/all/disable_ipv6; ip address flush dev eth0
     ip address add ${c.address.replace(/\d+$/, '99')}/16 dev eth0`

@@ -88,7 +88,7 @@ describe('the CLI', () => {
     expect(stderr).toContain('/nowhere.yaml')
   })
 
-  it('exits from `status` with 3 and a hint if no daemon is running', async () => {
+  it('exits with 3 and prints a hint if `muster status` finds no running daemon', async () => {
     const { exitCode, stderr, stdout } = await cluster.host(1).muster(['status'])
     expect(exitCode, stderr).toBe(3)
     expect(stderr).toContain('/run/muster.sock')
@@ -163,7 +163,7 @@ describe('the daemon’s state directory', () => {
     expect(status.waitingFor.join()).toContain('an operator')
   })
 
-  it('with a damaged state file stops the node from proceeding, and neither that file nor the datastore is modified', async () => {
+  it('with a damaged state file leaves the machine blocked with the problem state.damaged, and no data is lost', async () => {
     const host = await newHost()
     const upArguments = cluster.upWith('etcd', { distribution: 'etcd' })
     await host.startDaemon({ upArguments })
@@ -192,7 +192,7 @@ describe('the daemon’s state directory', () => {
     expect(await keys.get(host, [address], 'kept')).toBe('through the damage')
   })
 
-  it('that was copied from another machine stops the node from proceeding until `muster adopt` is run', async () => {
+  it('that was copied from another machine leaves the machine blocked until `muster adopt` is run', async () => {
     const old = await newHost()
     const successor = await newHost()
     await old.startDaemon()
@@ -234,7 +234,7 @@ const end = (host: LabHost, word: string) =>
   succeeded(host.exec(['pkill', '-f', `[${word.slice(0, 1)}]${word.slice(1)}`]))
 
 describe('a port conflict', () => {
-  it('on TCP makes the daemon exit with 1 and name the port', async () => {
+  it('on the daemon’s TCP port makes the daemon exit with 1 and print the port number', async () => {
     const host = await newHost()
     host.spawn([process.execPath, '-e', `require('net').createServer().listen(7946)`])
     await until('it listens', async () => (await sh(host, 'ss -ltn')).includes(':7946'))
@@ -290,7 +290,7 @@ describe('if a program that the daemon needs is not installed,', () => {
     { tool: 'wg', code: 'mesh.no-wg', hint: 'install wireguard-tools' },
     { tool: 'wireguard-go', code: 'mesh.no-wireguard', hint: 'install wireguard-go' },
   ])(
-    '$tool is reported with an installation hint, and the node continues once it is installed',
+    'the status reports the missing $tool with an installation hint, and the daemon continues once the program is installed',
     async ({ tool, code, hint }) => {
       const host = await newHost()
       const directory = pathWithout(tool)
@@ -303,7 +303,7 @@ describe('if a program that the daemon needs is not installed,', () => {
     },
   )
 
-  it('etcd is reported with an installation hint', async () => {
+  it('the status reports the missing etcd binary with an installation hint', async () => {
     const host = await newHost()
     // Hide only /usr/bin/etcd, the one path that muster checks.
     const cover = [

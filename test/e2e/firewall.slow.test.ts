@@ -10,7 +10,7 @@ async function drop(host: LabHost, rule: string): Promise<void> {
 }
 const open = (host: LabHost) => host.exec(['nft', 'delete', 'table', 'inet', 'guard'])
 
-it('a firewall that blocks a peer is reported on both machines, before bootstrap and later on the mesh', async (test) => {
+it('if a firewall blocks WireGuard or mesh traffic between two machines, the status of both machines reports a firewall problem', async (test) => {
   // Two machines would bootstrap without the third, so make them wait until the firewall is reported.
   const { lab, host } = await createCluster({
     name: 'firewall',

@@ -16,7 +16,7 @@ import {
   untilView,
 } from './cluster.ts'
 
-describe('a guarded command in a three-server cluster', () => {
+describe('in a three-server cluster,', () => {
   let cluster: Cluster
   let hosts: readonly LabHost[]
 
@@ -38,7 +38,7 @@ describe('a guarded command in a three-server cluster', () => {
   const act = (host: LabHost, words: readonly string[], ...options: string[]) =>
     host.muster(['act', 'run', ...options, '--', ...words])
 
-  it('makes the CLI exit with the command’s exit code after the disruption lock is released', async () => {
+  it('the CLI exits with a guarded command’s exit code after the disruption lock is released', async () => {
     const a = cluster.host(1)
     const ran = await act(a, ['/bin/sh', '-c', 'exit 5'], '--json')
     expect(ran.exitCode, ran.stderr).toBe(5)
@@ -47,7 +47,7 @@ describe('a guarded command in a three-server cluster', () => {
     expect(lines).toEqual(['run', 'ran'])
   })
 
-  it('holds the disruption lock across a reboot until its machine is healthy', async () => {
+  it('a guarded command holds the disruption lock across a reboot until the rebooted machine is healthy', async () => {
     const [a, b] = [cluster.host(1), cluster.host(2)]
     await succeeded(act(a, ['/bin/true'], '--reboots'))
     await cluster.lab.halt(a)
@@ -65,7 +65,7 @@ describe('a guarded command in a three-server cluster', () => {
     expect(await causes(b)).not.toContain('unguarded')
   })
 
-  it('is not assumed for a server that reboots without the disruption lock: the history records that reboot as "unguarded"', async () => {
+  it('the cluster history records a reboot as "unguarded" if the server did not hold the disruption lock', async () => {
     const [a, b] = [cluster.host(1), cluster.host(2)]
     await cluster.lab.halt(b)
     await cluster.lab.powerOn(b)
@@ -76,7 +76,7 @@ describe('a guarded command in a three-server cluster', () => {
     await expect.poll(() => causes(a), { timeout: TIMEOUT_MS }).toContain('unguarded')
   })
 
-  it('runs once on each machine, one at a time, including the reboot', {
+  it('a guarded command with --all --reboots runs on the next machine only after the previous machine has rebooted', {
     timeout: 6 * TIMEOUT_MS,
   }, async () => {
     const script = `echo ran >>${DISK_PATH}/ran`
@@ -121,7 +121,7 @@ describe('a guarded command in a three-server cluster', () => {
     expect(await causes(cluster.host(1))).toContain('errand-done')
   })
 
-  it('that is started with --all and does not reboot runs exactly once on each machine', async () => {
+  it('a guarded command with --all that does not reboot runs exactly once on each machine', async () => {
     await untilFree()
     await succeeded(act(cluster.host(3), ['/bin/sh', '-c', `echo $$ >>${DISK_PATH}/plain`], '--all'))
     await untilView(hosts, 'all have run it', (seen) =>
@@ -136,7 +136,7 @@ describe('a guarded command in a three-server cluster', () => {
     expect(lines.map((found) => found?.length)).toEqual([1, 1, 1])
   })
 
-  it('that is started with --all runs exactly once on each machine, even if a muster daemon restarts while the command runs', async () => {
+  it('a guarded command with --all runs exactly once on each machine, even if a muster daemon restarts while the command runs', async () => {
     await untilFree()
     const onDisk = (host: LabHost, name: string): string => join(host.place.stateDirectory, '..', name)
     const script = `cd ${DISK_PATH}; echo >>begun; until [ -e go ]; do sleep 0.1; done`
@@ -159,7 +159,7 @@ describe('a guarded command in a three-server cluster', () => {
     expect(hosts.map((host) => readFileSync(onDisk(host, 'begun'), 'utf8'))).toEqual(['\n', '\n', '\n'])
   })
 
-  it('that is started with --all and fails on the first machine is not run on the other two, and the status shows the rollout as halted', async () => {
+  it('a guarded command with --all that fails on the first machine halts the rollout and is not run on the other two', async () => {
     await untilFree()
     await succeeded(act(cluster.host(1), ['/bin/sh', '-c', 'echo no room >&2; exit 100'], '--all'))
     const view = await untilView(hosts, 'it is halted', (seen) =>

@@ -38,7 +38,7 @@ const BROKEN = [
 const wasRefused = (host: LabHost, what: string): boolean =>
   logged(host, 'message.refused').some((line) => line.what === what)
 
-describe('with a malicious peer that has the token, and an outsider that has another token,', () => {
+describe('on a LAN with a malicious peer that has the network token, and an outsider that has a different token,', () => {
   let cluster: Cluster
   let founders: readonly LabHost[]
   let liar: LabHost
@@ -95,7 +95,7 @@ describe('with a malicious peer that has the token, and an outsider that has ano
     }
   })
 
-  it('every forged message is rejected, counted and logged', async () => {
+  it('the members reject, count and log the malicious peer’s forged messages', async () => {
     for (const what of REFUSED) {
       await untilSeen(founders, `${what} is refused`, () => founders.some((host) => wasRefused(host, what)))
     }
@@ -106,7 +106,7 @@ describe('with a malicious peer that has the token, and an outsider that has ano
     }
   })
 
-  it('oversized, malformed and flooding frames and a forged leader record are counted and logged', async () => {
+  it('every member counts and logs invalid traffic, such as oversized or malformed frames', async () => {
     for (const host of founders) {
       for (const event of BROKEN) {
         await untilSeen(founders, `${event} on ${host.name}`, async () => (await counted(host, event)) > 0)
@@ -115,7 +115,7 @@ describe('with a malicious peer that has the token, and an outsider that has ano
     }
   })
 
-  it('the machine with the other token discovers no members, and every member logs that machine’s IP address', async () => {
+  it('the outsider discovers no members, and every member logs the outsider’s IP address', async () => {
     const status = await stranger.untilStatus(
       'the outsider reports a token mismatch',
       ({ problems }) => problems.some((problem) => problem.code === 'network.peer-refused'),
@@ -131,7 +131,7 @@ describe('with a malicious peer that has the token, and an outsider that has ano
     }
   })
 
-  it('a legitimate machine that starts after bootstrap joins the same cluster as an agent, and no daemon has crashed', async () => {
+  it('a legitimate machine that starts after bootstrap still joins the cluster as an agent', async () => {
     const late = await cluster.lab.addHost()
     await late.startDaemon()
     const honest = [...founders, late]

@@ -60,7 +60,7 @@ describe('a cluster of machines with an immutable OS', () => {
     }
   })
 
-  it('treats a machine that boots the Kairos recovery system as unreachable, while that machine reports that its state is not persistent', async () => {
+  it('treats a machine that boots the Kairos recovery system as unreachable', async () => {
     const host = cluster.host(2)
     const others = cluster.lab.hosts.filter((each) => each !== host)
     await cluster.lab.powerOff(host)

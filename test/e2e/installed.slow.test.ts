@@ -188,7 +188,7 @@ function execaSyncOf(file: string, path: string): { exitCode: number; stderr: st
   }
 }
 
-describe('the unpacked tarball', () => {
+describe('muster’s unpacked release tarball', () => {
   /** A root like that of a Kairos image. It has only one static program, so everything else must come with muster. */
   let root = ''
   let prefix = ''
@@ -212,14 +212,14 @@ describe('the unpacked tarball', () => {
     execFileSync('tar', ['-xzf', made.tarball, '-C', prefix, '--strip-components=1'])
   })
 
-  it('starts a node and its mesh on a BusyBox-only system without glibc', async () => {
+  it('runs the daemon, which creates the mesh interface, on a BusyBox-only system without glibc', async () => {
     const unshared = ['--mount', '--net', '--pid', '--fork', '--kill-child', 'sh', '-c', MACHINE, root]
     const { exitCode, all } = await execa('unshare', unshared, { reject: false, all: true, timeout: 280_000 })
     expect(all).toMatch(/interface: muster0\n/)
     expect(exitCode).toBe(0)
   })
 
-  it('uses the system’s tools by default, its bundled tools on a BusyBox system, and its bundled dynamic loader if Node cannot run with the system’s libraries', () => {
+  it('uses its own copies of tools such as tar only if the system has BusyBox or libraries that cannot run Node.js', () => {
     const home = join(prefix, 'lib/muster')
     const own = join(directory, 'own-tools')
     mkdirSync(own)
@@ -242,21 +242,24 @@ describe('the unpacked tarball', () => {
     expect(chosen(node)).toEqual([node, join(carried, 'tools/tar')])
   })
 
-  it('runs through a symlink without Node, npm or PATH', () => {
+  it('provides a muster command that runs through a symlink, without an installed Node.js, npm or PATH', () => {
     symlinkSync('bin/muster', join(prefix, 'linked'))
     expect(run('linked', ['version'])).toContain(packageJson.version)
   })
 
-  it('prints the same text for `muster help`, which is precomputed, as for `muster --cluster=any --help`', () => {
+  it('has a precomputed `muster help` text that matches the help text generated at run time', () => {
     expect(run('bin/muster', ['help'])).toBe(run('bin/muster', ['--cluster=any', '--help']))
   })
 
-  it.for(['quick', 'command', 'daemon'])('has a code cache for the %s bundle that V8 accepts', (name) => {
-    const read = (ending: string): string =>
-      `fs.readFileSync('${prefix}/lib/muster/muster-${name}.${ending}')`
-    const script = `new vm.Script(String(${read('cjs')}), { cachedData: ${read('cache')} }).cachedDataRejected`
-    expect(run('lib/muster/node', [...NODE_OPTIONS.split(' '), '-p', script]).trim()).toBe('false')
-  })
+  it.for(['quick', 'command', 'daemon'])(
+    'contains a code cache for muster-%s.cjs that V8 accepts',
+    (name) => {
+      const read = (ending: string): string =>
+        `fs.readFileSync('${prefix}/lib/muster/muster-${name}.${ending}')`
+      const script = `new vm.Script(String(${read('cjs')}), { cachedData: ${read('cache')} }).cachedDataRejected`
+      expect(run('lib/muster/node', [...NODE_OPTIONS.split(' '), '-p', script]).trim()).toBe('false')
+    },
+  )
 
   it('contains a Kairos provider plugin that responds to kairos-agent’s events', () => {
     const asked = JSON.stringify({ name: 'init.provider.install', data: '{"provider":"muster"}', file: '' })
@@ -353,7 +356,7 @@ describe('on three machines with different installation methods,', () => {
     expect(await pidOf('muster')).toMatch(/^\d+$/)
   })
 
-  it('the npm package and the tarball join the same cluster', async () => {
+  it('the machines that installed muster from npm and from the tarball become ready in one cluster', async () => {
     const project = join(lab.directory, 'host-2/disk/project')
     putFile(join(project, 'package.json'), '{"private": true}')
     const env = { PATH: SYSTEM_PATH, HOME: directory }
@@ -366,7 +369,7 @@ describe('on three machines with different installation methods,', () => {
     await untilReady()
   })
 
-  it('the etcdctl commands that muster’s hint and the manual suggest run successfully', async () => {
+  it('the etcdctl commands from the `muster kubeconfig` hint and from the manual report a healthy etcd', async () => {
     const output = (await run('muster', 'kubeconfig')).stderr
     const line = /`(ETCDCTL_API=3 [^`]+)`/.exec(output)?.[1] ?? ''
     expect(await must('sh', '-c', line)).toContain('is healthy')

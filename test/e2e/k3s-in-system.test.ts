@@ -15,13 +15,13 @@ function check(program: string): Promise<void> {
   return checkKubernetes(root, 'k3s', new AbortController().signal)
 }
 
-it('the image build accepts a k3s that prints its version', async () => {
+it('the OS image build accepts a k3s binary that prints its version when run inside the image', async () => {
   await expect(check(`#!/bin/sh\n${VERSION}`)).resolves.toBeUndefined()
 })
 
 it.each([
   ['prints nothing', '#!/bin/sh\n', 'no output'],
   ['depends on a program that only the build host has', `#!/bin/bash\n${VERSION}`, '/usr/bin/k3s'],
-])('the image build fails with a k3s that %s', async (_, program, reason) => {
+])('the OS image build fails with a k3s binary that %s', async (_, program, reason) => {
   await expect(check(program)).rejects.toThrow(reason)
 })

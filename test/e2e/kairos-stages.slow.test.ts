@@ -39,7 +39,7 @@ async function stages() {
   return await kairosStages(systemShell({ env, notes: directory }), join(directory, 'point'))
 }
 
-it('Kairos upgrade stages run in order, one of them inside the new image, which gets the bind mount directories', async () => {
+it('on Kairos, muster runs the before-upgrade and after-upgrade hooks on the host, and the after-upgrade-chroot hook inside the new OS image', async () => {
   const image = await imageWith(['echo "$*" >/said', '[ -e /proc/self/status ] && echo mounted >>/said'])
   const { before, inside, after } = await stages()
   await before()
@@ -59,7 +59,7 @@ it('Kairos upgrade stages run in order, one of them inside the new image, which 
   expect(readFileSync('/proc/self/mounts', 'utf8')).not.toContain(directory)
 })
 
-it('a failing Kairos stage in strict mode prevents the image from being staged', async () => {
+it('staging an OS image on Kairos fails if the after-upgrade-chroot hook exits with an error', async () => {
   const image = await imageWith(['exit 3'])
   await expect((await stages()).inside(image)).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_ADAPTER' })
   await execa('e2fsck', ['-fn', image])

@@ -40,7 +40,7 @@ describe.each([
     }
   })
 
-  it('still resolve names while the daemon is stopped, and drop the name of a removed machine', async () => {
+  it('resolve a member’s host name even while the daemon is stopped, but not after that member is removed', async () => {
     const [one, two, three] = [1, 2, 3].map((index) => cluster.host(index)) as [LabHost, LabHost, LabHost]
     await one.kill9()
     expect(await lookUp(one, `${three.name}.lab.muster`)).not.toBe('')

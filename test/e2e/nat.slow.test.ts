@@ -3,7 +3,7 @@ import { createSites } from '../../lab/machines/sites.ts'
 import { pathBetween } from '../../lab/machines/view.ts'
 import { createCluster, genesisOf, startAll, untilReady, untilView } from './cluster.ts'
 
-it('a machine that can connect only to port 443 takes part in bootstrap and the mesh', async (test) => {
+it('a machine whose firewall allows only outbound port 443 forms a cluster with two other machines over relayed connections', async (test) => {
   const sites = await createSites([
     { nat: null, machines: [1] },
     { nat: 'port-restricted', machines: [2] },

@@ -101,7 +101,7 @@ describe('a real Prometheus', () => {
     for (const close of closing.reverse()) await close()
   })
 
-  it('accepts the metrics in `promtool check metrics`', async () => {
+  it('accepts muster’s metrics in `promtool check metrics`', async () => {
     const metrics = await new UnhealthyDaemon(busyStatus()).metrics()
     const { exitCode, stdout, stderr } = await execa('promtool', ['check', 'metrics'], {
       input: metrics,

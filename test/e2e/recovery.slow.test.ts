@@ -74,7 +74,7 @@ it('a disaster recovery drill restores the data, but does not use the original c
   await cluster.lab.powerOff(trial)
 })
 
-it('a new cluster that finds a lost cluster’s backups suggests `snapshot recover`, whose dry run reports if another machine uses the old shared address', async () => {
+it('a new cluster that finds a lost cluster’s backups shows a status hint that suggests `muster snapshot recover`', async () => {
   await cluster.lab.powerOff(cluster.host(1))
   const host = await form(3, { more })
   await expect.poll(() => hintOf(host), { timeout: TIMEOUT_MS }).toContain('`muster snapshot recover`')

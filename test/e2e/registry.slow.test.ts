@@ -104,7 +104,7 @@ const prepared = (source: string) =>
     },
   )
 
-it('a container image tag in a real registry is resolved for each architecture and converted into an OS image for a slot', async () => {
+it('muster converts a multi-architecture container image from a real registry into an OS image', async () => {
   const options = { directory: place('resolve'), registries: new Map([[host, access]]), env: {}, signal }
   const { images, digest } = await resolveContainer(reference(), options)
   expect(images.map(({ architecture }) => architecture)).toEqual(['amd64', 'arm64'])

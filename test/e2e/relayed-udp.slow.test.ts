@@ -61,7 +61,7 @@ describe('a member that relays mesh traffic for other machines', () => {
     )
   }
 
-  it('relays UDP on an address added after start-up, and removes the nftables rules of an older release', async () => {
+  it('relays UDP on an IP address that was added after its daemon started', async () => {
     const relay = cluster.host(RELAY)
     await run(relay, ['nft', '-f', '-'], LEFT.join('\n'))
     await relay.startDaemon()

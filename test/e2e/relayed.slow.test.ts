@@ -39,7 +39,9 @@ it('a cluster forms its datastore over a relayed path, and switches to a direct 
   await untilReady(lab.hosts)
 })
 
-it('two machines that lose their direct path relay UDP through the third', async ({ onTestFinished }) => {
+it('two machines that lose their direct connection relay their mesh UDP traffic through a third machine', async ({
+  onTestFinished,
+}) => {
   const { lab, host } = await createCluster({ name: 'apart', hosts: 3 })
   onTestFinished(() => lab.destroy())
   await startAll(lab.hosts)

@@ -53,7 +53,7 @@ it('every volume backup of release 0.3.0 can be listed, verified and restored', 
   }
 })
 
-it('a disk encrypted by release 0.3.0 unlocks with its recovery key and with another machine’s Tang keys', async () => {
+it('a disk encrypted by muster 0.3.0 can still be unlocked with its recovery key or through an unlock server', async () => {
   const places = diskPlaces(root)
   cpSync(join(FIXTURE, 'disk/tang'), places.tang, { recursive: true })
   cpSync(join(FIXTURE, 'disk/header.gz'), `${places.device}.gz`)

@@ -35,7 +35,7 @@ async function prepareInOffice(lab: Lab) {
   return { built: built.contexts, served: served.contexts }
 }
 
-it('an operator reaches a site behind NAT through a rendezvous, and connection errors name the part that failed', async ({
+it('the remote CLI reaches a site behind NAT through a rendezvous, and its errors distinguish an offline site from an unauthorized key', async ({
   onTestFinished,
   annotate,
 }) => {

@@ -126,7 +126,7 @@ it('three sites behind NAT form one cluster through a rendezvous', async ({ onTe
   expect((await cluster.host(ONE).muster(['status'])).stdout).toMatch(/via a rendezvous, \d+ ms/)
 })
 
-it('two sites behind port-changing NATs connect directly using the ports that the rendezvous observes', async ({
+it('two sites whose NATs rewrite source ports get a direct mesh connection with the help of a rendezvous', async ({
   onTestFinished,
 }) => {
   const [POINT, ONE, OTHER] = [1, 2, 3] as const

@@ -107,7 +107,7 @@ describe('a rollout of the operating system', () => {
     expect(causes).not.toContain('fell-back')
   })
 
-  it('rolls back to the originally installed image, whose digest is unknown', {
+  it('can be rolled back to the originally installed OS image, although muster does not know that image’s digest', {
     timeout: ROLLOUT_MS,
   }, async () => {
     await untilReady(hosts)
@@ -124,7 +124,7 @@ describe('a rollout of the operating system', () => {
     expect(problems.filter(({ code }) => code.startsWith('os.'))).toEqual([])
   })
 
-  it('halts at the first machine that cannot boot the image, spares the rest, and can be rolled back', {
+  it('halts at the first machine that cannot boot the new OS image, so that the remaining machines keep the old image', {
     timeout: 2 * ROLLOUT_MS,
   }, async () => {
     await untilReady(hosts)

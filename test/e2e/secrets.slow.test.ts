@@ -95,13 +95,13 @@ function expectNothingIn(where: string, text: string): void {
 }
 
 describe('a running cluster’s secrets', () => {
-  it('are found in the configuration file, which proves that the leak search works', () => {
+  it('include the network token from the configuration file in the list of strings that the leak tests search for', () => {
     const config = readFileSync(join(lab.directory, 'shared/muster.yaml'), 'utf8')
     expect(config).toContain(forbidden.get('the token'))
     expect(forbidden.size).toBe(1 + 2 * 5 + 3 * (4 * 5 + 3))
   })
 
-  it('are in no argument and no environment of any process', () => {
+  it('do not appear in the arguments or environment of any process', () => {
     for (const host of lab.hosts) {
       const shown = processesOf(host).map((pid) =>
         ['cmdline', 'environ'].map((file) => readFileSync(`/proc/${pid}/${file}`, 'utf8')).join('\n'),
@@ -112,7 +112,7 @@ describe('a running cluster’s secrets', () => {
     }
   })
 
-  it('are in no log', () => {
+  it('do not appear in any log', () => {
     for (const host of lab.hosts) {
       expectNothingIn(`the log of ${host.name}`, host.log())
       const etcd = readFileSync(join(host.place.stateDirectory, 'etcd/etcd.log'), 'utf8')

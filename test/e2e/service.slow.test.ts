@@ -55,7 +55,7 @@ describe.each([
   ['in the packages', shipped],
   ['that the Kairos provider writes', written],
 ])('the systemd unit %s', (_, unit) => {
-  it('gives muster enough privileges to write to the read-only mount that holds the OS slots', async () => {
+  it('gives muster enough privileges to remount the read-only file system of the OS slots and write to it', async () => {
     const script = 'mount -t tmpfs -o ro slots "$1" && shift && exec "$@"'
     const work = [process.execPath, '--input-type=module', '-e', WORK, directory]
     const limited = ['setpriv', ...limitsOf(await unit()), ...work]
@@ -72,7 +72,7 @@ it('the packaged systemd unit starts muster after cloud-init', async () => {
   expect(await shipped()).toMatch(/^After=cloud-init\.service cloud-init-network\.service$/m)
 })
 
-it('the documented command for a read-only /usr creates a unit that starts muster from /opt', async () => {
+it('the manual’s installation command for systems with a read-only /usr creates a systemd unit that starts /opt/bin/muster', async () => {
   const opt = join(directory, 'opt')
   mkdirSync(join(opt, 'lib/systemd/system'), { recursive: true })
   writeFileSync(join(opt, 'lib/systemd/system/muster.service'), await shipped())

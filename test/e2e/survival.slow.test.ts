@@ -30,7 +30,7 @@ describe('a formed cluster', () => {
     },
   )
 
-  it('restarts etcd from local state after a total power loss, and recovers with two of three servers', async () => {
+  it('serves datastore requests again after a total power loss as soon as two of its three servers are back', async () => {
     const { lab, hosts, formed, expectSame } = cluster()
     await Promise.all(hosts.map((host) => lab.powerOff(host)))
     const [first, second, third] = hosts

@@ -55,8 +55,8 @@ const restored = async () => {
   await see(/^lines again$/m)
 }
 
-describe('muster top in a terminal', () => {
-  it('reacts to cluster changes, keys and resizing, and restores the terminal on exit', async () => {
+describe('`muster top` in a terminal', () => {
+  it('redraws the screen after cluster changes, key presses and resizing, and restores the terminal on exit', async () => {
     await begin()
     expect(await screen('-e')).toContain('\x1b[31m')
     expect(await screen()).toContain('<img src=x onerror=')
@@ -94,7 +94,7 @@ describe('muster top in a terminal', () => {
     await restored()
   })
 
-  it('keeps running after Ctrl-Z if no shell could resume it', async () => {
+  it('keeps running after Ctrl-Z if it was started without a job-control shell', async () => {
     const line = `${process.execPath} ${PROGRAM} top --socket ${directory}/api`
     await tmux('respawn-pane', '-k', `exec ${line}`)
     await see(/q quit/)

@@ -13,7 +13,7 @@ import { startAll } from './cluster.ts'
 
 const LENGTH = TEST_LONG ? 3 : 1
 
-it('two operators’ concurrent commands on two clusters lose no update, and change only their targets', {
+it('if two users run commands on two clusters concurrently, no update is lost and each command changes only what it targets', {
   timeout: LENGTH * 900_000,
 }, async () => {
   await using opened = new AsyncDisposableStack()

@@ -115,7 +115,7 @@ async function startServers(
   return first
 }
 
-it('`muster volume` backs up and restores a volume, discards the pre-restore data, and fetches files from a backup after the PVC is deleted', async () => {
+it('`muster volume` backs up and restores a volume, and can still extract files from the backup after the PVC is deleted', async () => {
   const { directory } = lab()
   const kubernetes = new FakeKubernetes()
   const volume = localVolume('till', 'a', 'default')

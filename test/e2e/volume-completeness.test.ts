@@ -43,7 +43,7 @@ it('a volume backup includes btrfs subvolumes and file systems mounted inside th
   )
 })
 
-it('a volume backup counts the size of hard-linked files once, restores a sparse file with its holes, and reports the problem volume.sparse if restic is too old to restore that file within the disk’s size', async () => {
+it('a sparse file larger than its disk is restored from a volume backup with its holes, but needs a larger disk if restic is too old (volume.sparse)', async () => {
   await using rig = await createRig({ size: '32M' })
   await rig.sh('yes | head -c 3M >0; for n in $(seq 20); do ln 0 $n; done; truncate -s 33M index', rig.path)
   const { restoresSparse } = await requireRestic(PACE)

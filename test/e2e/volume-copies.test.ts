@@ -23,7 +23,7 @@ const DESCRIBE = `{ find . -printf '%p %y %m %U %G %l\\n' -type f -printf '%p %n
 
 describe('a volume backup', () => {
   it.each(['ext4', 'btrfs'])(
-    'on %s captures every change, with owners, modes, links and unusual names',
+    'on %s captures all file changes since the previous backup, including owners, modes and links',
     async (type) => {
       await using rig = await createRig({ type })
       await rig.sh(
@@ -76,7 +76,7 @@ while True: memory[:] = open('../run/input', 'rb').read() or memory[:]"`)
     expect(await rig.sh('cat mapped', await rig.restore((await rig.save()).snapshot))).toBe('2')
   })
 
-  it('is marked as inconsistent if the app may not be paused long enough or the disk is too full for a local copy, and leaves the reserved disk space free', async () => {
+  it('is marked as inconsistent if the app’s maximum pause is too short or the disk is too full for a local copy', async () => {
     await using rig = await createRig({ size: '64M' })
     rig.pod('sleep infinity')
     await started(rig)
@@ -106,7 +106,7 @@ const unified = parseMountInfo(readFileSync('/proc/self/mountinfo', 'utf8')).fil
   ({ type, point }) => type === 'cgroup2' && point.startsWith('/sys/'),
 )
 it.each([...new Set([cgroupRoot('freezer'), ...unified.map(({ point }) => point)])])(
-  'pods frozen in %s are thawed if muster hangs or is killed during a backup',
+  'pods that a volume backup froze through the cgroup hierarchy %s are thawed if muster hangs or is killed',
   async (hierarchy) => {
     await using rig = await createRig({ size: '64M', hierarchy })
     const pod = rig.pod('while sleep 0.1; do touch alive; done')
@@ -126,7 +126,7 @@ it.each([...new Set([cgroupRoot('freezer'), ...unified.map(({ point }) => point)
   },
 )
 
-it('a volume restore moves the current data aside, resumes if it is interrupted while swapping directories, and is refused while a pod uses the volume', async () => {
+it('a volume restore keeps the replaced data in another directory, and can be resumed after an interruption', async () => {
   await using rig = await createRig()
   const { path } = rig
   const swap = (order: string) => rig.machine.handlers.swap({ path, order }, PACE.signal)
@@ -147,7 +147,7 @@ it('a volume restore moves the current data aside, resumes if it is interrupted 
   await expect(swap(await rig.fetch(snapshot, path))).rejects.toThrow('a pod still uses')
 })
 
-it('a machine’s temporary access to a restic repository cannot delete or overwrite files, and the restic snapshot that it uploaded is removed if the backup fails', async () => {
+it('the temporary restic credentials with which a machine uploads a volume backup cannot delete or overwrite repository files', async () => {
   await using rig = await createRig({ size: '64M' })
   writeFileSync(join(rig.path, 'books'), '1')
   const { snapshot } = await rig.save()

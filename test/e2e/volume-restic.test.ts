@@ -27,7 +27,7 @@ sleep 600 & [ $! = $holder ]
   await forgetAndPrune({ address, password }, [], false, { signal: new AbortController().signal, isUrgent: true })"
 kill $holder; wait $holder || kill -l $?`
 
-it('the lock of a killed restic is removed without signalling the process that reused its PID', async () => {
+it('muster removes the repository lock of a killed restic process without signalling an unrelated process that now has the same PID', async () => {
   const root = testDirectory()
   const { address, password } = await repositoryIn(root)
   const { stdout } = await execa(
@@ -38,7 +38,7 @@ it('the lock of a killed restic is removed without signalling the process that r
   expect(stdout).toBe('TERM')
 })
 
-it('verifying a volume backup of 300 directories takes fewer than 50 S3 requests, and fails with different errors for a damaged repository and an unreachable bucket', async () => {
+it('verifying a volume backup of 300 directories takes fewer than 50 S3 requests', async () => {
   const [root, volume] = [testDirectory(), testDirectory()]
   await execa('sh', ['-ec', 'mkdir $(seq 300); for n in *; do echo $n >$n/file; done'], { cwd: volume })
   const tags = { at: 1_000, kind: 'live', bytes: 1, machine: 'a', volume: 'pvc-1', cluster: 'ours' } as const

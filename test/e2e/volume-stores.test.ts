@@ -20,7 +20,7 @@ import { bucketAt } from '../features/backups/served-bucket.ts'
 import { behindFirewall, startTinyproxy } from '../host/base/outbound/tinyproxy.ts'
 
 it.each(['folder', 'record'])(
-  'a server that takes over a volume’s backups learns of the last backup from the backup %s, and does not upload unchanged data again',
+  'a server that takes over a volume’s backups reuses the restic parameters from the backup %s, so that unchanged data is not stored twice',
   async (source) => {
     const [volume, usb] = [testDirectory(), testDirectory()]
     await execa('sh', ['-c', 'head -c 12000000 /dev/urandom > photos'], { cwd: volume })
@@ -96,7 +96,7 @@ it('the S3 client and restic both use the proxy in ALL_PROXY', async () => {
   await expect(refused).rejects.toThrow('Access violation')
 })
 
-it('a disaster recovery preview reads the lost cluster’s restic repositories with the key from its datastore backup', async () => {
+it('a disaster recovery dry run finds a lost cluster’s volume backups using that cluster’s restic key', async () => {
   const [volume, folder] = [testDirectory(), directoryStore('folder', testDirectory(), () => 'usb')]
   await execa('touch', ['books'], { cwd: volume })
   const repository = await folder.findOrCreate('lost key', 'shop/till', PACE)

@@ -71,7 +71,7 @@ const describeAfter = async (round: unknown[], cwd: string) =>
 const CP = { GNU: '/bin/cp', Rust: process.env.RUST_CP ?? '/usr/lib/cargo/bin/coreutils/cp' }
 
 it.each(SEEDS.flatMap((seed) => Object.entries(CP).map(([name, cp]) => [seed, name, cp] as const)))(
-  'volume backups preserve contents, links, holes, owners, modes, times and xattrs (seed %i, %s cp)',
+  'volume backups preserve contents, links, holes, owners, modes, times and xattrs (random seed %i, cp implementation: %s)',
   async (seed, _, cp) => {
     // This clock is ahead, so the mirror trusts recent timestamps and copies only the changes.
     const clock = { ...SYSTEM_CLOCK, now: () => Date.now() + 60_000 }

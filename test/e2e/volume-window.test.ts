@@ -14,7 +14,7 @@ for (const name of ['other', 'lo', 'without-perl']) {
   server.close().closeAllConnections()
 }`
 
-it('the volume backup server limits its TCP receive buffer to 48 KiB if the mesh uses wireguard-go, and keeps the default otherwise or if Perl is missing', async () => {
+it('a server that receives volume backups limits its TCP receive buffer to 48 KiB if the mesh uses wireguard-go', async () => {
   const setUp = 'ip link set lo up; mount -t tmpfs run /run; mkdir /run/wireguard; exec "$0" -e "$1"'
   const { stdout } = await execa('unshare', [
     '--net',

@@ -291,12 +291,12 @@ describe('every problem code that `muster status` can report', () => {
     ).toEqual([])
   })
 
-  it('appears only once in the lists that record which test covers its suggested fix', () => {
+  it('is listed only once in the test coverage lists for hints', () => {
     expect(listed.filter((row, i) => listed.indexOf(row) !== i)).toEqual([])
   })
 
   it.each(Object.entries(TESTED_ELSEWHERE))(
-    'appears in the text of %s if the coverage list names that file as the test of its suggested fix',
+    'is mentioned in the test file %s if that file is listed as testing the code’s hint',
     (file, rows) => {
       const text = readFileSync(join(ROOT, file), 'utf8')
       expect(rows.filter((row) => !text.includes(fixedPartOf(row)))).toEqual([])

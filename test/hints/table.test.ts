@@ -53,7 +53,7 @@ describe('the table of status problem codes', () => {
     ).toEqual([])
   })
 
-  it('is checked by a source scan that finds codes that are reported as problems, and ignores codes in comparisons or sets', () => {
+  it('is compared with a source code scan that matches `failure(code)` calls but not comparisons with a code', () => {
     expect(valuesIn("failure(\n  'mesh.no-wg',")).toEqual(['mesh.no-wg'])
     expect(valuesIn("code === 'mesh.no-wg' || new Set(['mesh.no-ip']).has(code)")).toEqual([])
   })

@@ -45,7 +45,7 @@ beforeAll(() => {
   v2 = commit('2')
 })
 
-it('the real ostree stages a non-default deployment, makes it the next boot, and rolls back', async () => {
+it('muster stages an OS deployment with the real ostree, selects it for the next boot, and can roll it back', async () => {
   const shell = systemShell({ env: process.env, notes: join(directory, 'notes'), root: sysroot })
   const tool = new OstreeTool(shell, options, ['--os=test'])
   const armed = { attempt: 1, digest: v2, slot: v2, from: v1 }

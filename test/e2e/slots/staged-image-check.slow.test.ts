@@ -88,17 +88,17 @@ it.each<[string, string | null, boolean, RegExp]>([
   expect(await check(rootWith(script, isStarted))).toMatch(why)
 })
 
-it('an OS image is rejected if its muster is too old for the cluster’s format level', async () => {
+it('an OS image is rejected if the muster release in the image is too old for the cluster’s format level', async () => {
   const printing = (json: string): string => rootWith(`[ "$1" != version ] || echo '${json}'`)
   expect(await check(printing('{"version": "0.2.0"}'))).toBeNull()
   expect(await check(printing('{"version": "0.2.0"}'), { level: 16 })).toMatch(/too old for .* level 16/)
   expect(await check(printing('{"level": 16}'), { level: 16 })).toBeNull()
 })
 
-describe('an OS image whose service file may start muster from a path where it is not installed', () => {
+describe('the pre-upgrade inspection of an OS image', () => {
   const before = 'ExecStart=/usr/local/bin/muster up\n'
 
-  it('is rejected under systemd, unless a drop-in corrects the path', async () => {
+  it('rejects a systemd unit that starts muster from a nonexistent path, unless a drop-in corrects the path', async () => {
     const root = rootWith('true')
     put(root, 'usr/lib/systemd/system/muster.service', `[Service]\n${before}`)
     expect(await check(root)).toMatch(/starts \/usr\/local\/bin\/muster, which does not exist there/)
@@ -110,7 +110,7 @@ describe('an OS image whose service file may start muster from a path where it i
     expect(await check(root)).toBeNull()
   })
 
-  it('is rejected under OpenRC, unless a setting corrects the path', async () => {
+  it('rejects an OpenRC script that starts muster from a nonexistent path, unless MUSTER_COMMAND corrects the path', async () => {
     const root = rootWith('true', false)
     put(root, 'etc/runlevels/default/muster', '')
     put(root, 'etc/init.d/muster', `command="\${MUSTER_COMMAND:-/usr/local/bin/muster}"\n`)
@@ -119,7 +119,7 @@ describe('an OS image whose service file may start muster from a path where it i
     expect(await check(root)).toBeNull()
   })
 
-  it('passes with the service files that muster currently ships', async () => {
+  it('accepts the systemd unit and the OpenRC script that muster ships', async () => {
     const root = rootWith('true')
     put(root, 'usr/lib/systemd/system/muster.service', readFileSync('config/muster.service', 'utf8'))
     symlinkSync('/bin/env', join(root, 'usr/bin/env'))
@@ -135,7 +135,7 @@ describe('an OS image whose service file may start muster from a path where it i
 const finds = (fault: Readonly<Record<'key' | 'message' | 'hint', string>>): string =>
   `[ "$1" = version ] || { echo '${JSON.stringify({ faults: [fault] }, null, 2)}'; exit 2; }`
 
-it('the pre-upgrade inspection rejects an OS image whose muster does not know a key in the machine’s configuration, but ignores other configuration errors', async () => {
+it('an OS image is rejected before an upgrade if its muster release does not support a key in the machine’s configuration', async () => {
   const why = await check(rootWith(finds({ key: 'muster.remote', message: 'unknown key', hint: 'x' })))
   expect(why).toMatch(/older, and exits because it does not know `muster.remote`/)
   expect(await check(rootWith(finds({ key: 'muster.ca', message: 'is not there', hint: 'x' })))).toBeNull()
@@ -155,7 +155,7 @@ it('an OS image is rejected if it lacks the OS update tool that muster needs to 
   expect(await check(root, { tool: 'cat' })).toBeNull()
 })
 
-it('a new OS image is not rejected for a muster that fails to start during inspection if the running system fails the same inspection', async () => {
+it('the pre-upgrade inspection accepts an OS image in which a test run of muster fails, if the same test also fails on the running OS', async () => {
   const root = rootWith('exit 1', false)
   expect(await check(root, { here: 'idle\n' })).toMatch(/does not start/)
   expect(await check(root, { here: 'idle\nends\n' })).toBeNull()

@@ -78,7 +78,7 @@ it('a reader key may read pod logs only outside kube-system, and nowhere once th
   })
 })
 
-it('the kubectl credential plugin does not overwrite an edited ClusterRoleBinding, returns a certificate while the API server is down, and fails for a reader key that was removed', async () => {
+it('muster’s kubectl credential plugin issues a certificate while the API server is down, but not for a reader key that was removed', async () => {
   const site = await startSite()
   site.objects.set(`${BINDINGS}/muster:readers`, { subjects: [] })
   await credentialOf(site, 'reader')
@@ -117,7 +117,7 @@ it('requests for Kubernetes client certificates are rate-limited per operator ke
   await credentialOf(site, 'operator')
 })
 
-it('client certificates can be signed with the RSA CA key of a k0s cluster', async () => {
+it('muster can sign Kubernetes client certificates with the RSA CA key of a k0s cluster', async () => {
   const site = await startSite('k0s')
   const rsa = {
     name: 'RSASSA-PKCS1-v1_5',
@@ -142,7 +142,7 @@ it('client certificates can be signed with the RSA CA key of a k0s cluster', asy
   ])
 })
 
-it('the kubeconfig for remote access contains no secret, and its credential plugin starts a local proxy that finds a working API server', async () => {
+it('the kubeconfig from `muster kubeconfig --exec` reaches the API server through a local proxy, without embedded credentials', async () => {
   const site = await startSite()
   const {
     clusters: [{ cluster }],
@@ -194,7 +194,7 @@ it('`muster kubectl` passes its arguments to kubectl, exits with kubectl’s exi
   expect(existsSync(join(site.directory, 'used'))).toBe(false)
 })
 
-it('remote Kubernetes commands explain that the cluster has no Kubernetes, or that its muster is too old', async () => {
+it('remote commands such as `muster kubectl` exit with 1 and say why if the cluster runs no Kubernetes or an outdated muster', async () => {
   const site = await startSite()
   const expectErrors = async (message: string): Promise<void> => {
     for (const command of ['kubeconfig --exec', 'kubectl get pods', 'exec-credential', 'forward svc/web:80'])

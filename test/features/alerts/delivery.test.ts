@@ -140,7 +140,7 @@ describe('the alert webhook', () => {
     await eventually(() => expect(messages()).toContain('rack-1 failed with the new settings'))
   })
 
-  it('that keeps rejecting an event’s text gets the event without that text, and then the next event', async () => {
+  it('receives an event with a placeholder message after repeatedly rejecting the original message with HTTP 400', async () => {
     const cluster = new Cluster()
     const delivery = start(cluster)
     await hasLooked(delivery, cluster, 'rack-1')
@@ -256,7 +256,7 @@ describe('the alert webhook', () => {
     await eventually(() => expect(messages()).toEqual(['rack-2 failed with the new settings']))
   })
 
-  it('is left to the leader by a follower, which asks at most once in ten checks whether an event was delivered', async () => {
+  it('is the leader’s responsibility, and another machine does not repeatedly ask its peers whether an alert was delivered', async () => {
     const cluster = new Cluster()
     cluster.status = { ...cluster.status, cluster: { ...cluster.status.cluster, leader: 'another' } }
     const delivery = start(cluster, { leaderMs: 60 * 60_000, othersMs: 60 * 60_000 })

@@ -95,7 +95,7 @@ afterEach(async () => {
   rmSync(servers.directory, { recursive: true })
 })
 
-it('all servers record the same app outage event, even under a new leader that was off when it began', async () => {
+it('all servers record the start and end of an app outage once, even if a server that was off at the start becomes the leader', async () => {
   servers.start(0)
   servers.start(1)
   await servers.allHave('app.down')

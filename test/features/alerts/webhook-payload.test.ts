@@ -148,7 +148,7 @@ describe('a test alert', () => {
 })
 
 describe('untrusted text in an alert', () => {
-  it('is truncated to the chat length limit, and commands in the hint stay readable', () => {
+  it('is truncated to 2,000 characters for a Slack webhook', () => {
     const textOf = (changes: Partial<EventDocument>): string =>
       JSON.parse(webhookPayload('slack', event(changes)).body).text
     expect(textOf({ message: '&lt;', hint: '`a && b`' })).toContain('&amp;lt;\n`a && b`')
@@ -172,7 +172,7 @@ describe('untrusted text in an alert', () => {
     expect(headers).toMatchObject({ 'x-priority': '4', 'x-tags': 'rotating_light' })
   })
 
-  it('cannot create links or mentions in a chat', () => {
+  it('cannot create links or mentions in a chat message', () => {
     const { text } = JSON.parse(webhookPayload('slack', event()).body)
     expect(text).toBe(
       'shop-12: rollout halted\nrack-2 failed: &lt;!channel&gt; a & b @\u200bhere\nX-Priority: 5\nsee `muster rollout status`',

@@ -123,7 +123,7 @@ it('`app apply --image` does not apply the manifest while a machine lacks the co
   expect(commands).toMatchObject([{ verb: 'archives' }])
 })
 
-it('`app apply --image --dry-run` sends no commands', async () => {
+it('`app apply --image --dry-run` prints which container image would be copied, and changes nothing in the cluster', async () => {
   const { commands, stdout } = await apply('shop:2', await saved(['shop:2']), { flags: ['--dry-run'] })
   expect([commands, stdout]).toEqual([[], expect.stringContaining(`${SHOP} would be copied to all machines`)])
 })
@@ -187,7 +187,7 @@ it.each([
   },
 )
 
-it('`app apply --image` checks the imagePullPolicy of every container that uses an uploaded image', async () => {
+it('`app apply --image` fails or warns if a container’s imagePullPolicy would make Kubernetes pull the uploaded image from a registry', async () => {
   const given = await openArchive(fileWith('shop.tar', await saved(['shop:latest', 'shop:2'])))
   const check = (container: object, otherPolicy: string, architectures = ['amd64']) => {
     const spec = {
@@ -211,7 +211,7 @@ it('`app apply --image` checks the imagePullPolicy of every container that uses 
   expect(check(local, 'Always', ['amd64', 'arm64'])).toEqual([expect.stringContaining('the arm64 machines')])
 })
 
-it('an OCI archive is read the same whether it is uncompressed, gzip or zstd', async () => {
+it('muster reads the same content from an OCI archive whether it is uncompressed or compressed with gzip or zstd', async () => {
   const annotations = { 'io.containerd.image.name': SHOP, 'org.opencontainers.image.ref.name': '2' }
   const oci = await ociOf(annotations)
   for (const content of [oci, gzipSync(oci), zstdCompressSync(oci)])
@@ -232,27 +232,24 @@ it('a newly uploaded archive of a container image supersedes an older archive of
 
 it.for([
   [
-    'runs pods reports an error',
+    'runs pods reports an error for an uploaded container image',
     true,
     { ready: [], faults: { [FORMER.sha256]: expect.stringContaining('containerd') } },
   ],
-  ['has no kubelet needs no import', false, { ready: [FORMER.sha256] }],
-] as const)(
-  'if containerd is unavailable for importing uploaded container images, a machine that %s',
-  async ([, runsPods, report]) => {
-    const images = new AppImages({
-      architecture: 'amd64',
-      clock: SYSTEM_CLOCK,
-      log: () => undefined,
-      runsPods: () => runsPods,
-      containerd: () => null,
-      driver: { plan: () => ({ archives: [FORMER] }) } as never,
-      content: { keep: async () => [], find: async () => 'archive' } as never,
-    })
-    onTestFinished(() => images.stop())
-    await expect.poll(() => images.report()).toMatchObject(report)
-  },
-)
+  ['has no kubelet reports an uploaded image as ready', false, { ready: [FORMER.sha256] }],
+] as const)('if containerd is unavailable, a machine that %s', async ([, runsPods, report]) => {
+  const images = new AppImages({
+    architecture: 'amd64',
+    clock: SYSTEM_CLOCK,
+    log: () => undefined,
+    runsPods: () => runsPods,
+    containerd: () => null,
+    driver: { plan: () => ({ archives: [FORMER] }) } as never,
+    content: { keep: async () => [], find: async () => 'archive' } as never,
+  })
+  onTestFinished(() => images.stop())
+  await expect.poll(() => images.report()).toMatchObject(report)
+})
 
 it('disaster recovery warns about container images that an app’s manifest uses but that the backup does not contain', async () => {
   const packed = gzipSync(
@@ -279,7 +276,7 @@ it.for([
   },
 )
 
-it('`app apply --image --dry-run` asks the leader whether it would accept the change, and warns if the daemon never deletes old uploaded images', async () => {
+it('`app apply --image --dry-run` asks the leader whether the container image upload would be accepted', async () => {
   await apply('shop:2', await saved(['shop:2']), { flags: ['--dry-run'] })
   expect(lab().daemon.orders.at(-1)?.command).toMatchObject({ verb: 'archives', dryRun: true })
   expect((await apply('shop:2', await saved(['shop:2']))).stderr).toContain('earlier uploads of shop stay')

@@ -96,7 +96,7 @@ describe('a Helm chart', () => {
     ).toEqual(omitted)
   })
 
-  it('that is packed as an archive has its values-live.yaml, but not its values.yaml, detected as an extra values file', async () => {
+  it('archive has values-live.yaml, but not the default values.yaml, reported as an additional values file', async () => {
     const files = filesOf({ 'values.yaml': 'a', 'values-live.yaml': 'a', 'templates/secret.yaml': 'a' })
     expect(extraValuesFiles(await packChart(files))).toEqual(['values-live.yaml'])
   })
@@ -106,7 +106,7 @@ describe('a Helm chart', () => {
     ['debug: no', '"debug": false\n'],
     ['# none', '"global": {}\n'],
   ] as const)(
-    'with the values.yaml %j is reset to its defaults by passing the equivalent values %j, so that Helm does not reuse earlier values',
+    'whose values.yaml is %j is given the no-op override %j, which stops Helm from reusing earlier values',
     async ([defaults, neutral]) => {
       expect(await neutralValues(await packChart(filesOf({ 'values.yaml': defaults })))).toBe(neutral)
     },

@@ -35,7 +35,7 @@ const configText = (entry: string, kind = 'k3s'): string =>
   `muster: {token: ${TOKEN}, distribution: {kind: ${kind}, manifests: [${entry}]}}`
 const config = (entry: string, kind?: string): string[] => [file('muster.yaml', configText(entry, kind))]
 
-describe('`muster app apply` of a chart, without the Helm CLI,', () => {
+describe('for a Helm chart, on a computer without Helm, `muster app`', () => {
   let release: ReleaseReport
   const readRelease = vi.fn(async () => release)
   const apply = (...words: string[]) =>
@@ -71,7 +71,7 @@ describe('`muster app apply` of a chart, without the Helm CLI,', () => {
     await lab().start()
   })
 
-  it('names the app after the chart, and sends the same HelmChart as a cloud-config entry would', async () => {
+  it('generates the same HelmChart manifest as a cloud-config entry for that chart', async () => {
     const { stdout } = await apply(
       file('download.tgz', ARCHIVE),
       '--values',
@@ -82,7 +82,7 @@ describe('`muster app apply` of a chart, without the Helm CLI,', () => {
     expect(manifests).toMatchObject(lab().daemon.manifestsTaken)
   })
 
-  it('reuses the previously applied Helm values if none are passed, and gives Helm a longer timeout', async () => {
+  it('reuses the previously applied Helm values if --values is not given', async () => {
     release = { ...release, values: ['password: old'] }
     await apply(file('till.tgz', ARCHIVE), '--timeout', '30m')
     const { text = '' } = lab().daemon.manifestsTaken[0] ?? {}
@@ -90,7 +90,7 @@ describe('`muster app apply` of a chart, without the Helm CLI,', () => {
     expect(valuesOf(text)[1]).toHaveProperty('spec.timeout', '1800000ms')
   })
 
-  it('validates the chart in the same way as `muster config`', async () => {
+  it('shares its validation with `muster config add`, which also refuses to move a release to another namespace', async () => {
     const entry = file('till-1.5.0.tgz', ARCHIVE)
     const { stderr } = await run([
       'config',
@@ -104,7 +104,7 @@ describe('`muster app apply` of a chart, without the Helm CLI,', () => {
     expect(stderr).toContain('Helm cannot move a release')
   })
 
-  it('does not report a repeated removal of the app as finished while its Helm release still exists or cannot be read', async () => {
+  it('prints an error on a second `remove` if the Helm release still exists or cannot be read', async () => {
     const { daemon, socket } = lab()
     daemon.appsNow = [
       { name: 'till', sha256: NO_OBJECTS_SHA256, state: 'applied', reason: null, objects: [] },
@@ -141,7 +141,7 @@ describe('`muster app apply` of a chart, without the Helm CLI,', () => {
     expect(lab().daemon.orders).toEqual([])
   })
 
-  it('builds the `helm template` flags for previewing an existing release from --is-upgrade and the cluster’s Kubernetes version and API versions', () => {
+  it('includes --is-upgrade and the cluster’s Kubernetes and API versions in the `helm template` flags for an existing release', () => {
     expect(
       templateFlags({ ...release, rendered: '' }, 'v1.36.3+k3s1', [
         { apiVersion: 'a/v1', kind: 'B', namespaced: true },
@@ -155,7 +155,7 @@ describe('`muster app apply` of a chart, without the Helm CLI,', () => {
     ])
   })
 
-  it('takes --version as the version of the chart', async () => {
+  it('applies the chart version that --version specifies', async () => {
     const { stdout } = await apply('oci://registry.example/till', '--version', '1.4.0', '--pull-in-cluster')
     expect(stdout).toContain('chart till 1.4.0')
   })
@@ -217,7 +217,7 @@ describe('`muster app apply` of a chart, without the Helm CLI,', () => {
   })
 })
 
-it('a read-only key cannot read a Helm release', () => {
+it('the remote API does not allow a reader key to read a Helm release', () => {
   expect(PERMISSIONS[CHART_ROUTES.release.may].reader).toBe('no')
 })
 
@@ -234,7 +234,7 @@ it.for([
 )
 
 describe('a Helm chart in a cloud-config', () => {
-  it('goes into a disk image together with its values', () => {
+  it('is embedded in a built disk image as one manifest that contains the chart and its values', () => {
     file('till-1.5.0.tgz', ARCHIVE)
     const entry = '{file: till-1.5.0.tgz, values: "a: 1"}'
     const { files, text } = takeManifests(configText(entry), read(config(entry)).manifests)
@@ -270,7 +270,7 @@ describe('a Helm chart in a cloud-config', () => {
   })
 })
 
-it('a server reports a missing Helm chart archive, and serves the archive once an offline bundle has supplied it', async () => {
+it('a server that fails to download a Helm chart archive reports the error, and retries a minute later', async () => {
   const { directory } = lab()
   const ensure = vi.fn(async () => file('stored', ARCHIVE)).mockRejectedValueOnce(new Error('no route'))
   const download = { url: 'https://charts.example/till.tgz', sha256: sha256Hex(ARCHIVE) }
@@ -340,7 +340,7 @@ describe('the status check of a Helm chart installation', () => {
     },
   )
 
-  it('names the machine of the Helm Job’s pod, and counts Helm as running only if that pod is Ready', async () => {
+  it('reports Helm as running only if the pod of the Helm Job is Ready', async () => {
     for (const ready of ['True', 'False']) {
       const status = {
         conditions: [{ type: 'Ready', status: ready }],
@@ -373,7 +373,7 @@ describe('the status check of a Helm chart installation', () => {
     expect((await check([], { log })).kind).toBe('pending')
   })
 
-  it('suspends the Helm Job once after three failed revisions, and resumes it after ten minutes', async () => {
+  it('suspends the Helm Job for ten minutes after three failed Helm revisions', async () => {
     const patches = async (job: Parameters<typeof check>[1]) =>
       (await check([HOOK_FAILED, HOOK_FAILED, HOOK_FAILED], job)).patches
     const annotations = { 'muster.dev/paused': 'true' }

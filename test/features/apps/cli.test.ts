@@ -65,7 +65,7 @@ describe('muster app apply', () => {
     expect((await app(['apply', fileWith('till.yaml', HOURS)])).code).toBe(0)
   })
 
-  it('starts over and succeeds if another command changes the same app during the checks that precede the apply', async () => {
+  it('retries and succeeds if another command changes the same app concurrently', async () => {
     const { daemon } = lab()
     daemon.appsNow = [appWith('shop', null)]
     daemon.appImages = () => {
@@ -76,7 +76,7 @@ describe('muster app apply', () => {
     expect([code, stderr]).toEqual([0, expect.stringMatching(/Starting again.*changed shop/)])
   })
 
-  it('exits with 3 if the daemon times out, before the change or during the wait for Kubernetes', async () => {
+  it('exits with code 3 if its requests to the daemon time out', async () => {
     const { daemon } = lab()
     const over = new AbortController()
     let polls = 0
@@ -163,13 +163,16 @@ describe('muster app apply', () => {
   it.for([
     [false, 'this machine cannot reapply it'],
     [true, 'is still missing ConfigMap shop/hours'],
-  ] as const)('fails with "$1" if a deleted object is not re-created', async ([isServer, words]) => {
-    const strays = [{ object: hours, fate: 'deleted' }] as const
-    lab().daemon.appsNow = [{ ...appWith('shop', [hours]), sha256: sumOf(HOURS), strays }]
-    lab().daemon.applyAgain = async () => isServer
-    const { code, stderr } = await app(['apply', fileWith('shop.yaml', HOURS)])
-    expect([code, stderr]).toEqual([1, expect.stringContaining(words)])
-  })
+  ] as const)(
+    'exits with 1 and prints "$1" if an object that was deleted from Kubernetes cannot be re-created from the unchanged manifest',
+    async ([isServer, words]) => {
+      const strays = [{ object: hours, fate: 'deleted' }] as const
+      lab().daemon.appsNow = [{ ...appWith('shop', [hours]), sha256: sumOf(HOURS), strays }]
+      lab().daemon.applyAgain = async () => isServer
+      const { code, stderr } = await app(['apply', fileWith('shop.yaml', HOURS)])
+      expect([code, stderr]).toEqual([1, expect.stringContaining(words)])
+    },
+  )
 
   it('suggests --namespace if the manifest’s namespace does not exist, and succeeds when rerun with that option', async () => {
     const { daemon } = lab()
@@ -210,7 +213,7 @@ describe('muster app apply', () => {
     expect(lab().daemon.manifestsTaken).toEqual([])
   })
 
-  it('fails a dry run that the leader would refuse', async () => {
+  it('exits with 1 under --dry-run if the leader would refuse the change', async () => {
     lab().daemon.appsNow = [appWith('shop', [hours, stock])]
     lab().daemon.answer = { ok: false, message: 'muster is too old', hint: 'update it', later: false }
     for (const words of [
@@ -257,7 +260,7 @@ it.for([
   },
 )
 
-describe('a settings change that affects manifests', () => {
+describe('the preview of a change to the manifests in the cluster settings', () => {
   const withManifest = (name: string, sha256: string, distribution: 'k3s' | 'k0s'): ClusterSettings => ({
     ...{ ...settings, distribution },
     k3s: { ...plainKubernetes(), manifests: [{ name, url: null, sha256 }] },
@@ -277,14 +280,14 @@ describe('a settings change that affects manifests', () => {
       } as never,
     ).then((effects) => effects.warnings)
 
-  it('warns about objects that the new manifest no longer contains', async () => {
+  it('warns that Kubernetes will delete the objects that the new manifest no longer contains', async () => {
     expect(await warnings('shop-1-4', 'k3s')).toEqual([
       'The new manifest of shop-1-4 lacks these objects. Kubernetes deletes them:',
       '  PersistentVolumeClaim shop/stock, with the data on its volume',
     ])
   })
 
-  it('warns that k0s deletes an app’s objects if its manifest name changes with the version', async () => {
+  it('warns that k0s will delete an app’s objects if the app’s manifest is renamed', async () => {
     expect(await warnings('shop-1-5', 'k0s')).toEqual([
       'The manifest shop-1-4 is removed, and k0s deletes its objects:',
       '  PersistentVolumeClaim shop/stock, with the data on its volume',

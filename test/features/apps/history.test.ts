@@ -69,16 +69,16 @@ describe('an uploaded container image', () => {
 
   it.for<[string, Observation]>([
     ['its app is removed', plan(6, null, UPLOADS.slice(1))],
-    ['its manifest has not been sent yet', plan(6, 'f', [...UPLOADS.slice(1), upload('g')], { index: 5 })],
-    ['Helm has not deployed the chart', plan(6, 'g', UPLOADS, { images: null })],
-    ['the server lacks the manifest', { ...plan(6, null, UPLOADS), unread: ['shop'] }],
+    ['its app has not been applied yet', plan(6, 'f', [...UPLOADS.slice(1), upload('g')], { index: 5 })],
+    ['its app’s Helm chart is not deployed yet', plan(6, 'g', UPLOADS, { images: null })],
+    ['the server lacks the app’s manifest', { ...plan(6, null, UPLOADS), unread: ['shop'] }],
     ['the server has an outdated plan', plan(4, 'e', UPLOADS)],
     ['another app’s manifest refers to it', plan(6, 'a', UPLOADS, { name: 'till' })],
   ])('is not garbage-collected if %s', ([, seen]) => {
     expect(unusedArchives(recordVersions(SIX, seen), seen, [])).toEqual([])
   })
 
-  it('still belongs to its app version after a new build is uploaded under the same tag, and applying that build adds a new version', () => {
+  it('stays in the app’s version history after a new build is uploaded under the same tag', () => {
     const [first, second] = [upload('a'), upload('a', 'rebuilt')]
     const uploaded = recorded(plan(1, 'a', [first]), plan(2, 'a', [first, second], { index: 1 }))
     expect(sumsOf(uploaded)).toEqual([first.sha256])
@@ -93,7 +93,7 @@ it('retrying a failed Helm chart installation adds no version to the app history
   expect(contentsOf(recordVersions(SIX, plan(6, 'f', UPLOADS, { sha256: 'retried' })))).toBe('bcdef')
 })
 
-it('trimming the app history to free disk space deletes the oldest versions first, and keeps an app’s previous version unless the app is ready', () => {
+it('trimming an app’s version history deletes the oldest versions first, and keeps the previous version while the app is not ready', () => {
   const trimmed = (times: number, ready: string[]): History =>
     times === 0 ? SIX : trimOldest(trimmed(times - 1, ready), NOW, [], ready)
   expect([trimmed(1, []), trimmed(9, []), trimmed(9, ['shop'])].map(contentsOf)).toEqual(['cdef', 'ef', 'f'])
@@ -114,7 +114,7 @@ it('a large manifest that the app history stores in several Secrets is read back
 })
 
 it.for([1, 2, 3, 4, 5, 6, 7, 8])(
-  'the app history stays ordered and readable, and keeps its images, while servers lag and crash (seed %i)',
+  'an app’s version history stays in order and loses no manifest or container image while servers lag and crash (random seed %i)',
   async (seed) => {
     let draws = 0
     const below = (limit: number): number =>

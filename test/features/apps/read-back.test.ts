@@ -67,11 +67,11 @@ describe('when muster checks whether k3s has applied an app’s manifest,', () =
     [EVENTS]: { items: [event('ApplyingManifest', begun, host), event('ApplyManifestFailed', failed, host)] },
   })
 
-  it('a k3s failure event is reported if this server began that attempt after the manifest was written', async () => {
+  it('an ApplyManifestFailed event is reported if the local k3s started applying after the manifest file was written', async () => {
     expect(await serverWith('k3s', MAP, tried('03:00:01', '03:00:01')).at(0)).toEqual(['refused', 'no'])
   })
 
-  it('a k3s failure event is no longer reported once the manifest is applied again', async () => {
+  it('an earlier failure is cleared, and the app is pending, once muster reapplies the manifest', async () => {
     const server = serverWith('k3s', MAP, tried('03:00:01', '03:00:01'))
     await server.at(0)
     server.applyAgain()
@@ -82,7 +82,7 @@ describe('when muster checks whether k3s has applied an app’s manifest,', () =
     ['that predates the manifest', tried('02:59:50', '02:59:51')],
     ['of an earlier attempt', tried('02:59:59', '03:00:04')],
     ['of another server', tried('03:00:01', '03:00:01', 'rack-2')],
-  ] as const)('a failure %s is ignored, because it may concern the previous manifest', async ([, events]) => {
+  ] as const)('a failure event %s is ignored, and the app stays pending', async ([, events]) => {
     expect(await serverWith('k3s', MAP, events).at(0)).toEqual(['pending', null])
   })
 
@@ -107,13 +107,13 @@ describe('when muster checks whether k3s has applied an app’s manifest,', () =
     ])
   })
 
-  it('a Kubernetes dry run supplies the error message if k3s emits no failure event', async () => {
+  it('muster reports the error from a server-side dry run if k3s emits no failure event', async () => {
     const server = serverWith('k3s', MAP, { [CREATE]: 'namespaces "shop" not found' })
     expect(await server.at(0)).toEqual(['pending', null])
     expect(await server.at(41)).toEqual(['refused', 'ConfigMap shop/hours: namespaces "shop" not found'])
   })
 
-  it('a server that is not the leader never makes k3s reapply the local manifest if the cluster has a different version', async () => {
+  it('a non-leader server does not trigger a reapply if k3s has already applied a different version of the manifest', async () => {
     const addon = { metadata: { resourceVersion: '7' }, spec: { checksum: 'of a newer text' } }
     const server = serverWith('k3s', MAP, { [ADDON]: addon, [CREATE]: {} })
     await server.at(0)
@@ -122,7 +122,7 @@ describe('when muster checks whether k3s has applied an app’s manifest,', () =
 })
 
 describe('when muster checks whether k0s has applied an app’s manifest,', () => {
-  it('an unavailable admission webhook leaves the app pending, and k0s retries once it responds', async () => {
+  it('muster reports an unavailable admission webhook, and makes k0s retry once the webhook responds', async () => {
     const server = serverWith('k0s', MAP, { [CREATE]: 'failed calling webhook "a"' })
     await server.at(0)
     expect(await server.at(100)).toEqual(['pending', 'ConfigMap shop/hours: failed calling webhook "a"'])
@@ -132,7 +132,7 @@ describe('when muster checks whether k0s has applied an app’s manifest,', () =
     expect(server.isTouched()).toBe(true)
   })
 
-  it('objects are compared with YAML 1.1 rules for numbers and keys, as in Go', async () => {
+  it('muster parses the manifest as YAML 1.1, so that 0644 matches the applied value 420', async () => {
     const metadata = { name: 'hours', namespace: 'shop' }
     const last = JSON.stringify({ apiVersion: 'v1', kind: 'ConfigMap', metadata, mode: 420, true: 1_000 })
     const annotations = { 'k0s.k0sproject.io/last-applied-configuration': last }
@@ -155,7 +155,7 @@ describe('when muster checks whether k0s has applied an app’s manifest,', () =
   })
 })
 
-describe('an app’s error message hides Secret values', () => {
+describe('muster redacts the values of an app’s Secrets', () => {
   const SECRET =
     'apiVersion: v1\nkind: Secret\nmetadata: {name: a}\ndata: {a: c2VzYW1l}\nstringData: {b: "open\\nsimsim"}\n'
   it.for([
@@ -191,7 +191,7 @@ it.for([
   ['taken by another app', 'k0s', { labels: { 'k0s.k0sproject.io/stack': 'till' } }, ['taken']],
   ['deleted', 'k3s', { deletionTimestamp: '2026-01-02T03:00:00Z' }, ['deleted']],
 ] as const)(
-  'a ConfigMap of the app "shop" counts as %s on %s if its metadata has %j',
+  'muster classifies a ConfigMap of an app named "shop" as %s on %s if the ConfigMap’s metadata is %j',
   async ([, kind, marks, outcomes]) => {
     const stored = {
       'GET /api/v1/namespaces/shop/configmaps/hours': { metadata: { name: 'hours', ...marks } },

@@ -39,7 +39,7 @@ describe('the readiness check of an app', () => {
     expect(await reasons({ deployments: [TILL, workload('other')] })).toBe('')
   })
 
-  it('reports how long the app has been ready since its last container restart, by the kubelet’s clock, capped at the time since the plan changed', async () => {
+  it('measures how long the app has been ready from the last container restart or plan change, whichever is later', async () => {
     const at = (second: number): string => `2001-01-01T00:00:${second}Z`
     const status = {
       conditions: [{ type: 'Ready', status: 'True', lastTransitionTime: at(10) }],
@@ -80,7 +80,7 @@ describe('the readiness check of an app', () => {
     ['can determine', 'v1', false],
     ['cannot determine', 'postgresql.cnpg.io/v1', true],
   ] as const)(
-    '%s the readiness of a Helm chart whose only object has the apiVersion %s, and reports a failed read of the release',
+    '%s the readiness of a Helm chart whose only object has the apiVersion %s',
     async ([, apiVersion, isUnknown]) => {
       const manifest = JSON.stringify({ apiVersion, kind: 'Cluster', metadata: { name: 'db' } })
       const release = btoa(gzipSync(JSON.stringify({ manifest })).toString('base64'))
@@ -156,7 +156,7 @@ describe('muster app apply --wait', () => {
     expect((await wait(READY, { ...READY, sha256: 'b' })).result).toContain('somebody else changed till')
   })
 
-  it('fails at once after a Job has failed, because Kubernetes may delete the Job', async () => {
+  it('fails as soon as one of the app’s Jobs has failed', async () => {
     const failed = { ...READY, blockers: [{ reason: 'exit 3', isFinal: true }] }
     expect((await wait(failed, READY, READY, READY, READY)).result).toContain('a Job has failed: exit 3')
   })

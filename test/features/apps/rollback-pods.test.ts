@@ -3,9 +3,9 @@ import { replaceStuckPods } from '../../../src/features/apps/rollback-pods.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 
 it.for([
-  ['is kept if it has the currentRevision and the caller spares that revision', 'old', 'new', true, []],
+  ['of the currentRevision is kept if the keepCurrent option is set', 'old', 'new', true, []],
   [
-    'is deleted if its revision was rolled back, even if the caller spares the currentRevision',
+    'of a rolled-back revision is deleted even if the keepCurrent option is set',
     'new',
     'old',
     true,

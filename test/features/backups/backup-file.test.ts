@@ -24,7 +24,7 @@ describe('a datastore backup from an earlier release', () => {
   })
 
   it.each(['with-settings.backup', 'level-16.backup'])(
-    'in the file %s still yields its manifests and the k3s flags that cannot change after bootstrap',
+    '(test file %s) can be opened, and contains its manifests and k3s settings such as cluster-cidr',
     async (file) => {
       const settings = await opened(file)
       expect(settings).toMatchObject({
@@ -44,7 +44,7 @@ describe('a datastore backup from an earlier release', () => {
 
 describe('a datastore backup file', () => {
   it.each([15, 16])(
-    'at format level %i stores large manifests completely, and encrypts manifests and settings',
+    'at format level %i stores the settings and a large manifest encrypted, and returns them unchanged',
     async (level) => {
       const directory = testDirectory()
       const packed = randomBytes(400_000).toString('base64')
@@ -93,7 +93,7 @@ describe('a datastore backup file', () => {
     expect(readdirSync(directory)).not.toContain('open')
   })
 
-  it('is not reported as damaged if the destination directory is unwritable', async () => {
+  it('causes a "could not unpack" error, not a corruption error, if the target directory is unwritable', async () => {
     const { path } = await backupIn(testDirectory())
     // /proc allows no directories, not even for root.
     const opening = openBackup(path, [token()], '/proc/muster/open', 'first')

@@ -113,7 +113,7 @@ const namesOf = async (backups: Backups): Promise<string[]> =>
   (await backups.list()).backups.map(({ about }) => about.name)
 
 describe('a server’s datastore backups', () => {
-  it('are pruned so that only the newest remain, and can be decrypted for a restore', async () => {
+  it('are pruned to the configured number, oldest first', async () => {
     const { backups, checked } = setUp()
     for (const name of ['a', 'b', 'c']) await backups.save(name)
     expect(await namesOf(backups)).toEqual(['c', 'b'])
@@ -172,7 +172,7 @@ describe('a server’s datastore backups', () => {
     await eventually(() => expect(existsSync(join(folder, 'first.backup.verified'))).toBe(true))
   })
 
-  it('cannot be restored if the copy that was unpacked for the restore is gone', async () => {
+  it('are refused for a restore if their temporary decrypted copy has been deleted in the meantime', async () => {
     const { backups, directory } = setUp()
     await backups.save('first')
     const { id } = await backups.open('first', null)
@@ -184,7 +184,7 @@ describe('a server’s datastore backups', () => {
     expect(await prepareRestore(command, here, backups)).toMatchObject({ ok: false })
   })
 
-  it('supply the saved app manifests to a restore in another cluster if the restore command lists no manifests', async () => {
+  it('include the app manifests, which a restore in another cluster applies by default', async () => {
     const old = setUp({}, 'k3s', testDirectory(), { shop: 'version two' })
     await old.backups.save('last')
     const { backups, adopted } = setUp({}, 'k3s', testDirectory(), { shop: 'version one' })
@@ -212,7 +212,7 @@ describe('a server’s datastore backups', () => {
     expect(await prepareRestore(command, here, backups)).toEqual({ ...command, manifests: [] })
   })
 
-  it('gain only one new backup if the automatic backup before a rollout is requested twice for the same rollout', async () => {
+  it('include only one pre-rollout backup if the same rollout requests a backup twice', async () => {
     const { backups } = setUp()
     await backups.beforeChange('muster-1-abc')
     await backups.beforeChange('muster-1-abc')
@@ -221,7 +221,7 @@ describe('a server’s datastore backups', () => {
     expect((await backups.open(names[0] ?? '', null)).takeover?.isKnown).toBe(true)
   })
 
-  it('are made on schedule even if the clock was a day ahead at start-up, and are copied to a missing backup folder once the folder is created', async () => {
+  it('are made on schedule even if the clock was a day ahead when the daemon started', async () => {
     const folder = join(testDirectory(), 'usb')
     vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + 86_400_000 })
     const { backups } = setUp({ schedule: { everyMs: 60_000, atMs: 0 }, folder })
@@ -242,7 +242,7 @@ describe('a server’s datastore backups', () => {
   })
 })
 
-it('a newly formed cluster has scheduled backups by default, and an older cluster gets a hint to enable them', async () => {
+it('scheduled datastore backups are on by default in a new cluster, while a cluster formed by an older release reports backup.unscheduled', async () => {
   const unsaid = { usesDefault: true }
   const founded = setUp(unsaid, 'k3s', testDirectory(), { isNew: true }).backups
   const older = setUp(unsaid).backups
@@ -264,7 +264,7 @@ it('a newly formed cluster has scheduled backups by default, and an older cluste
   expect(founded.problems()).toEqual([])
 })
 
-describe('the status', () => {
+describe('a server’s status', () => {
   it('reports backup.too-old if a datastore backup is overdue, with the newest backup’s age and the reason why backups fail', () => {
     expect(backupProblems(null, 'the disk is full', new Map())).toEqual([])
     const [late] = backupProblems(26 * 3_600_000, 'the disk is full', new Map())
@@ -289,7 +289,7 @@ describe('backups of uploaded container images', () => {
     return { folder, images, backups }
   }
 
-  it('are deduplicated, and kept, for as long as a datastore backup needs them', async () => {
+  it('are stored once per image, and are deleted when no datastore backup refers to the image', async () => {
     const { folder, images, backups } = await savedWithImage()
     const stored = storedIn(folder)
     await backups.save('b')
@@ -302,7 +302,7 @@ describe('backups of uploaded container images', () => {
     expect(storedIn(folder)).not.toEqual(stored)
   })
 
-  it('must reach the backup folder before the datastore backup there counts as complete', async () => {
+  it('must be present in a backup folder for that folder’s copy of the datastore backup to count as complete', async () => {
     const folder = testDirectory()
     const { backups } = setUp({ folder }, 'k3s', testDirectory(), { images: ['image:1'] })
     writeFileSync(join(folder, 'images'), 'a file in place of the directory')
@@ -313,7 +313,7 @@ describe('backups of uploaded container images', () => {
     expect(await backups.completeCopies((await backups.save('b')).id)).toEqual([SELF.name, folder])
   })
 
-  it('can be restored by a second cluster that shares the backup folder, even after that cluster has pruned its own backups', async () => {
+  it('are not deleted when a second cluster that shares the backup folder prunes its own backups', async () => {
     const { folder } = await savedWithImage()
     const { backups, adopted } = setUp({ folder }, 'k3s', testDirectory(), { id: OTHER })
     for (const name of ['x', 'y', 'z']) await backups.save(name)
@@ -325,7 +325,7 @@ describe('backups of uploaded container images', () => {
     expect(adopted).toEqual(['image:1'])
   })
 
-  it('are read from the folder of a datastore backup that is opened by path, and an image whose backup is damaged is listed as lost', async () => {
+  it('are reported as lost during disaster recovery if their files are damaged', async () => {
     const { folder } = await savedWithImage()
     const open = () => setUp().backups.openWithImages(join(folder, 'a.backup'), null)
     expect((await open()).lostImages).toEqual([])
@@ -335,7 +335,7 @@ describe('backups of uploaded container images', () => {
     ])
   })
 
-  it('are read in a recovery drill, which writes nothing to the backup folder', async () => {
+  it('can be restored in a disaster recovery drill without any write to the backup folder', async () => {
     const { folder, images } = await savedWithImage()
     const before = globSync(`${folder}/**`)
     const { backups, adopted } = setUp({ folder, isDrill: true }, 'k3s', testDirectory(), {

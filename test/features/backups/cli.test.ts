@@ -28,7 +28,7 @@ const BACKUP: ListedBackup = {
 }
 
 describe('the `muster snapshot` subcommand', () => {
-  it('save prints the backup’s size and locations', async () => {
+  it('`save` prints the new backup’s size and locations', async () => {
     lab().daemon.found = { backups: [BACKUP], silent: [], unreadable: [] }
     const { code, stdout } = await run(at('save', 'first'))
     expect([code, stdout]).toEqual([
@@ -55,7 +55,7 @@ describe('the `muster snapshot` subcommand', () => {
     })
   })
 
-  it('list shows each backup’s locations, and names unreachable locations', async () => {
+  it('`list` shows each backup’s locations, and names unreachable locations', async () => {
     expect((await run(at('list'))).stdout).toContain('no backups')
     lab().daemon.found = {
       backups: [BACKUP],
@@ -80,7 +80,7 @@ describe('the `muster snapshot` subcommand', () => {
     )
   })
 
-  it('restore shows what would be lost, and requires confirmation', async () => {
+  it('`restore` shows which data would be lost, and requires confirmation', async () => {
     lab().daemon.found = { backups: [BACKUP], silent: [], unreadable: [] }
     const declined = await run(at('restore', 'first'), { isInteractive: true, stdin: 'n\n' })
     expect(declined.code).toBe(1)
@@ -94,7 +94,7 @@ describe('the `muster snapshot` subcommand', () => {
     ])
   })
 
-  it('restore shows the manifest changes before it prompts, and how to follow its progress', async () => {
+  it('`restore` shows which manifests will change before it asks for confirmation', async () => {
     const { daemon } = lab()
     const manifest = (name: string, sum: string) => ({ name, url: null, sha256: sum.repeat(64) })
     const present = [manifest('shop', '1'), manifest('later', '3'), manifest('same', '4')]
@@ -115,7 +115,7 @@ describe('the `muster snapshot` subcommand', () => {
     )
   })
 
-  it('restore names the volumes that keep their data, and those whose PVCs the restore removes', async () => {
+  it('`restore` lists the volumes that will keep their current data, and the volumes whose PVCs are newer than the backup', async () => {
     const { daemon } = lab()
     daemon.found = { backups: [BACKUP], silent: [], unreadable: [] }
     daemon.current = { ...daemon.current, distribution: { ...daemon.current.distribution, kind: 'k3s' } }
@@ -137,7 +137,7 @@ describe('the `muster snapshot` subcommand', () => {
     )
   })
 
-  it('restore warns if the backup comes from an incompatible Kubernetes version', async () => {
+  it('`restore` warns if the backup comes from an incompatible Kubernetes version', async () => {
     const { daemon } = lab()
     const warned = async (made: string, running: string): Promise<string> => {
       daemon.found = {
@@ -157,7 +157,7 @@ describe('the `muster snapshot` subcommand', () => {
     )
   })
 
-  it('`save` fails without a datastore, and `restore` fails for an unknown backup name or when run non-interactively without --yes', async () => {
+  it('`save` or `restore` fails if the datastore, the named backup or the user’s confirmation is missing', async () => {
     expect((await run(at('save'))).stderr).toContain('there is no datastore here')
     expect((await run(at('restore', 'second', '--yes'))).stderr).toContain('no backup is called second')
     expect((await run(at('restore', 'first'))).code).toBe(2)

@@ -6,7 +6,7 @@ import { testDirectory } from '../../directories.ts'
 import { eventually } from '../../eventually.ts'
 
 describe('the default daily datastore backups', () => {
-  it('are enabled on machines that form a new cluster, even across a restart', async () => {
+  it('are enabled on a machine that bootstraps a new cluster, even if its daemon restarts during bootstrap', async () => {
     const directory = join(testDirectory(), 'backups')
     const first = new DefaultSchedule(directory, true)
     expect(first.isDaily).toBe(false)

@@ -54,7 +54,7 @@ describe.each([
     expect((await place.list()).map(({ about }) => about.name)).toEqual(['second.one'])
   })
 
-  it('reports a backup with a damaged header, unless another location has a readable copy', async () => {
+  it('lists a backup with a damaged header as unreadable, unless another destination has a readable copy', async () => {
     const { place, corrupt } = await make()
     const { path, ...backup } = await backupIn(testDirectory())
     await place.put(backup, path)
@@ -69,7 +69,7 @@ describe.each([
     expect((await listBackups([place, other], [])).unreadable).toEqual([])
   })
 
-  it('returns a corrupted backup as it is, for the caller to verify', async () => {
+  it('downloads a corrupted backup file without raising an error', async () => {
     const { place, corrupt } = await make()
     const { path, ...backup } = await backupIn(testDirectory())
     await place.put(backup, path)

@@ -52,7 +52,7 @@ describe('a k3s server’s data', () => {
     expect(data()).toBe('of today')
   })
 
-  it('is not backed up while the server still uses the token from before a rotation', async () => {
+  it('is not backed up while k3s still uses the old token after a token rotation', async () => {
     const root = testDirectory()
     const distro = k3sDistro({ ...directoriesIn(root), externalDatastore: null })
     const { paths } = distro

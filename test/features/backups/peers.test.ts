@@ -57,7 +57,7 @@ describe('over peer RPC, a server', { timeout: 60_000 }, () => {
     expect(await server.isDaily()).toBe(true)
   })
 
-  it('confirms a datastore backup that another server offers only if copying the backup succeeds', async () => {
+  it('acknowledges another server’s request to replicate a datastore backup only after the copy succeeds', async () => {
     const made = await backupIn(testDirectory(), 'first')
     await expect(server.offer('first')).rejects.toThrow(/could not copy/)
     found = async () => copyFileSync(made.path, join(directory, 'first.backup'))

@@ -23,7 +23,7 @@ const backup = (time: string, more: Partial<BackupSeen> = {}): BackupSeen => ({
 })
 
 describe('a scheduled datastore backup', () => {
-  it('is due at the configured time of day, and at multiples of the configured interval from that time', () => {
+  it('is scheduled for the configured time of day, and at multiples of the configured interval from that time', () => {
     expect(lastDue(NIGHTLY, at('20T02:59'))).toBe(at('19T03:00'))
     expect(lastDue(NIGHTLY, at('20T03:00'))).toBe(at('20T03:00'))
     const sixHourly = { everyMs: 6 * HOUR, atMs: 21 * HOUR }
@@ -33,7 +33,7 @@ describe('a scheduled datastore backup', () => {
     )
   })
 
-  it('counts as done if any verified backup was made since the last due time, but not if that backup is unverified', () => {
+  it('is skipped if a verified backup, even a manual backup, was made since the scheduled time', () => {
     const now = at('20T10:00')
     expect(dueSince(NIGHTLY, [backup('20T03:00')], now)).toBeNull()
     expect(dueSince(NIGHTLY, [backup('20T09:00', { isScheduled: false })], now)).toBeNull()
@@ -58,7 +58,7 @@ describe('a scheduled datastore backup', () => {
     expect(isOwnWindow(NIGHTLY, 0, 0, nodeId('d'), servers, at('20T03:00'))).toBe(false)
   })
 
-  it('is reported as overdue, and by how much, only after every server has had its turn to make it', () => {
+  it('is reported as overdue only after a grace period has passed since the scheduled time', () => {
     const old = [backup('19T03:01')]
     const due = at('20T03:00')
     expect(overdueMs(NIGHTLY, old, 0, due + BACKUP_LATE_MS - 1)).toBeNull()
@@ -67,7 +67,7 @@ describe('a scheduled datastore backup', () => {
     expect(overdueMs(NIGHTLY, [], 0, due + BACKUP_LATE_MS)).toBe(Number.POSITIVE_INFINITY)
   })
 
-  it('that was missed is still reported as overdue when the next backup becomes due, even with a ten-minute interval', () => {
+  it('that was missed is still reported as overdue when the next scheduled time arrives', () => {
     const now = at('20T03:00')
     expect(overdueMs(NIGHTLY, [backup('18T03:01')], 0, now)).toBe(now - at('18T03:01'))
     const often = { everyMs: 10 * 60_000, atMs: 0 }
@@ -75,7 +75,7 @@ describe('a scheduled datastore backup', () => {
     expect(overdueMs(often, [backup('20T02:41')], 0, now)).toBeNull()
   })
 
-  it('does not count as done because of a backup that is dated in the future', () => {
+  it('is still required if the only existing backup is dated in the future', () => {
     const future = backup('25T03:00')
     const now = at('20T10:00')
     expect(dueSince(NIGHTLY, [future], now)).toBe(at('20T03:00'))
@@ -87,7 +87,7 @@ describe('backup retention', () => {
   const days = ['17T03:00', '18T03:00', '19T03:00', '20T03:00']
   const now = at('20T10:00')
 
-  it('deletes a backup only if the configured number of newer backups are verified, and keeps the newest backup even if that number is 0', () => {
+  it('deletes a backup only if the configured number of newer, verified backups exist', () => {
     expect(
       outdatedBackups(
         days.map((day) => backup(day)),
@@ -107,7 +107,7 @@ describe('backup retention', () => {
     expect(outdatedBackups([], 3, now)).toEqual([])
   })
 
-  it('counts copies of one backup once, and ignores backups dated in the future', () => {
+  it('counts neither duplicate copies nor future-dated backups towards the number of backups to keep', () => {
     const copies = days.flatMap((day) => [backup(day), backup(day, { isVerified: false }), backup(day)])
     expect(outdatedBackups(copies, 3, now)).toEqual(['17T03:00'])
     expect(outdatedBackups([...copies, backup('25T03:00')], 4, now)).toEqual([])

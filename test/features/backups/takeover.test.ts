@@ -30,14 +30,14 @@ describe('restoring a datastore backup in another cluster', () => {
     expect(takeoverOf(then, cluster('--disable=traefik', '--secrets-encryption'), 'last').remarks).toEqual([])
   })
 
-  it('warns about other k3s arguments that differ', () => {
+  it('warns if the two clusters have different k3s --disable arguments', () => {
     const { remarks } = takeoverOf(saved('--disable=traefik'), cluster('--disable=servicelb'), 'last')
     expect(remarks).toEqual([
       expect.stringMatching(/cluster had --disable=traefik, and only this one has --disable=servicelb/),
     ])
   })
 
-  it('warns if the backup does not record the k3s flags that are fixed at cluster creation, whereas restoring in the original cluster does not warn', () => {
+  it('warns if the backup does not record immutable k3s flags such as --cluster-cidr', () => {
     const imported = { manifests: [], fixed: { 'secrets-encryption': 'false' }, args: null }
     expect(takeoverOf(imported, cluster(), 'last').remarks).toEqual([
       expect.stringMatching(/: --cluster-cidr=10.42.0.0\/16 --service-cidr=10.43.0.0\/16$/),

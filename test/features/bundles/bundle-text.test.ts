@@ -42,7 +42,7 @@ it('an offline bundle’s summary suggests one `muster upgrade` command for all 
   ])
 })
 
-it('an offline bundle’s summary refers to a single OS image by its shell-quoted name', () => {
+it('the summary of an offline bundle suggests a `muster upgrade` command in which the OS image’s name is shell-quoted', () => {
   expect(linesOf(imageFor('arm64'), {})).toEqual([
     'muster upgrade bundle:arm64-v2.img',
     'muster upgrade bundle:os.img',

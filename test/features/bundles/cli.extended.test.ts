@@ -129,7 +129,7 @@ describe('muster bundle make', () => {
     expect(await run(['bundle', 'check', bundlePath()])).toMatchObject({ code: 0, stderr: '' })
   })
 
-  it('includes the default k3s release on request, even if the configuration contains only a token', async () => {
+  it('includes the default k3s release with --k3s, even if the configuration contains only a token', async () => {
     const [version, other] = ['v1.36.9+k3s1', Buffer.from('k3s for arm64')]
     const release = `/${encodeURIComponent(version)}`
     files.set(`${release}/k3s`, PROGRAM).set(`${release}/k3s-arm64`, other)
@@ -181,7 +181,7 @@ describe('muster bundle make', () => {
     expect(stderr).toContain('k3s for arm is missing')
   })
 
-  it('stores a symlink’s target instead of the symlink', async () => {
+  it('stores the content of the linked file if the --os path is a symlink', async () => {
     const link = join(lab().directory, 'latest.img')
     writeFileSync(join(lab().directory, 'os-v2.img'), SYSTEM)
     symlinkSync('os-v2.img', link)
@@ -283,7 +283,7 @@ describe('muster bundle make', () => {
 })
 
 describe('muster bundle load', () => {
-  it('stores a bundle’s files on the machine, and deletes a file only after two newer bundles without that file are loaded', async () => {
+  it('keeps a bundle’s file on the machine until two newer bundles without that file have been loaded', async () => {
     await lab().start()
     const config = configure()
     await make(config)
@@ -334,7 +334,7 @@ describe('muster bundle load', () => {
     ['that is not a bundle', 'is not a muster bundle', () => writeFileSync(bundlePath(), PROGRAM)],
     ['that is empty', 'is not a muster bundle', () => writeFileSync(bundlePath(), '')],
     ['that does not exist', 'cannot be read', () => execFileSync('rm', [bundlePath()])],
-  ])('and `bundle check` reject a file %s', async (_, why, corrupt) => {
+  ])('exits with 1, as does `bundle check`, for a file %s', async (_, why, corrupt) => {
     await lab().start()
     const config = configure()
     await make(config)
@@ -401,7 +401,7 @@ const listOf = (path: string): BundleManifest =>
     execFileSync('tar', ['-xOf', path, 'muster-bundle.json'], { encoding: 'utf8' }),
   ) as BundleManifest
 
-it('an offline bundle starts with an index of its contents', async () => {
+it('an offline bundle has an index that lists the distribution and each file’s checksum', async () => {
   await make(configure())
   const { network, distribution, files: all } = listOf(bundlePath())
   expect({ network, distribution }).toEqual({

@@ -85,7 +85,7 @@ it('if a new offline bundle does not fit in the cache, muster evicts the oldest 
   expect(await content.find(sumOf(textOf('second')))).not.toBeNull()
 })
 
-it('the files of an offline bundle that is still being loaded stay in the cache if a file of another bundle is fetched at the same time', async () => {
+it('fetching a file from one offline bundle does not evict the cached files of another bundle that is being loaded', async () => {
   const signal = new AbortController().signal
   const { directory, content, bundles } = await startSmall(3 * SIZE, (bundles) =>
     bundles.get({ name: 'first', sha256: sumOf(textOf('first')) }, signal),

@@ -40,7 +40,7 @@ async function started(
 }
 
 it.each(['SIGINT', 'SIGTERM', 'SIGHUP'] as const)(
-  'a command with a child process can clean up after %s, even if the signal arrives twice at once',
+  'a CLI command finishes its cleanup and exits with 0 if it receives %s twice in quick succession',
   async (signal) => {
     // The child's clock stands still, and its cleanup lasts until the test closes its input.
     const { child, untilPrinted } = await started(`performance.now = () => 0

@@ -62,7 +62,7 @@ describe('in a real browser, the dashboard', () => {
   })
 })
 
-it('in a real browser, the dashboard does not wrap the headings of its cluster list, and tells the user if their operator key is removed', async () => {
+it('in a real browser, the dashboard shows "this key is not authorized" after the user’s operator key is removed from the cluster', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'muster-laptop-'))
   const { type, newKey } = laptop(directory)
   const key = await newKey('me.pem')

@@ -120,7 +120,7 @@ describe('muster dashboard', () => {
     expect(await read(`${home}do/upgrade?image=nonsense`)).toContain('is not an image')
   })
 
-  it('tells the daemon to proceed despite safety checks that could not run only if the allow-unchecked checkbox is ticked', async () => {
+  it('sends the --allow-unchecked option with a node removal only if the user ticks that option’s checkbox', async () => {
     const { home, get, send } = await open()
     const path = `${home}do/node-remove?node=rack-4`
     expect(await (await get(path)).text()).toContain('name="allow-unchecked" value="on">')
@@ -131,7 +131,7 @@ describe('muster dashboard', () => {
     expect(ticked?.by).toHaveProperty('allowUnchecked', true)
   })
 
-  it('sends only one command for a double click', async () => {
+  it('sends only one command to the daemon if a form is submitted twice by a double click', async () => {
     const { home, fill } = await open()
     const press = await fill(`${home}do/node-remove?node=rack-4`)
     const answers = await Promise.all([press(), press()])
@@ -242,7 +242,7 @@ describe('muster dashboard', () => {
 })
 
 describe('muster dashboard rejects', () => {
-  it('requests without the cookie, and a second use of the login URL', async () => {
+  it('requests without the session cookie, and a second use of the login URL', async () => {
     await lab().start()
     const page = await serveDashboard(['--socket', lab().socket])
     served.push(page)
@@ -257,7 +257,7 @@ describe('muster dashboard rejects', () => {
     expect((await (await visit(page.address())).get(home)).status).toBe(200)
   })
 
-  it('requests with a foreign Host header, even with the cookie', async () => {
+  it('requests with a foreign Host header, even with the session cookie', async () => {
     const { home, cookie } = await open()
     const { port } = new URL(served[0]?.address() ?? '')
     const statusAs = async (host: string): Promise<number | undefined> => {
@@ -271,7 +271,7 @@ describe('muster dashboard rejects', () => {
     expect(await statusAs(`localhost:${port}`)).toBe(200)
   })
 
-  it('cross-origin form posts, even with the cookie and the CSRF token', async () => {
+  it('cross-origin form posts, even with the session cookie and the CSRF token', async () => {
     const { home, cookie, get } = await open()
     const address = new URL(`${home}do/node-remove?node=rack-1`, served[0]?.address())
     const token =

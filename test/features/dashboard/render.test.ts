@@ -62,7 +62,7 @@ describe('the dashboard', () => {
     expect(text).toMatch(/<details id="notes-all"><summary>1 note<\/summary>.*a file differs/s)
   })
 
-  it('shows the section for current operations only while there are any', async () => {
+  it('hides its section for operations in progress, such as rollouts, if the cluster is idle', async () => {
     expect(await page()).toContain('<section id="work" aria-labelledby="work-title" hidden>')
     const busy = await page(busyStatus())
     expect(busy).toContain('<section id="work" aria-labelledby="work-title">')
@@ -118,7 +118,7 @@ describe('the dashboard', () => {
     ])
   })
 
-  it('shows each volume’s off-site copy, and hides volumes and endpoints without authentication', async () => {
+  it('shows the age of each volume’s off-site backup, but only to authenticated users', async () => {
     const shown = { status: shopStatus(), health: shopHealth(NOW), volumes: shopVolumes(NOW), history: [] }
     const text = words(String(await renderDashboard(shown, NOW, actionLinks(''))), 'volumes')
     expect(text).toContain('shop/stock on rack-1 12 min ago 72 min ago s3://shop-backups/muster')
@@ -130,7 +130,7 @@ describe('the dashboard', () => {
     expect(String(await renderDashboard(shown, NOW))).not.toMatch(/stock|shop\.example|s3:|5432/)
   })
 
-  it('reports apps and volumes as unknown if no server lists them', async () => {
+  it('shows the state of apps and volumes as unknown if no health data is available', async () => {
     const text = String(
       await renderDashboard({ status: shopStatus(), health: null, history: [] }, NOW, actionLinks('')),
     )

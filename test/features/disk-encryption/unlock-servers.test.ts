@@ -39,7 +39,7 @@ const [B, C, ROUTER] = [bound(8, 'b'), bound(9, 'c'), bound(10, TANG.id)]
 const left = (id: string, why: 'revoked' | 'removed' | 'dead') => ({ departed: [{ id, why }] })
 
 describe('an encrypted disk', () => {
-  it('uses the cluster’s servers and three agents as unlock servers, preferring agents that already unlock the disk and then low-latency encrypted agents', () => {
+  it('uses the cluster’s servers and up to three reachable agents as its unlock servers', () => {
     const agents = [{ isUnencrypted: true }, { isAlive: false }, {}, {}, {}, {}].map((more, rttMs) =>
       member(`${rttMs}`, { isServer: false, rttMs, ...more }),
     )
@@ -47,7 +47,7 @@ describe('an encrypted disk', () => {
     expect(wanted.map(({ id }) => id)).toEqual(['b', '5', '2', '3'])
   })
 
-  it('uses a configured Tang server as the only unlock server, and uses no unlock server once the disk’s machine is revoked', () => {
+  it('uses a configured Tang server instead of cluster members as its unlock server, unless its machine is revoked', () => {
     expect(wantedUnlockServers(around({ tang: [TANG] }), [B])).toEqual([TANG])
     expect(wantedUnlockServers(around({ tang: [TANG], ...left('a', 'revoked') }), [])).toEqual([])
   })
@@ -146,9 +146,9 @@ const report = (opens: Record<string, boolean>, hasClearKey = false) => ({
 })
 
 it.each([
-  ['that it is unprotected if it has a plain-text key', report({}, true), ['disk.unprotected.a']],
-  ['a lockout if all of its unlock servers fail', report({ b: false, c: false }), ['disk.locked-out.a']],
-  ['a reachable unlock server that fails', report({ b: false, c: true }), ['disk.keeper-fails.a']],
+  ['disk.unprotected if the disk has a plain-text key', report({}, true), ['disk.unprotected.a']],
+  ['disk.locked-out if all unlock servers fail', report({ b: false, c: false }), ['disk.locked-out.a']],
+  ['a problem if a reachable unlock server fails', report({ b: false, c: true }), ['disk.keeper-fails.a']],
   ['no problem if one unlock server works and the other is unreachable', report({ b: true, c: false }), []],
 ])('for an encrypted disk, the status reports %s', (_, given, codes) => {
   expect(diskProblems('a', given, new Set('b')).map(({ code }) => code)).toEqual(codes)
@@ -176,31 +176,31 @@ it.each([
     ['a'],
     'vetoed',
   ],
-  ['is refused if machine a is off and no other machine has a key for its disk', null, ['a'], [], 'vetoed'],
+  ['is refused if machine A is off and no other machine has a key for its disk', null, ['a'], [], 'vetoed'],
   [
-    'is refused as unverifiable if machine a is off, even though a third machine has a key for its disk',
+    'is refused as unverifiable if machine A is off, even though a third machine has a key for its disk',
     null,
     ['a'],
     ['a'],
     'unknown',
   ],
-  ['is allowed if b is already dead', report({ b: true }), null, [], 'allowed'],
+  ['is allowed if machine B is already unreachable', report({ b: true }), null, [], 'allowed'],
   [
-    'is refused as unverifiable if machine a is about to delete its plain-text disk key',
+    'is refused as unverifiable if machine A is about to delete its plain-text disk key',
     report({ b: true }, true),
     ['a'],
     [],
     'unknown',
   ],
   [
-    'is refused as unverifiable if machine a cannot reach b, its only unlock server',
+    'is refused as unverifiable if machine A cannot reach B, its only unlock server',
     report({ b: false }),
     ['a'],
     [],
     'unknown',
   ],
 ])(
-  'removing machine b, which unlocks the encrypted disk of machine a, %s',
+  'removing machine B, an unlock server for the encrypted disk of machine A, %s',
   (_, ofA, keptByB, keptByC, verdict) => {
     const refusal = lockOutRefusal({ id: 'b', name: 'b', report: null, keeps: keptByB }, [
       { id: 'a', name: 'a', report: ofA, keeps: ofA && [] },
@@ -211,14 +211,14 @@ it.each([
 )
 
 it.each([
-  ['warns', 'only b', report({ b: true }), 'disk of a UNPROTECTED'],
-  ['warns', 'only b, which is down', report({ b: false }), 'disk of a UNPROTECTED'],
-  ['warns', 'b and a tang server that fails', report({ b: true, [TANG.id]: false }), 'disk of a UNPROTECTED'],
-  ['does not warn', 'b and c, which is down', report({ b: true, c: false }), null],
-  ['does not warn', 'only a tang server', report({ [TANG.id]: false }), null],
+  ['warns', 'only B', report({ b: true }), 'disk of a UNPROTECTED'],
+  ['warns', 'only B, which is down', report({ b: false }), 'disk of a UNPROTECTED'],
+  ['warns', 'B and a Tang server that fails', report({ b: true, [TANG.id]: false }), 'disk of a UNPROTECTED'],
+  ['does not warn', 'B and a machine that is down', report({ b: true, c: false }), null],
+  ['does not warn', 'only a Tang server', report({ [TANG.id]: false }), null],
   ['warns', 'unknown machines', 'unknown', 'disk of a could not be checked'],
 ] as const)(
-  'removing machine b %s about another machine’s encrypted disk whose unlock servers are %s',
+  'when machine B is removed, muster %s about another machine’s encrypted disk whose unlock servers are %s',
   (_outcome, _servers, disk, warning) => {
     const remaining = [
       { id: 'a', name: 'a', disk },

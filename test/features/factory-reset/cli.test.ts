@@ -37,14 +37,14 @@ describe('muster node reset', () => {
     expect([code, marks, lab().daemon.orders]).toEqual([1, [], []])
   })
 
-  it('records the ID of the factory reset request in the reason for the machine’s removal from the cluster', async () => {
+  it('removes the machine from the cluster with a reason that contains the factory reset request’s ID', async () => {
     expect((await reset(['rack-2', '--why', 'full'], 'y\n')).code).toBe(0)
     expect(lab().daemon.orders).toMatchObject([
       { command: { verb: 'remove', node: id }, by: { why: `factory reset ${marks[0]}: full` } },
     ])
   })
 
-  it('records the ID of the factory reset in a dedicated field of the removal command from format level 16 on', async () => {
+  it('sends the factory reset request’s ID in the `reset` field of the node removal request at format level 16', async () => {
     const { daemon } = lab()
     daemon.current = { ...daemon.current, cluster: { ...daemon.current.cluster, level: 16 } }
     await reset(['rack-2', '--yes'])

@@ -74,9 +74,9 @@ async function tokenOfNewMachine(configured = CONFIGURED): Promise<string | null
   return token && encodeToken(token)
 }
 
-describe('a machine that was told to factory-reset itself once it is removed from the cluster', () => {
+describe('a machine with a pending factory reset', () => {
   it.each([null, MARK_FORGOTTEN, '12345678'])(
-    'erases nothing if the reset ID recorded with its removal is %j instead of the ID of that request',
+    'erases nothing if it is removed from the cluster with a reset ID (%j) that does not match the pending reset',
     async (why) => {
       const reset = await start(OWN)
       await reset.prepare(MARK)
@@ -86,7 +86,7 @@ describe('a machine that was told to factory-reset itself once it is removed fro
     },
   )
 
-  it('reports that the reset failed if the plan no longer records the ID of that reset request', async () => {
+  it('reports reset.failed if the cluster no longer records whether the machine was removed for that reset', async () => {
     const reset = await start(OWN)
     await reset.prepare(MARK)
     removedWith = MARK_FORGOTTEN
@@ -94,14 +94,14 @@ describe('a machine that was told to factory-reset itself once it is removed fro
     expect(reset.problems()).toMatchObject([{ code: 'reset.failed' }])
   })
 
-  it('schedules the erasure and reboots when it is removed, even if its daemon restarted in between', async () => {
+  it('schedules its erasure and reboots once it is removed from the cluster, even after a daemon restart', async () => {
     await (await start(OWN)).prepare(MARK)
     removedWith = MARK
     await (await start([], 'second boot')).reconcileOnce()
     expect([done, inOem()]).toEqual([['reboot'], ['factory-reset', 'muster-cluster', 'muster-rejoin']])
   })
 
-  it('cancels the reset if it boots without having been erased, and does not reboot again', async () => {
+  it('reports reset.failed instead of rebooting again if the first reboot did not erase its data', async () => {
     await ordered(OWN)
     const reset = await start([], 'second boot')
     await reset.reconcileOnce()
@@ -109,7 +109,7 @@ describe('a machine that was told to factory-reset itself once it is removed fro
     expect(reset.problems()).toMatchObject([{ code: 'reset.failed' }])
   })
 
-  it('uses Kairos’ state reset on Kairos, and cleans up afterwards', async () => {
+  it('reboots into the `statereset` boot entry if its OS is Kairos', async () => {
     await ordered(KAIROS)
     expect(done).toEqual(['kairos-agent bootentry --select statereset', 'reboot'])
     expect(inOem()).toEqual(['95_muster_reset.yaml', 'muster-cluster', 'muster-rejoin'])
@@ -119,7 +119,7 @@ describe('a machine that was told to factory-reset itself once it is removed fro
     expect(inOem()).toEqual(['muster-cluster'])
   })
 
-  it('rejoins after the reset with the newest network token, restricted to the same cluster, unless another token was configured since', async () => {
+  it('saves the newest network token, pinned to its cluster, for rejoining after the reset', async () => {
     await ordered(OWN)
     expect(await rejoinToken(CONFIGURED, { root, stateDirectory: stateDirectory(), isNew: false })).toBeNull()
     for (const _ of ['first start', 'second start'])

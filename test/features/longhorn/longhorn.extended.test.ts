@@ -115,7 +115,7 @@ it('a cluster shutdown waits for the volume of a stopped pod to detach only if t
   ).toEqual([])
 })
 
-it('muster enables synchronous writes for existing and new Longhorn replica files once the file system supports synchronous writes', {
+it('muster sets the synchronous-write attribute (chattr +S) on existing and new Longhorn replica files if the file system supports it', {
   tags: ['root'],
 }, async () => {
   const scratch = mkdtempSync('/var/tmp/muster-longhorn-')

@@ -78,7 +78,7 @@ it.each([
   ['ends when its pod fails', { phase: 'Failed' }, true, [], 'end'],
   ['ends if the registry is unreachable', waiting('ErrImagePull'), true, [], 'end'],
   ['ends if its machine is unreachable', waiting('ContainerCreating'), true, ['rack-3'], 'end'],
-  ['is cancelled for a rollout', waiting('ContainerCreating'), false, [], 'end'],
+  ['is cancelled during a rollout', waiting('ContainerCreating'), false, [], 'end'],
 ])(
   'a running pre-pull of a container image, even one that a previous leader started, %s',
   async (_, status, mayPull, unreachable, kind) => {

@@ -39,11 +39,11 @@ const tolerations = [
   { key: CONTROL_PLANE, operator: 'Exists', effect: 'NoSchedule' },
 ]
 
-describe('k3s’ bundled Traefik, as configured by muster,', () => {
+describe('when it configures k3s’ bundled Traefik, muster', () => {
   const spec = { failurePolicy: 'retry', valuesContent: JSON.stringify({ tolerations }) }
   const withChart = (more = {}) => kubernetes({ [CHART]: { metadata: ownedBy('traefik'), spec }, ...more })
 
-  it('gets two replicas with three servers and three with five servers, and is not updated when only agents are added', async () => {
+  it('sets two replicas for three servers and three replicas for five servers, regardless of the number of agents', async () => {
     const api = withChart()
     expect(await spreadIngress(api, nodes(1, 4))).toEqual([])
     expect(await spreadIngress(api, nodes(3))).toEqual([{ name: 'traefik', replicas: 2 }])
@@ -53,7 +53,7 @@ describe('k3s’ bundled Traefik, as configured by muster,', () => {
     expect(api.objects.get(CONFIG)).toMatchObject({ spec: { valuesContent: '' } })
   })
 
-  it('gets a readiness probe delay, but Helm values that muster 0.3.0 wrote are not rewritten until the replica count changes', async () => {
+  it('adds a readiness probe delay to Helm values from muster 0.3.0 only when the replica count changes', async () => {
     const api = withChart()
     const values = () => (api.objects.get(CONFIG) as { spec: { valuesContent: string } }).spec.valuesContent
     await spreadIngress(api, nodes(3))
@@ -66,7 +66,7 @@ describe('k3s’ bundled Traefik, as configured by muster,', () => {
     expect(values()).toContain('initialDelaySeconds: 8')
   })
 
-  it('does not have a user’s HelmChartConfig overwritten, whether the user wrote that object before or after muster created its own', async () => {
+  it('never overwrites a HelmChartConfig that the user created or edited', async () => {
     const own = { spec: { valuesContent: 'logs: {access: {enabled: true}}' } }
     const [first, later] = [withChart({ [CONFIG]: own }), withChart()]
     await spreadIngress(later, nodes(3))
@@ -87,7 +87,7 @@ describe('k3s’ bundled Traefik, as configured by muster,', () => {
     ['is', 'muster.dev/lost', 'NoSchedule', true],
     ['is', 'node.cloudprovider.kubernetes.io/uninitialized', 'NoSchedule', true],
   ])(
-    '%s restricted to running on the servers if they have the taint %s:%s',
+    'decides that Traefik %s restricted to the servers if the servers have the taint %s:%s',
     async (_, key, effect, isBound) => {
       const api = withChart()
       await spreadIngress(api, [...tainted(nodes(2), key, effect), ...nodes(1, 2)])
@@ -95,7 +95,7 @@ describe('k3s’ bundled Traefik, as configured by muster,', () => {
     },
   )
 
-  it('gets the HelmChart’s failurePolicy in its HelmChartConfig, even if an earlier muster omitted it, unless the user chose abort', async () => {
+  it('sets the HelmChartConfig’s failurePolicy to retry, unless the user has set it to abort', async () => {
     const api = withChart()
     await spreadIngress(api, nodes(3))
     expect(api.objects.get(CONFIG)).toMatchObject({ spec: { failurePolicy: 'retry' } })
@@ -106,7 +106,7 @@ describe('k3s’ bundled Traefik, as configured by muster,', () => {
     }
   })
 
-  it('has muster’s Helm values removed, and gets no new ones, if the user replaces its chart', async () => {
+  it('deletes its own HelmChartConfig if the user replaces the Traefik chart', async () => {
     const [first, later] = [withChart(), withChart()]
     await spreadIngress(later, nodes(3))
     for (const api of [first, later]) {
@@ -116,7 +116,7 @@ describe('k3s’ bundled Traefik, as configured by muster,', () => {
     }
   })
 
-  it('gets no additional replicas if Traefik is disabled or no server runs a kubelet', async () => {
+  it('adds no replicas if Traefik is disabled or no server runs a kubelet', async () => {
     expect(await spreadIngress(kubernetes({}), nodes(3))).toEqual([])
     expect(await spreadIngress(withChart(), nodes(0, 3))).toEqual([])
   })
@@ -129,7 +129,7 @@ describe('CoreDNS', () => {
   const withDns = (replicas: number, owner = 'coredns') =>
     kubernetes({ [COREDNS]: { metadata: ownedBy(owner), spec: { replicas, template } } })
 
-  it('is scaled by muster to two replicas when a second machine joins, and is given HTTP/2 health-check timeouts', async () => {
+  it('is scaled by muster to two replicas when a second machine joins', async () => {
     const api = withDns(1)
     expect(await spreadDns(api, nodes(1))).toEqual([])
     expect(await spreadDns(api, nodes(1, 1))).toEqual([{ name: 'coredns', replicas: 2 }])
@@ -145,7 +145,7 @@ describe('CoreDNS', () => {
     expect(await spreadDns(withDns(1), tainted(nodes(3), CONTROL_PLANE))).toMatchObject([{ replicas: 2 }])
   })
 
-  it('gets its replicas spread over machines separately for each pod-template-hash, even if an earlier muster release scaled it', async () => {
+  it('gets a topology spread constraint with matchLabelKeys: pod-template-hash from muster', async () => {
     const earlier = withDns(2)
     earlier.change(COREDNS, { metadata: { annotations: { 'muster.dev/written': '2' } } })
     for (const api of [withDns(1), earlier]) {

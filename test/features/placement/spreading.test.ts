@@ -56,7 +56,7 @@ it('if both replicas of an app run on one machine, muster evicts one once anothe
   expect(await leader.sees(600, { pods: [replica('shop', 1), replica('shop', 3, 'rack-2')] })).toEqual([])
 })
 
-it('after evicting a pod to spread an app over machines, muster waits a limited time for the replacement pod, and then moves on to the next app instead of evicting another replica', async () => {
+it('if the replacement of a pod that muster evicted to spread replicas stays unready, muster evicts no other pod of that app and continues with the next app', async () => {
   const leader = new Leader()
   expect(await leader.sees(70, { pods: [...pair('shop'), ...pair('till')] })).toEqual(['evict shop-2'])
   const pods = [replica('shop', 1), replica('shop', 3, 'rack-2', { status: UNREADY }), ...pair('till')]
@@ -111,13 +111,13 @@ it.each<[string, Lists, string]>([
     { deployments: [], statefulsets: [workload('shop', 2)], pods: pair('shop', { kind: 'StatefulSet' }) },
     'does not move',
   ],
-  ['its node selector fits no other', { deployments: [selecting] }, 'no other machine'],
+  ['its selector fits no other Node', { deployments: [selecting] }, 'no other machine'],
   [
     'all other machines are cordoned',
     { nodes: othersWith('node.kubernetes.io/unschedulable') },
     'no other machine',
   ],
-  ['all others have failed', { nodes: othersWith('muster.dev/lost') }, 'no other machine'],
+  ['all other machines have failed', { nodes: othersWith('muster.dev/lost') }, 'no other machine'],
 ])(
   'if an app runs on a single machine and %s, muster evicts none of its pods to spread it, and the app’s status hint says why',
   async (_, lists, hint) => {
@@ -127,6 +127,6 @@ it.each<[string, Lists, string]>([
   },
 )
 
-it('muster evicts no pod to spread replicas if all other machines are tainted against apps', async () => {
+it('muster evicts no pod to spread an app’s replicas if all other Nodes have a taint that the app does not tolerate', async () => {
   expect(await new Leader().sees(600, { nodes: othersWith('witness') })).toEqual([])
 })

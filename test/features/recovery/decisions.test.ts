@@ -37,7 +37,7 @@ describe('in a disaster recovery, the cluster settings', () => {
     expect(merge(one, {}, one).wanted).toStrictEqual(CLUSTER)
   })
 
-  it('keep the new cluster’s value if the user changed the value or the backup’s value cannot be used, and the backup’s value is listed as not restored', () => {
+  it('are not restored from the backup where the user has configured a new value or the backup’s value is unusable', () => {
     expect(merge(one, one, two)).toMatchObject({
       wanted: two,
       missing: [{ what: 'the setting address (192.0.2.1)' }],
@@ -55,10 +55,10 @@ describe('in a disaster recovery, the cluster settings', () => {
   })
 })
 
-describe('in a disaster recovery, the operator keys', () => {
+describe('after a disaster recovery, the authorized operator keys', () => {
   const keys = (...names: string[]) => ({ operators: names.map(nodeId) })
 
-  it('exclude a key that the lost cluster had removed, even if the configuration lists it, and include a new key', () => {
+  it('exclude a key that was removed from the lost cluster, even if the configuration file still lists that key', () => {
     expect(merge(keys('stolen'), keys('anna'), keys('stolen', 'new')).wanted.operators).toEqual([
       'new',
       'anna',
@@ -134,11 +134,11 @@ it.each([
 )
 
 it.each([
-  ['has no state if the cluster history records no start of a restore', 'recovered restored', undefined],
-  ['counts as running if it started after the previous one ended', 'restore restored restore', 'running'],
-  ['counts as done if it ended before the disruption lock was broken', 'restore restored act-broken', 'done'],
-  ['counts as cancelled if the disruption lock was broken first', 'restore act-broken restored', 'cancelled'],
-])('the last datastore restore %s', (_, causes, state) => {
+  ['is undefined if no restore was ever started', 'recovered restored', undefined],
+  ['is running if its start is recorded but its end is not', 'restore restored restore', 'running'],
+  ['is done if it ended before a user broke the disruption lock', 'restore restored act-broken', 'done'],
+  ['is cancelled if a user broke its disruption lock midway', 'restore act-broken restored', 'cancelled'],
+])('according to the cluster history, the latest datastore restore %s', (_, causes, state) => {
   const history = causes
     .split(' ')
     .map((cause, index) => ({ cause, index, term: 1, node: null, at: 0, by: null }))
@@ -155,7 +155,7 @@ it('disaster recovery treats a backup dated hours in the future as misdated, unl
   expect(isMisdated(dated(600), [dated(600), dated(300), dated(0, 'new')], 0)).toBe(false)
 })
 
-it('disaster recovery uses the date in an unreadable backup’s name to decide whether that backup is much newer than the backup selected for the restore', () => {
+it('disaster recovery recognises from the date in a backup’s name that the backup is much newer than the one being restored', () => {
   const names = ['shop-20261221-073018', 'shop-20261220-080000', 'last']
   expect(names.filter((name) => isNamedMuchNewer(name, Date.UTC(2026, 11, 20, 7)))).toEqual([names[0]])
 })

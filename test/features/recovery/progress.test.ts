@@ -3,7 +3,7 @@ import { Progress } from '../../../src/features/recovery/cli/progress.ts'
 
 const MINUTE = 60_000
 
-it('`snapshot recover` keeps waiting for an app to start if restoring the app’s volume took longer than the command’s timeout, even if one progress request failed', async () => {
+it('`snapshot recover` does not count the time spent restoring a volume towards its timeout for apps to start', async () => {
   vi.useFakeTimers({ now: 0, fakeNodeBuiltins: true })
   onTestFinished(() => void vi.useRealTimers())
   const minute = () => Math.floor(Date.now() / MINUTE)

@@ -127,7 +127,7 @@ async function setUp(limits: Partial<Limits> = {}) {
 const failure = (code: number, text: RegExp) => ({ code, stderr: expect.stringMatching(text) })
 const SUCCESS = { code: 0, stderr: '' }
 
-it('a CLI context created by `image build` reaches its cluster even after a token rotation, and trusts only cluster members after the first connection', async () => {
+it('a CLI context created by `image build` trusts only the cluster’s members after its first connection, not other machines with the network token', async () => {
   const { startServer, status, context, token } = await setUp()
   expect(await status()).toMatchObject(
     failure(3, /shop is offline or was reinstalled: its known servers are not connected/),
@@ -266,7 +266,7 @@ it('if a server registers twice at the same rendezvous, the connection of the fi
   expect(await readMessage(first, answerSchema, 60_000)).toEqual({ kind: 'ok' })
 })
 
-it('a cluster can register at a rendezvous even if clients from another IP network have filled its registrations', async () => {
+it('a server can register at a rendezvous even if clients from another IP network have used up --max-machines', async () => {
   const { startServer, status, registerFrom } = await setUp({ maxMachines: 8 })
   const register = () => registerFrom('127.0.0.2')
   for (let i = 0; i < 8; i++) expect(await register()).toEqual({ kind: 'ok' })
@@ -298,7 +298,7 @@ it('a remote status request tries the next server if the first returns HTTP 503'
   expect((await clientOver(transport).status()).self.id).toBe(ready.id)
 })
 
-it('a remote command other than `status` also refreshes an outdated member list in the CLI context', async () => {
+it('a remote `muster history` command updates an outdated member list in the CLI context', async () => {
   const { startServer, status, type, context, contexts } = await setUp()
   const { daemon } = await startServer()
   await status()
@@ -364,7 +364,7 @@ it('a rendezvous with --operator registers the servers of that operator’s clus
   expect(await status()).toMatchObject(failure(3, /last seen/))
 })
 
-it('a rendezvous with --operator reserves connections for that operator’s site, even if another site shares its IP address', async () => {
+it('a rendezvous that has reached --max-connections still accepts connections of the key given in --operator, at the expense of other clients', async () => {
   const { startServer, connect, at, operators, me } = await setUp({ maxConnections: 5 })
   operators.push(me.id)
   const stranger = await newIdentity()
@@ -374,7 +374,7 @@ it('a rendezvous with --operator reserves connections for that operator’s site
   await expect(connect(ours.id)).rejects.toMatchObject({ answer: { limit: '--max-connections 5' } })
 })
 
-it('the rendezvous tells clients from an IP network that exceeds its connection rate about the limit, and other networks still connect', async () => {
+it('the rendezvous refuses clients from an IP network that exceeds --max-connection-rate, and still accepts other networks', async () => {
   const { startServer, status, registerFrom } = await setUp({ maxConnectionRate: 1 })
   const stopped = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
   onTestFinished(() => stopped.mockRestore())
@@ -388,7 +388,7 @@ it('the rendezvous tells clients from an IP network that exceeds its connection 
   ])
 })
 
-it('the rendezvous names its rate limit for signature checks when it refuses a server that exceeds it', async () => {
+it('the rendezvous refuses a registration, citing --max-connection-rate, if the server has submitted too many signatures to verify', async () => {
   const { at } = await setUp({ maxConnectionRate: 1 })
   const stopped = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
   onTestFinished(() => stopped.mockRestore())
@@ -407,10 +407,10 @@ it('the rendezvous names its rate limit for signature checks when it refuses a s
 
 it.each([
   [0, 'trusts', SUCCESS],
-  [1, 'warns and trusts', { code: 0, stderr: expect.stringContaining('now trusts these machines') }],
+  [1, 'warns about but trusts', { code: 0, stderr: expect.stringContaining('now trusts these machines') }],
   [2, 'does not trust', failure(3, /shop is offline/)],
 ])(
-  'after `image serve` has installed %i servers, the CLI context that it created %s an unknown server that has the network token',
+  'a CLI context from an `image serve` run that installed %i servers %s an unknown server that has the network token',
   async (count, _, result) => {
     const { startServer, status, type, person, access } = await setUp()
     await type(['context', 'remove', 'shop'])

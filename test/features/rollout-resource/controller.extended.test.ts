@@ -216,8 +216,8 @@ describe('muster’s watch on Kubernetes objects', () => {
   })
 })
 
-describe('the fake API server', () => {
-  it('validates Rollouts against the CRD, and increments the generation only for changes outside the status', async (test) => {
+describe('the tests’ fake Kubernetes API server', () => {
+  it('rejects Rollout resources that violate the CRD’s schema', async (test) => {
     await using api = await ApiServerFake.start()
     const cluster = new Cluster()
     serverOf(cluster, api, 'a', test)

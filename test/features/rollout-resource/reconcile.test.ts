@@ -100,7 +100,7 @@ const lineOf = (world: Fixture, index: number): HistoryEntry => ({
 })
 
 describe('a new Rollout resource', () => {
-  it('saves the current plan revision in its status, and then requests the upgrade with its own idempotency key', () => {
+  it('makes the controller send an upgrade request with the spec’s settings and an idempotency key', () => {
     const world = new Fixture({ version: 'v2', canary: 1, healthDeadline: '90s', why: 'a new kernel' })
     expect(world.step()).toMatchObject({
       status: { phase: 'Pending', order: { generation: 1, index: 40 } },
@@ -130,7 +130,7 @@ describe('a new Rollout resource', () => {
     })
   })
 
-  it('starts its upgrade even if an older resource of the same name is in the history', () => {
+  it('starts its upgrade even if the cluster history records an upgrade by an earlier resource of the same name', () => {
     const world = new Fixture()
     world.see(null, lineOf(world, 12))
     expect(world.settle().next?.kind).toBe('order')
@@ -154,7 +154,7 @@ describe('a new Rollout resource', () => {
     })
   })
 
-  it('with an OS-specific `ref:` image first resolves that reference', () => {
+  it('whose image is a reference for the OS’s own update tool (`ref:dup`) makes the controller resolve that reference before upgrading', () => {
     const world = new Fixture({ images: ['ref:dup'] })
     const wanted = { source: 'ref:dup', architectures: [], signature: null }
     expect(world.settle().next).toEqual({ kind: 'image', wanted })
@@ -279,7 +279,7 @@ describe('a running Rollout resource', () => {
     ['Aborted', 'abort'],
     ['RolledBack', 'rollback'],
   ])(
-    'whose spec.state is set to %s while Kubernetes settings are being rolled out makes the controller run `rollout %s` only afterwards',
+    'whose spec.state is set to %s makes the controller delay `rollout %s` until a rollout of Kubernetes settings has ended',
     (state, to) => {
       const world = begun()
       world.see(rolloutOf(3, { kind: 'distribution' }))
@@ -360,22 +360,25 @@ describe('a halted or paused Rollout resource', () => {
     return next.command.verb === 'rollout' ? next.command.to : next.command.verb
   }
 
-  it.each([HALTED, CANARY])('resumes from "$state" only when `resume` is incremented', (held) => {
-    const world = begun()
-    world.see(rolloutOf(4, held))
-    expect(orderedBy(world, { why: 'a better text' })).toBeNull()
-    expect(orderedBy(world, { window: '02:00-05:00' })).toBe('limit')
-    world.applied(rolloutOf(4, held))
-    expect(orderedBy(world, { resume: 1 })).toBe('resume')
-    world.applied(rolloutOf(4))
-    world.settle()
-    world.see(rolloutOf(4, held))
-    expect(orderedBy(world, { why: 'the best text' })).toBeNull()
-    expect(orderedBy(world, { resume: 0 })).toBeNull()
-    expect(orderedBy(world, { resume: 1 })).toBe('resume')
-  })
+  it.each([HALTED, CANARY])(
+    'resumes a rollout in the state "$state" when spec.resume is incremented, but not when other fields change',
+    (held) => {
+      const world = begun()
+      world.see(rolloutOf(4, held))
+      expect(orderedBy(world, { why: 'a better text' })).toBeNull()
+      expect(orderedBy(world, { window: '02:00-05:00' })).toBe('limit')
+      world.applied(rolloutOf(4, held))
+      expect(orderedBy(world, { resume: 1 })).toBe('resume')
+      world.applied(rolloutOf(4))
+      world.settle()
+      world.see(rolloutOf(4, held))
+      expect(orderedBy(world, { why: 'the best text' })).toBeNull()
+      expect(orderedBy(world, { resume: 0 })).toBeNull()
+      expect(orderedBy(world, { resume: 1 })).toBe('resume')
+    },
+  )
 
-  it('suggests `muster lock break` if a machine that is down blocks the rollback', () => {
+  it('suggests `muster lock break` in its status if a requested rollback is waiting for a machine that is down', () => {
     const world = begun()
     const nodes = [node('rack-2', 'changing', 'is down: it is rebooting, or does not come up')]
     world.see(rolloutOf(4, { ...HALTED, nodes }))
@@ -383,7 +386,7 @@ describe('a halted or paused Rollout resource', () => {
     expect(world.settle().status.message).toMatch(/^waiting for rack-2 .*`muster lock break`$/)
   })
 
-  it('that was paused through spec.state resumes when spec.state is set to Running', () => {
+  it('resumes its rollout when spec.state changes from Paused to Running', () => {
     const world = begun()
     expect(orderedBy(world, { state: 'Paused' })).toBe('pause')
     world.applied(rolloutOf(4, { state: 'paused' }))
@@ -408,7 +411,7 @@ describe('a halted or paused Rollout resource', () => {
     expect(orderedBy(world, { state: 'Running' })).toBe('upgrade')
   })
 
-  it('resumes a halted rollback when spec.resume is incremented, and restarts an aborted rollback when spec.state returns to RolledBack', () => {
+  it('resumes a halted rollback when spec.resume is incremented', () => {
     const world = begun()
     expect(orderedBy(world, { state: 'RolledBack' })).toBe('rollback')
     world.applied(rolloutOf(5, { ...HALTED, isBack: true }))

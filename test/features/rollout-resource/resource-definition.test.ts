@@ -18,7 +18,7 @@ const { spec: structure } = schema.openAPIV3Schema.properties
 const asServer = z.fromJSONSchema(JSON.parse(JSON.stringify(structure)))
 
 describe('the Rollout CRD', () => {
-  it('passes the fake API server’s validation', () => {
+  it('is accepted as a valid CustomResourceDefinition by the tests’ fake Kubernetes API server', () => {
     expect(() => checkDefinition(Kube.parse(DEFINITION))).not.toThrow()
     const { spec, ...rest } = DEFINITION
     expect(() => checkDefinition(Kube.parse({ ...rest, spec: { ...spec, group: 'muster' } }))).toThrow(

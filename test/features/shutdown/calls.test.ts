@@ -28,7 +28,7 @@ test('a cluster shutdown reads a member’s clock first, and then sends the dead
   expect(afterCall(told, null, 9_000).callee).toEqual({ ...told, answer: 'none' })
 })
 
-test('a member’s reply to a shutdown request includes a reason for staying on only if the member refuses the request or cannot power off', () => {
+test('a member that refuses a cluster shutdown request or cannot power off gives the reason in its reply', () => {
   expect(answerToCall(GOING, ORDER, true)).toEqual({ stage: 'announce', stays: null })
   expect(answerToCall(null, null, true)).toEqual({ stage: null, stays: null })
   expect(answerToCall(null, ORDER, false).stays).toBe('it does not know the requesting server')

@@ -235,7 +235,7 @@ describe('an outdated cluster shutdown request', () => {
     expect(at(2).daemon?.answer(ORDER, idOf(0)).stage).toBeNull()
   })
 
-  it('does not power off a machine that has rebooted since the shutdown began, and that machine still suppresses its alerts', async () => {
+  it('does not power off a machine that has rebooted since the shutdown began', async () => {
     cluster()
     await untilBackupHangs()
     boot(at(3))
@@ -283,7 +283,7 @@ describe('the suppression of alerts while a cluster restarts after a shutdown', 
     await expect.poll(areQuiet).toEqual([false, false])
   })
 
-  it('ends if no machine actually powered off', async () => {
+  it('ends after a timeout if the shutdown did not power off any machine', async () => {
     cluster()
     for (const each of machines) each.fault = 'ignored'
     void shutDown(at(0))

@@ -41,9 +41,12 @@ test.each<[string, string, Partial<ShutdownPeer>]>([
   ['has stopped both its replies and its heartbeats', 'off', GONE],
   ['never replied and sends no heartbeats', 'silent', { ...GONE, reported: null }],
   ['reports that it cannot power off', 'stays', STAYS],
-])('the progress report of a cluster shutdown lists a machine that %s as "%s"', (_, state, changes) => {
-  expect(stateOfPeer(server(changes))).toBe(state)
-})
+])(
+  'the progress report of a cluster shutdown gives a machine that %s the state value "%s"',
+  (_, state, changes) => {
+    expect(stateOfPeer(server(changes))).toBe(state)
+  },
+)
 
 describe('during a cluster shutdown (phases: announce, stop apps, power off agents, backup, power off servers), a server', () => {
   test.each<[string, ShutdownStage, number, ShutdownPeer]>([
@@ -92,7 +95,7 @@ describe('during a cluster shutdown (phases: announce, stop apps, power off agen
   )
 })
 
-test('in a cluster shutdown, an agent powers off when the phase for powering off agents begins, or when the time allowed for stopping apps has run out', () => {
+test('in a cluster shutdown, an agent powers off once the phase that stops the apps has finished or timed out', () => {
   const self = { id: 'm', role: 'agent', isServing: false } as const
   const records = [
     from('apps', 39, [], { self }),

@@ -45,7 +45,7 @@ it('a ConfigMap whose data changes every minute triggers one datastore backup pe
   expect(world.datastoreBackups).toHaveLength(3)
 })
 
-it('a change to a custom resource triggers a datastore backup unless a controller generated the resource, even if listing another resource type fails', async () => {
+it('a change to a custom resource triggers a datastore backup, unless a controller generated that resource', async () => {
   const world = await settledWorld()
   const { kubernetes } = world
   const groups = { 'helm.cattle.io': ['broken', 'helmcharts'], 'k3s.cattle.io': ['etcdsnapshotfiles'] }

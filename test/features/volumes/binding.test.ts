@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { withdrawVolume } from '../../../src/features/volumes/kubernetes/binding.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api-error.ts'
 
-it('deleting a PersistentVolume succeeds if Kubernetes removes its finalizer first', async () => {
+it('muster’s deletion of a PersistentVolume succeeds if the object disappears while muster is patching it', async () => {
   const terminating = {
     metadata: { name: 'pvc-till', resourceVersion: '7', deletionTimestamp: '2026-01-01T00:00:00Z' },
     spec: { persistentVolumeReclaimPolicy: 'Retain' },

@@ -40,7 +40,7 @@ it.for([
   ['is lost with', 'CustomResourceDefinition', null, 'clusters.postgresql.cnpg.io', true],
   ['survives', 'Deployment', 'shop', 'db', false],
 ] as const)(
-  'for the PVC shop/books, which belongs to the PostgreSQL Cluster "db" and the Helm release "till", muster predicts that it %s the deletion of the %s "$3" (namespace: %s)',
+  'muster predicts that the PVC shop/books, owned by the PostgreSQL Cluster "db" and the Helm release "till", %s the deletion of the %s "$3" (namespace: %s)',
   async ([_, kind, namespace, name, isDeleted]) => {
     const ownerReferences = [{ apiVersion: 'postgresql.cnpg.io/v1', kind: 'Cluster', name: 'db' }]
     const metadata = {
@@ -84,7 +84,7 @@ it('a PVC that is being deleted is kept until its final backup has succeeded, ev
   ])
 })
 
-it('after a PVC is deleted and re-created, a volume restore skips the new volume’s backups from its first hour, unless the user has backed it up manually', () => {
+it('a volume restore ignores the automatic backups of a re-created PVC during that PVC’s first hour', () => {
   const backup = (volume: string, minute: number): Snapshot => ({
     id: '',
     at: minute * 60_000,

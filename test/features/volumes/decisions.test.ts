@@ -92,7 +92,7 @@ describe('a volume backup', () => {
     ).toEqual(['b', 'a', 'c'])
   })
 
-  it('is stored on a server that exists only to provide quorum only while no other server can store it', () => {
+  it('is stored on a tainted server only if no other suitable server is reachable', () => {
     const backupServer = (unreachable: string) => {
       const machines = view('a', unreachable).machines.map((one) => ({ ...one, isTainted: one.id === 'b' }))
       return backupServerOf(on('a', savedAgo(1)), view('a', unreachable, { machines }))?.id
@@ -114,7 +114,7 @@ describe('a volume backup', () => {
     ).toBe('')
   })
 
-  it('is skipped for a volume that awaits disaster recovery, which the leader restores instead', () => {
+  it('is not made of a lost cluster’s volume that disaster recovery has yet to restore', () => {
     expect(jobs(on('a', { cluster: 'burnt' }), '', { everyMs: null })).toBe('a: recover')
     expect(jobs(on('a', { cluster: 'burnt' }))).toBe('a: recover')
   })
@@ -156,7 +156,7 @@ it.each([
   expect(jobs(on('d', { order }), unreachable, {}, hours * HOUR)).toBe(expected)
 })
 
-it('muster restores volumes from the same lost machine onto one machine, and volumes from different lost machines onto different machines', () => {
+it('when muster restores the volumes of lost machines, volumes that shared a machine are placed on the same new machine', () => {
   const [second, other] = [on('x'), on('y')]
   const all = [on('a', { cameFrom: 'x' }), second, other]
   expect([second, other].map((one) => homeFor(one, all, ['a', 'b']))).toEqual(['a', 'b'])
@@ -220,7 +220,7 @@ describe('if a volume has several backups,', () => {
     expect(ages).toEqual([...Array(24).keys(), 37, 61, 85, 109, 133, 253, 421, 589, 757, 925, 1_093])
   })
 
-  it('pruning keeps the last consistent backup despite newer inconsistent backups, and keeps a deleted volume’s last backup for eight weeks after the PVC is re-created', () => {
+  it('pruning keeps the last consistent backup, however many newer inconsistent backups exist', () => {
     const [old, recent] = [made(3_000), made(30.5)]
     expect(expiredSnapshots([old, ...hourly(2_000, { kind: 'unfit' })])).not.toContain(old)
     expect(expiredSnapshots([recent, ...hourly(31, { volume: 'pvc-2' })])).not.toContain(recent)
@@ -230,19 +230,19 @@ describe('if a volume has several backups,', () => {
 
   it.each([
     [
-      'this cluster’s backup of an unpaused app over a test cluster’s backup, without a warning',
+      'this cluster’s inconsistent backup over another cluster’s backup, without a warning',
       made(2, { kind: 'unfit' }),
       made(1, { cluster: 'test' }),
       null,
     ],
     [
-      'a consistent backup over a slightly newer one of an unpaused app, without a warning',
+      'a consistent backup over a slightly newer inconsistent backup, without a warning',
       made(2),
       made(1, { kind: 'unfit' }),
       null,
     ],
     [
-      'an old backup over a much newer one of an unpaused app, with a warning',
+      'an old consistent backup over a much newer inconsistent backup, with a warning',
       made(4_320),
       made(1, { kind: 'unfit' }),
       '--live --at',
@@ -259,7 +259,7 @@ describe('if a volume has several backups,', () => {
       made(2, { cluster: 'test' }),
       'made by another cluster',
     ],
-  ])('a restore by default picks %s, and --at can select the other backup', (_, first, other, doubt) => {
+  ])('a restore by default picks %s', (_, first, other, doubt) => {
     const all = [other, first]
     expect(chooseSnapshot(all, { at: null, live: false }, 'ours', NOW)).toBe(first)
     expect(alternativesTo(first, all, 'ours').doubts).toEqual(
@@ -270,9 +270,9 @@ describe('if a volume has several backups,', () => {
 
   const large = { bytes: 21e6 }
   it.each([
-    ['dated in the future by 0.3.0', made(-9_000, large), 'dated in the future'],
+    ['dated in the future by muster 0.3.0', made(-9_000, large), 'dated in the future'],
     ['of an emptied volume', made(0, { bytes: 4_096, baseline: 21e6 }), 'almost empty'],
-  ])('a backup %s is restored only on request, and stops an automatic restore', (_, odd, doubt) => {
+  ])('a restore skips a backup %s with a warning, unless --at selects that backup', (_, odd, doubt) => {
     const good = made(1, large)
     const chosen = (at: number | null) => chooseSnapshot([odd, good], { at, live: false }, 'ours', NOW)
     expect([chosen(null), chosen(odd.at)]).toEqual([good, odd])
@@ -322,7 +322,7 @@ it('each volume backup problem is reported in the status with its own problem co
   expect(volumeProblems([], view('a', '', { everyMs: null }))).toEqual([])
 })
 
-it('the status warns that a volume has no off-site backup unless one off-site location holds both an intact copy of the volume and a backup of the volume’s app', () => {
+it('the status reports volume.not-off-site unless one off-site destination has intact backups of both a volume and its app', () => {
   const copy = (place: string, damage: string | null = null) => ({
     place,
     fault: null,
@@ -344,7 +344,7 @@ it('the status warns that a volume has no off-site backup unless one off-site lo
   expect(state({ cluster: 'lost' }, 's3')).toEqual([null, undefined, false])
 })
 
-it('the status reports a volume backup that is stored on the volume’s own machine, until another server has also backed the volume up', () => {
+it('the status reports volume.same-machine if a volume’s only backup is on the same machine as the volume', () => {
   const storedOn = (place: string, minutes: number) =>
     on('a', {
       ...savedAgo(minutes / 60),

@@ -40,7 +40,7 @@ async function exec(
 const result = (status: string, message = ''): Buffer =>
   Buffer.from(`\x03${JSON.stringify({ status, message })}`)
 
-it('muster’s pod exec client runs a command with pipefail, returns the number of stdout bytes, and accepts an exit status split over WebSocket frames', async () => {
+it('muster’s pod exec client runs a shell command with pipefail, and returns the number of bytes written to stdout', async () => {
   let request: string[] = []
   const printed = await exec((socket, url) => {
     request = [socket.protocol, ...new URLSearchParams(url.split('?')[1]).getAll('command')]

@@ -18,7 +18,7 @@ it.each([
 )
 
 it.each(volumeMutants.map((mutant) => [mutant.name, mutant] as const))(
-  'the source code that mutation testing replaces to inject the bug "%s" occurs exactly once in its file',
+  'the search string of the mutation test "%s" matches exactly one place in its source file',
   (_, { file, from }) => {
     expect(
       readFileSync(new URL(`../../../src/core/${file}`, import.meta.url), 'utf8').split(from),

@@ -60,7 +60,7 @@ function send(
   })
 }
 
-describe('the local API', () => {
+describe('the daemon’s local API', () => {
   it('stops producing a streamed response when the client disconnects', async () => {
     await start()
     let ended = false
@@ -208,7 +208,7 @@ describe('the local API', () => {
   })
 })
 
-describe('on errors, the local API', () => {
+describe('when it handles errors, the daemon’s local API', () => {
   it('returns 404 for an unknown path or method', async () => {
     await start()
     for (const [method, path] of [
@@ -224,7 +224,7 @@ describe('on errors, the local API', () => {
     }
   })
 
-  it('rejects a body that is not JSON, has unknown fields or is too large', async () => {
+  it('rejects a request body that is not JSON, has unknown fields or is too large', async () => {
     await start()
     for (const body of ['{', '[]', 'null', '"adopt"', '{"force":true}', '\xff']) {
       const { status, text } = await send('POST', '/v1/commands/reset', body)

@@ -60,7 +60,7 @@ it('a settings rollback targets the last fully rolled-out settings, not those of
   expect(before()).toEqual(first)
 })
 
-it('an unrelated plan change does not overwrite the settings that are saved for a rollback', () => {
+it('the previous cluster settings stay available for a rollback after a plan update that changes no setting', () => {
   const before = remember()
   planned(first)
   before()
@@ -70,7 +70,7 @@ it('an unrelated plan change does not overwrite the settings that are saved for 
   expect(before()).toEqual(first)
 })
 
-it('a settings rollback targets the previous cluster settings combined with the current manifests, even if the last change affected only a manifest', () => {
+it('a rollback of the cluster settings restores the previous settings but keeps the current app manifests', () => {
   const before = remember()
   const shop = (digit: string) => [{ name: 'shop', url: null, sha256: digit.repeat(64) }]
   for (const [settings, digit] of [

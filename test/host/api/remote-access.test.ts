@@ -35,7 +35,7 @@ describe('the remote API permission table', () => {
     expect(page).toContain(rows.join('\n'))
   })
 
-  it('denies remote callers every route that it does not grant them', async () => {
+  it('makes the API return HTTP 403 for any route that the table does not grant to the caller’s role', async () => {
     const statusOf = async (caller: RemoteCaller, method: string, path: string) =>
       (await allRoutes({ view: new FakeDaemon() }, caller).request(path, { method })).status
     expect(await statusOf('operator', 'GET', '/v1/new')).toBe(403)

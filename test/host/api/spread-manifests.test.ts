@@ -32,7 +32,7 @@ test.each<[readonly Other[]]>([[[]], [['hangs', 'stores']], [['is silent', 'stor
   },
 )
 
-test('a manifest that no majority stores is rejected, and the error names the unreachable servers', async () => {
+test('a manifest that is not stored on a majority of the servers is rejected, and the error names the unreachable servers', async () => {
   expect(await spreadTo(['stores', 'is silent', 'is silent', 'is silent'])).toMatchObject({
     ok: false,
     message: expect.stringContaining('node-1 does not answer'),

@@ -20,7 +20,7 @@ beforeEach(() => {
 })
 afterEach(() => rmSync(join(script, '..'), { recursive: true }))
 
-it('ownCommandLine re-executes the program, even if it was started through an explicit dynamic loader', () => {
+it('ownCommandLine returns a command that restarts the current program, even if the program was started through ld-linux', () => {
   const linked = execFileSync('ldd', [process.execPath], { encoding: 'utf8' })
   const loader = /\/\S*\/ld-linux\S*/.exec(linked)?.[0] ?? ''
   for (const start of [[process.execPath], [loader, process.execPath]]) {

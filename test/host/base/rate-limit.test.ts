@@ -46,7 +46,7 @@ describe('the rate-limit key of a client', () => {
   })
 })
 
-it('the keyed rate limiter still limits a busy sender after thousands of others have filled its table', () => {
+it('the per-sender rate limiter still enforces its limit on a new sender after requests from 5,000 other senders', () => {
   const limits = new KeyedRateLimits(1, 2)
   for (let sender = 0; sender < 5_000; sender += 1) limits.take(String(sender), 0)
   expect([1, 2, 3].map(() => limits.take('busy', 0))).toEqual([true, true, false])

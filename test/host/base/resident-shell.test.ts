@@ -6,7 +6,7 @@ const run = (program: string, args: string[], timeoutMs = 20_000) =>
   shell.run(program, args, { PATH: process.env.PATH }, timeoutMs)
 const parent = async (): Promise<number> => Number((await run('sh', ['-c', 'echo $PPID'])).stdout)
 
-it('the long-lived helper shell runs several programs in a row, and returns the output and exit code of each', async () => {
+it('the persistent shell through which the daemon runs programs returns the output and exit code of each program', async () => {
   const first = await parent()
   const outcome = await run('sh', ['-c', 'cat; echo out; echo err >&2; exit 3'])
   expect(outcome).toMatchObject({ ok: false, exitCode: 3, stdout: 'out', stderr: 'err' })
@@ -15,18 +15,18 @@ it('the long-lived helper shell runs several programs in a row, and returns the 
 })
 
 it.for([' $(id) `id` \\ "; *', '', 'two\n\nlines'])(
-  'the long-lived helper shell passes the argument %j to a program without expanding or changing it',
+  'the daemon’s persistent subprocess shell passes the argument %j to a program without expanding or changing it',
   async (word) => {
     expect((await run('printf', ['<%s>', word, 'end'])).stdout).toBe(`<${word}><end>`)
   },
 )
 
-it('the long-lived helper shell reports a missing or non-executable program with the same error as a direct spawn', async () => {
+it('the persistent shell through which the daemon runs programs reports a missing or non-executable program with the same error as a direct spawn', async () => {
   expect((await run('muster-missing', [])).errno).toBe('ENOENT')
   expect((await run(import.meta.filename, [])).errno).toBe('EACCES')
 })
 
-it('a program that hangs in the long-lived helper shell delays no other program, and the shell is replaced if it is killed', async () => {
+it('the persistent shell through which the daemon runs programs still works after a program hangs or kills the shell', async () => {
   const [hung, other] = await Promise.all([run('sleep', ['60'], 100), run('true', [])])
   expect([hung.isTimedOut, other.ok]).toEqual([true, true])
   const killed = await run('sh', ['-c', `kill -KILL ${await parent()}`])

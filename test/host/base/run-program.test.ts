@@ -39,7 +39,7 @@ it('runProgram passes a string or stream to stdin, and closes stdin if there is 
   expect(outcomes.map(({ stdout }) => stdout)).toEqual(['string', 'stream', ''])
 })
 
-it('runProgram can run a program without inheriting the environment', async () => {
+it('runProgram passes only the given environment variables to the program if isEnvWhole is set', async () => {
   const env = { OWN: '1' }
   expect((await runProgram('/usr/bin/env', [], { env })).stdout).toContain('PATH=')
   expect((await runProgram('/usr/bin/env', [], { env, isEnvWhole: true })).stdout).toBe('OWN=1')

@@ -24,7 +24,7 @@ describe('the timer that batches the daemon’s periodic polls', () => {
     expect(often.times()).toEqual(expect.arrayContaining(seldom.times()))
   })
 
-  it('runs a nearly due poll early if the daemon is awake anyway, and does not run that poll again at the original time', async () => {
+  it('runs a poll slightly early, instead of at its scheduled time, if the daemon is already awake', async () => {
     const { look } = counted(1_000)
     vi.advanceTimersByTime(1_000)
     runDuePolls()

@@ -54,14 +54,14 @@ describe('a pod on a failed machine', () => {
     )
 
   it.each(['projected', 'secret', 'configMap', 'emptyDir'])(
-    'is rescheduled early by muster’s failover if it has a volume of type %s',
+    'is moved to another machine by muster’s failover if it has a volume of type %s',
     (type) => {
       expect(moves({ volumes: [{ name: 'v', [type]: {} }] })).toBe(true)
     },
   )
 
   it.each(['hostPath', 'ephemeral', 'nfs', 'csi', 'oneOfTomorrow'])(
-    'is not rescheduled early by muster’s failover if it has a volume of type %s',
+    'is not moved by muster’s failover if it has a volume of type %s',
     (type) => {
       expect(moves({ volumes: [{ name: 'v', [type]: {} }] })).toBe(false)
     },
@@ -75,7 +75,7 @@ describe('a pod on a failed machine', () => {
     ['is', { key: UNREACHABLE, effect: 'NoExecute', tolerationSeconds: 300 }, true],
     ['is', { operator: 'Exists', effect: 'NoSchedule' }, true],
     ['is', { key: 'CriticalAddonsOnly', operator: 'Exists' }, true],
-  ])('%s rescheduled early by muster’s failover if it has the toleration %j', (_, toleration, may) => {
+  ])('%s moved by muster’s failover if it has the toleration %j', (_, toleration, may) => {
     expect(moves({ tolerations: [toleration] })).toBe(may)
   })
 })
@@ -109,13 +109,13 @@ describe('the failover of an unreachable machine’s workloads', () => {
     'kube-node-lease/leases/rack-1': { metadata: { name: 'rack-1', resourceVersion } },
   })
 
-  it('changes nothing in a second run if the machine’s kubelet has renewed its Node Lease since the first run', async () => {
+  it('is not repeated if the machine’s kubelet has renewed its Node Lease since the first failover', async () => {
     const api = kubernetes({ 'rack-1': TAINTED, ...leased('8'), ...heldBy('rack-1_5c2f') })
     await markAsFailed(api, machine, true, noVolumes)
     expect(api.changes).toEqual([])
   })
 
-  it('is undone only when the machine’s kubelet is back, not when just its muster daemon is', async () => {
+  it('leaves the Node tainted until the kubelet renews its Lease, even if the machine’s muster daemon is reachable again', async () => {
     const nodes = { items: [TAINTED] }
     expect(await untaintReturned(kubernetes({ nodes, ...leased('7') }), () => true)).toEqual(['rack-1'])
     const api = kubernetes({ nodes, ...leased('8') })
@@ -167,7 +167,7 @@ describe('the failover of an unreachable machine’s workloads', () => {
     expect(Object.values(api.bodies)).toMatchObject(gracePeriodSeconds === 0 ? [{ gracePeriodSeconds }] : [])
   })
 
-  it('deletes a pod annotated with end-when-lost, unless it is the last pod of its Service', async () => {
+  it('deletes a pod that has the annotation muster.dev/end-when-lost, unless the pod is the only endpoint of its Service', async () => {
     const pod = podOf('Cluster', { annotations: { 'muster.dev/end-when-lost': 'true' } })
     for (const [r, changes] of [
       [BOTH, ['DELETE pod', 'PATCH pod/status']],
@@ -250,9 +250,9 @@ describe('the failover of an unreachable machine’s workloads', () => {
   })
 
   it.each([
-    ['again while the machine’s kubelet stays unreachable', '7', true],
+    ['on a repeated run if the kubelet is still unreachable', '7', true],
     ['even if the Node still has the taint of an earlier failure', '8', false],
-  ])('is done %s', async (_, lease, isAgain) => {
+  ])('releases the machine’s leader election Lease %s', async (_, lease, isAgain) => {
     const api = kubernetes({ 'rack-1': TAINTED, ...leased(lease), ...heldBy('rack-1_5c2f') })
     await markAsFailed(api, machine, isAgain, noVolumes)
     expect(api.changes).toContain('PATCH kube-scheduler')
@@ -278,7 +278,7 @@ describe('the failover of an unreachable machine’s workloads', () => {
 
   const STEPS = ['DELETE pod', 'PATCH pod/status', 'PATCH rack-1', 'PATCH web']
   it.each(STEPS)(
-    'makes its other Kubernetes API requests if the request "%s" is rejected, then throws so that it is retried',
+    'sends its remaining Kubernetes API requests before it throws if the request "%s" is rejected',
     async (refused) => {
       const api = kubernetes(serving(podOf('ReplicaSet'), { web: BOTH }), refused)
       await expect(markAsFailed(api, machine, false, noVolumes)).rejects.toThrow('webhook')
@@ -298,7 +298,7 @@ describe('the failover of an unreachable machine’s workloads', () => {
     ],
     ['is deleted if the ReplicaSet no longer exists', ALONE, true, 'another', ['DELETE pod']],
   ])(
-    'tracks a pod that it detached from a ReplicaSet, and that pod %s',
+    'ensures that a pod that muster detached from its ReplicaSet %s',
     async (_, web, isBack, replicaSet, changes) => {
       const marks = {
         labels: { 'muster.dev/released': 'c84' },
@@ -313,7 +313,7 @@ describe('the failover of an unreachable machine’s workloads', () => {
   )
 })
 
-it('a kubelet counts as reachable whether its port accepts or refuses connections', async () => {
+it('the TCP probe before a failover treats a machine as reachable even if the kubelet’s port refuses the connection', async () => {
   const server = createServer((socket) => socket.destroy()).listen(0, '127.0.0.1')
   onTestFinished(() => void server.close())
   await once(server, 'listening')
@@ -366,7 +366,7 @@ it('the list of apps that a rollout waits for contains exactly the Deployments, 
   expect(await degradedAppsIn(api)).toEqual(['default/short', 'default/database', 'default/logs'])
 })
 
-it('a rollout waits for operator-managed pods, based on their PodDisruptionBudgets', async () => {
+it('the apps that a rollout waits for include those whose PodDisruptionBudget reports too few healthy pods', async () => {
   const budget = (name: string, currentHealthy: number, expectedPods: number) => ({
     metadata: metadata(name),
     status: { desiredHealthy: 1, currentHealthy, expectedPods },

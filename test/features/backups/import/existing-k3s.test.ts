@@ -15,15 +15,15 @@ const stored = (words: readonly string[]): Uint8Array => {
   return Buffer.concat([Buffer.from('k8s\0'), all.finish()])
 }
 
-describe('when importing an existing k3s cluster, its command-line arguments', () => {
+describe('when muster imports an existing k3s cluster, the k3s server arguments', () => {
   const words = ['--cluster-cidr', '10.52.0.0/16', `--kubelet-arg`, 'x'.repeat(300)]
 
-  it('are read from a server’s Node, not an agent’s', () => {
+  it('are read from the Node object of a server, not of an agent', () => {
     expect(serverArgumentsIn([stored(['agent', '--v', '3']), stored(['server', ...words])])).toEqual(words)
     expect(serverArgumentsIn([stored(['agent'])])).toBeNull()
   })
 
-  it('are read from the annotation of a Node object that is stored as JSON, and Nodes without a k3s arguments annotation are skipped', () => {
+  it('are read from the annotation of a JSON-encoded Node object', () => {
     const node = (annotations: object): Uint8Array =>
       Buffer.from(JSON.stringify({ metadata: { annotations } }))
     expect(serverArgumentsIn([node({}), node({ [KEY]: JSON.stringify(['server', ...words]) })])).toEqual(

@@ -56,7 +56,7 @@ async function post(socket: TLSSocket, path: string, body: object) {
   return { status: answer.statusCode, body: JSON.parse(text) }
 }
 
-describe('the TLS certificate of an identity key', () => {
+describe('the remote API’s TLS certificate, which is derived from a private key,', () => {
   it('is self-signed, deterministic and readable by OpenSSL', async () => {
     const { privateKey } = generateKeyPairSync('ed25519')
     const { cert } = await credentialsOf(privateKey)
@@ -160,7 +160,7 @@ describe('remote API clients', () => {
     expect(member.daemon.backupsAsked).toEqual([])
   })
 
-  it('can connect although other addresses hold the maximum of unauthenticated connections', async () => {
+  it('can connect with an operator key even if other IP addresses have used up the limit on unauthenticated connections', async () => {
     const [member, me] = [await startMember(), await newKey()]
     member.lets({ operators: [me.id] })
     for (let i = 0; i < 256; i++) {
@@ -198,7 +198,7 @@ describe('remote API clients', () => {
     expect(opened.filter(({ closed }) => closed)).toEqual([])
   })
 
-  it('are served on the shared address as long as that address is on a network interface where the API already listens', async () => {
+  it('can connect to the cluster’s shared address if it is assigned to a network interface on which the API listens', async () => {
     const { daemon: view } = await startMember()
     const planned = defined(view.planSettings)
     const [{ credentials }, port] = [await newKey(), await freePort()]
@@ -220,7 +220,7 @@ describe('remote API clients', () => {
     await remote.close()
   })
 
-  it('see no status warning about an unavailable listen address if that address is the cluster’s shared address, which another server may hold', async () => {
+  it('see no remote.address problem if the listen address that the machine lacks is the cluster’s shared address', async () => {
     const { daemon: view } = await startMember()
     const planned = defined(view.planSettings)
     const [{ credentials }, port] = [await newKey(), await freePort()]

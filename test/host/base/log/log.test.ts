@@ -33,7 +33,7 @@ describe('a log line', () => {
     expect(rest).toEqual({ level: 'info', event: 'plan.committed', index: 3, by: 'rack-1', ok: true })
   })
 
-  it('is human-readable in the text format', () => {
+  it('is written as human-readable text if the log format is `text`', () => {
     const [line] = logged({ format: 'text' }, (log) =>
       log.write('warn', 'store.failed', { message: 'no space left', tries: 2 }),
     )

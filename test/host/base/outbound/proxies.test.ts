@@ -54,7 +54,7 @@ it('each proxy or CA variable comes from the environment, or else from /etc/defa
   })
 })
 
-it('muster converts curl-style proxy variables for Go programs, and replaces a malformed proxy URL with an unresolvable URL so that the programs cannot connect directly', () => {
+it('muster passes an unresolvable proxy URL to Go programs if a proxy variable is malformed, so that they cannot bypass the proxy', () => {
   expect(goVariables({ all_proxy: 'me:50%@proxy:1', http_proxy: 'proxy:x', no_proxy: '.a b' })).toEqual({
     HTTPS_PROXY: 'http://me:50%25@proxy:1/',
     HTTP_PROXY: 'http://malformed-proxy-setting.invalid',

@@ -44,14 +44,14 @@ describe('the command line of etcd', () => {
     expect(flags()).toContain('--initial-cluster-token=g.1')
   })
 
-  it('has longer heartbeat and election timeouts for high-latency servers, and a change of only these timeouts requires no etcd restart', () => {
+  it('sets longer heartbeat and election timeouts if the servers have high latency', () => {
     expect(flags()).toEqual(expect.arrayContaining(['--heartbeat-interval=250', '--election-timeout=2500']))
     const far = flags({ heartbeatMs: 1_000 })
     expect(far).toEqual(expect.arrayContaining(['--heartbeat-interval=1000', '--election-timeout=10000']))
     expect(isSameMember(flags(), far)).toBe(true)
   })
 
-  it('identifies a running process as this machine’s etcd member only if the name, address, ports, data directory and key files match', () => {
+  it('is recognised as this machine’s etcd member only if the name, address, ports, data directory and key files match', () => {
     expect(isSameMember([...flags(), '--experimental-more'], flags())).toBe(true)
     for (const change of [
       { name: 'other' },

@@ -10,16 +10,13 @@ const hardState = (commit: number) =>
   frameOf({ type: HARD_STATE, crc: 0, data: Uint8Array.of(0x08, 2, 0x10, 0, 0x18, commit) })
 
 it.each([
-  ['is blank if the member has only learned the leader’s term', [0], true],
-  ['is not blank once an entry is committed', [0, 1], false],
-])(
-  'the check for an etcd member without committed data finds that its write-ahead log %s',
-  (_, commits, isBlank) => {
-    const directory = testDirectory()
-    const wal = join(directory, 'member/wal')
-    mkdirSync(wal, { recursive: true })
-    const log = Buffer.concat([...commits.map(hardState), Buffer.alloc(64)])
-    writeFileSync(join(wal, '0000000000000000-0000000000000000.wal'), log)
-    expect(isLogBlank(directory)).toBe(isBlank)
-  },
-)
+  ['empty if it has a Raft term but no committed entry', [0], true],
+  ['not empty if it has a committed entry', [0, 1], false],
+])('muster treats an etcd write-ahead log as %s', (_, commits, isBlank) => {
+  const directory = testDirectory()
+  const wal = join(directory, 'member/wal')
+  mkdirSync(wal, { recursive: true })
+  const log = Buffer.concat([...commits.map(hardState), Buffer.alloc(64)])
+  writeFileSync(join(wal, '0000000000000000-0000000000000000.wal'), log)
+  expect(isLogBlank(directory)).toBe(isBlank)
+})

@@ -99,7 +99,7 @@ it('the etcd client preserves 64-bit IDs', async () => {
   })
 })
 
-describe.concurrent('the etcd client reports a member as unreachable if a request meets', () => {
+describe.concurrent('muster’s etcd client fails with MUSTER_E_ETCD_UNREACHABLE if it encounters', () => {
   const hello = Buffer.from([0, 0, 0, 4, 0, 0, 0, 0, 0])
   it.each<[string, () => Server, string]>([
     ['a frozen process', () => createServer(() => undefined), 'no answer in time'],
@@ -166,7 +166,7 @@ describe('the etcd client, against a real etcd,', () => {
   }, 60_000)
   afterAll(() => lab.close())
 
-  it('gets the status and makes a linearizable read', async () => {
+  it('returns the member’s status and completes a linearizable read', async () => {
     const api = await lab.api()
     const { version, ...status } = await api.status(node.clientUrl)
     expect(version).toMatch(/^3\.\d+\.\d+/)

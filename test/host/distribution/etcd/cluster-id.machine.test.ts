@@ -50,8 +50,8 @@ async function member(name: string) {
   return self
 }
 
-describe('an etcd member that is restored from a snapshot again while its former peers still run', () => {
-  it('has its restored data overwritten by the former members, unless muster assigns a new etcd cluster ID', async () => {
+describe('an etcd member that is restored from a snapshot', () => {
+  it('keeps the restored data while its former peers still run only if muster assigns a new etcd cluster ID', async () => {
     const [a, b, c] = [await member('a'), await member('b'), await member('c')]
     await a.start(`--initial-cluster=${a.entry}`)
     await a.ctl('put', 'version', 'backup')
@@ -87,7 +87,7 @@ describe('an etcd member that is restored from a snapshot again while its former
     await eventually(() => expect(a.output).toMatch(/became follower at term ([3-9]|\d\d)|out of range/))
   })
 
-  it('keeps its write-ahead log unchanged if the log has a bad checksum, and muster reports why the cluster ID was not replaced', async () => {
+  it('gets no new etcd cluster ID if its write-ahead log has a bad checksum, and muster leaves the log unchanged', async () => {
     const d = await member('d')
     await d.restore()
     const wal = join(d.data, 'member/wal')

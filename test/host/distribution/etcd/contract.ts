@@ -81,7 +81,7 @@ export function formationContract(): void {
     }
   })
 
-  it('serve etcdctl with the certificates in the run directory', async () => {
+  it('accept etcdctl requests that use the client certificate in muster’s runtime directory', async () => {
     await a.etcdctl('put', 'motto', 'one token')
     expect(await c.etcdctl('get', 'motto')).toBe('motto\none token')
   })
@@ -106,7 +106,7 @@ export function formationContract(): void {
     await expect(fetch(`${a.clientUrl}/health`)).rejects.toThrow()
   })
 
-  it('keep running when the daemon dies, and are adopted by the next daemon', async () => {
+  it('keep running when the muster daemon dies, and the restarted daemon reuses the same etcd process', async () => {
     const pid = b.etcdPid
     await b.leave()
     expect(b.etcdPid).toBe(pid)
@@ -118,7 +118,7 @@ export function formationContract(): void {
     await b.until('its version', ({ version }) => version === a.facts.version)
   })
 
-  it('are restarted after being killed, whether the current daemon or an earlier one started them', async () => {
+  it('are restarted by the muster daemon if the etcd process is killed, even if an earlier daemon started that process', async () => {
     for (const member of [b, c]) {
       const pid = member.etcdPid
       await member.kill()
@@ -152,7 +152,7 @@ export function formationContract(): void {
     for (const member of [a, b, c]) run(member)
   })
 
-  it('remove an etcd learner whose machine never finished joining, but keep a voter that is also listed for eviction', async () => {
+  it('are evicted by muster if they are etcd learners that never finished joining, but not if they are voters', async () => {
     const api = await lab.api()
     await until('etcd accepts a learner', () => api.addLearner(a.clientUrl, d.peerUrl))
     run(a, { evict: ['node-3', 'node-4'] })
@@ -163,7 +163,7 @@ export function formationContract(): void {
     run(a)
   })
 
-  it('admit a new member cleanly even if its daemon is killed at any step of the join', async () => {
+  it('finish joining the etcd cluster as voters even if the muster daemon is killed during the join', async () => {
     const order = d.order('join', known([a, b, c]))
     await d.runUntilKilled(order, null, lab.killer('nothing runs'))
     await until('nothing runs', () => d.etcdPid === null)
@@ -175,7 +175,7 @@ export function formationContract(): void {
     expect(d.facts.members.every(({ voter }) => voter)).toBe(true)
   })
 
-  it('do not readmit a voter that lost its data until it has been removed', async () => {
+  it('cannot rejoin after losing their data until their old voter entry is removed from etcd', async () => {
     await d.stop()
     d.wipe()
     d.start().apply('join', known([a, b, c]))
@@ -195,7 +195,7 @@ export function formationContract(): void {
     expect(again?.id).not.toBe(stale?.id)
   })
 
-  it('report a problem and keep their data if they are removed from the etcd cluster, and move that data to another directory before rejoining', async () => {
+  it('report datastore.member-removed and keep their data if they are removed from the etcd cluster', async () => {
     d.apply('run', known([a, b, c]))
     await d.untilHealthy()
     const api = await lab.api()
@@ -242,7 +242,7 @@ export function formationContract(): void {
     expect(await b.etcdctl('get', 'motto')).toBe('motto\none token')
   })
 
-  it('keep their keys out of arguments, environment, logs and status, and unreadable to other users', () => {
+  it('do not expose etcd’s private keys in process arguments, environment variables, logs or the status', () => {
     run(c.start())
     const secrets = [Buffer.from(SECRET).toString('hex'), Buffer.from(SECRET).toString('base64')]
     for (const member of [a, b, c]) {
@@ -265,7 +265,7 @@ export function formationContract(): void {
     for (const secret of [...secrets, 'PRIVATE KEY']) expect(visible).not.toContain(secret)
   })
 
-  it('stop without deleting their data if the desired state is "stop" or the distribution is changed to `none`', async () => {
+  it('stop without losing their data if muster is told to stop etcd or the distribution is changed to `none`', async () => {
     a.apply('stop')
     b.distribution.apply({ kind: 'none' })
     for (const member of [a, b]) {
@@ -293,7 +293,7 @@ export function machineContract(
 
     it.each([
       ['of another cluster', { genesis: OTHER_GENESIS, epoch: 1 }],
-      ['from a newer datastore instance than this machine knows of', { genesis: GENESIS, epoch: 2 }],
+      ['from a later datastore restore than this machine knows of', { genesis: GENESIS, epoch: 2 }],
       ['whose ownership marker file is unreadable', '{"version":1,"genesis":"a1'],
       ['whose ownership marker file has a newer format', { version: 2, genesis: GENESIS, epoch: 1 }],
     ])('%s is never modified, and etcd is not started', async (_what, marker) => {
@@ -321,7 +321,7 @@ export function machineContract(
       expect(node.events).toEqual([])
     })
 
-    it('left by a replaced datastore instance is moved to a new directory each time, and never deleted', async () => {
+    it('from before the datastore was re-created is renamed instead of deleted', async () => {
       const { node } = machine()
       const first = put(node, { genesis: GENESIS, epoch: 1 })
       node.start().apply('initialise', { epoch: 2 })
@@ -354,7 +354,7 @@ export function machineContract(
 
   describe('a daemon that is killed while initialising etcd', () => {
     it.each(['nothing runs', 'etcd runs'] as const)(
-      'resumes after a restart (%s at the time of the kill)',
+      'completes the initialisation after a restart (state after the kill: %s)',
       async (then) => {
         const { lab, node } = machine()
         await node.runUntilKilled(node.order('initialise'), null, lab.killer(then))
@@ -370,7 +370,7 @@ export function machineContract(
     )
   })
 
-  describe('a power cut during etcd initialisation', () => {
+  describe('after a power cut during etcd initialisation, muster', () => {
     async function cutOff(leaves: (etcdDirectory: string) => void): Promise<EtcdLabMember> {
       const { node } = machine()
       node.start().apply('initialise')
@@ -381,21 +381,21 @@ export function machineContract(
       return node.start()
     }
 
-    it('makes muster move the data aside and initialise etcd again if etcd had not yet written its member list', async () => {
+    it('renames the data directory and initialises etcd again if etcd had not yet written its member list', async () => {
       const node = await cutOff(blankLog)
       node.apply('initialise')
       await node.untilHealthy()
       expect(node.facts).toMatchObject({ dataEpoch: 1, problems: [{ code: 'datastore.moved-aside' }] })
     })
 
-    it('lets muster continue with the existing data if etcd had already written its member list', async () => {
+    it('starts etcd with the existing data if etcd had already written its member list', async () => {
       const node = await cutOff(() => undefined)
       node.apply('initialise')
       await node.untilHealthy()
       expect(node.facts).toMatchObject({ dataEpoch: 1, problems: [] })
     })
 
-    it('does not make muster move the data aside if the plan already records the datastore as initialised', async () => {
+    it('keeps the data directory in place if the plan already records the datastore as initialised', async () => {
       const node = await cutOff(blankLog)
       node.apply('run')
       await node.until('it runs', ({ running }) => running)

@@ -83,7 +83,7 @@ describe('the etcd log file', () => {
     expect(log.size()).toBe(0)
   })
 
-  it('is searched for an exit reason only in the lines of the latest etcd process, or from the beginning if the file was rotated', () => {
+  it('is searched for the reason of an etcd exit only in the lines that the latest etcd process wrote', () => {
     const log = new OutputLog(join(directory, 'etcd.log'))
     const lastWords = (since: number): string => exitReason(log.tail(since)).text
     expect(lastWords(0)).toBe('nothing')

@@ -82,7 +82,7 @@ describe('a machine that joins the etcd cluster', () => {
     expect(done).toEqual([])
   })
 
-  it('reports datastore.change-refused while etcd has another learner, and is promoted to voter only after catching up', async () => {
+  it('reports datastore.change-refused if etcd already has another learner', async () => {
     const refuse = async (): Promise<never> => {
       throw new EtcdError('MUSTER_E_ETCD_REFUSED', 'etcdserver: too many learner members in cluster')
     }
@@ -98,7 +98,7 @@ describe('a machine that joins the etcd cluster', () => {
   })
 })
 
-describe('before it joins etcd, a k3s server without data', () => {
+describe('before it joins etcd, a k3s server with no etcd data', () => {
   const remove = (api: EtcdClient) => removeStaleLearner(api, 'https://10.86.0.1:2379', '10.86.0.3')
 
   it.each([
