@@ -106,6 +106,9 @@ const newRun = (order: ServingOrder): Run => ({
   isDone: false,
 })
 
+const hasRetried = ({ settledAt }: Run, ms: number): boolean =>
+  performance.now() >= (settledAt ?? Infinity) + ms
+
 export class RolloutChecks {
   readonly #machine: CheckedMachine
   #stored: Baseline | null
@@ -192,8 +195,8 @@ export class RolloutChecks {
         (check) => outcomes[check].state !== 'failed' || POLICY_CHECKS.includes(check),
       )
       const retryMs = mayBeIntended ? POLICY_RETRY_MS : BASELINE_RETRY_MS
-      const isSettled = performance.now() >= (run.settledAt ?? Infinity) + retryMs
-      const mayImprove = states.includes('unknown') || (states.includes('failed') && !isSettled)
+      const mayImprove =
+        states.includes('unknown') || (states.includes('failed') && !hasRetried(run, retryMs))
       if (mayImprove && elapsedMs(run) < baselineMs) return
       const workloads = readyWorkloads(run.pods, deadlineMs)
       const baseline = {
@@ -312,10 +315,15 @@ export class RolloutChecks {
       workloads:
         awaited === undefined ? PASSED : failed(`${awaited.owner} is not ready again: ${awaited.reason}`),
     }
+    const mayRepeat =
+      run.order.phase === 'before' &&
+      !hasRetried(run, POLICY_RETRY_MS) &&
+      elapsedMs(run) < run.order.baselineMs / 2
     return mapChecks((check) => {
       if (isWaived(survey.skipAnnotation, check)) return skipped(`the Node has ${SKIP_ANNOTATION}`)
       const { state, reason } = outcomes[check]
-      if (state !== 'unknown') return outcomes[check]
+      // A probe without a result is repeated first, because a check that the baseline skips stays off for the step.
+      if (state !== 'unknown' || mayRepeat) return outcomes[check]
       // The machine cannot run this check. If the check passed before, the change may have broken what it needs.
       return outcomeBefore(this.#baselineOf(run), check).state === 'passed' ? failed(reason) : skipped(reason)
     })

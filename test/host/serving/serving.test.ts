@@ -310,3 +310,10 @@ test.each([
   Object.assign(machine, defect)
   expect((await round())?.failure).toContain(`the ${check} check fails`)
 })
+
+test('a serving check whose probe once gives no result before an upgrade is repeated instead of skipped', async () => {
+  const { machine, checks, round } = start({ phase: 'before' }, {})
+  machine.probeFromLan.mockResolvedValueOnce(unknown('no server answers'))
+  while (checks.awaitsBaseline) await round()
+  expect(machine.saveBaseline.mock.lastCall?.[0].outcomes.lan).toEqual(PASSED)
+})
