@@ -8,7 +8,7 @@ const COREDNS = '/api/v1/namespaces/kube-system/configmaps/coredns'
 
 itNeeds(
   ['fake'],
-  'muster adds the machine names to the k0s Corefile and keeps its other content',
+  'muster adds DNS records for the cluster’s machines to the CoreDNS Corefile of k0s, and keeps the existing forward rule',
   async (test) => {
     const k0sCluster = await createK0sCluster({ name: 'k0s-names', hosts: 1 })
     test.onTestFinished(() => k0sCluster.cluster.lab.destroy())

@@ -44,7 +44,7 @@ describe('k0s servers managed by muster', () => {
 
   itNeeds(
     [],
-    'initialise the datastore once, and then restart with a join token to prevent a second cluster',
+    'initialise the datastore on the first start, and use a join token on a restart so that no second cluster can form',
     async () => {
       a.start().apply('initialise')
       const facts = await a.untilHealthy()
@@ -172,9 +172,13 @@ describe('k0s servers managed by muster', () => {
     expect(stdout).toBe('ok')
   })
 
-  itNeeds(['node'], 'alone provide a kubeconfig: the same request fails on an agent', async () => {
-    expect(await d.kubeconfig('mesh')).toContain('only a server that runs k0s')
-  })
+  itNeeds(
+    ['node'],
+    'are the only machines that provide a kubeconfig, so a kubeconfig request on an agent fails',
+    async () => {
+      expect(await d.kubeconfig('mesh')).toContain('only a server that runs k0s')
+    },
+  )
 
   itNeeds([], 'replace their join tokens after a token rotation without restarting k0s', async () => {
     const servers = [a, b, c]

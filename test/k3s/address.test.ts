@@ -20,7 +20,7 @@ const STEADY = 10
 describe('three servers with a shared address', () => {
   itNeeds(
     ['node'],
-    'fail the address over within seconds of a power cut, and keep it available during an OS upgrade',
+    'keep that address reachable, with only short interruptions, through a server’s power cut and an OS upgrade',
     async ({ onTestFinished }) => {
       const more = { address: ADDRESS, os: SLOTS_SETTINGS }
       const cluster = await createK3sCluster({ name: 'k3s-address', hosts: 3, more })

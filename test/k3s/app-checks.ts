@@ -64,7 +64,7 @@ export function appChecks(of: () => AppCluster): void {
       )
     })
 
-  it('`app apply` returns only once the app’s objects exist, and needs confirmation for an update that deletes objects', async () => {
+  it('`app apply` creates an app’s objects, and requires confirmation for an update that would delete a PersistentVolumeClaim', async () => {
     await succeeded(apply('shop-1.4.yaml', joined(map('hours'), CLAIM)))
     expect([await isThere(`${MAPS}/hours`), await isThere(STOCK)]).toEqual([true, true])
 
@@ -195,7 +195,7 @@ export function appChecks(of: () => AppCluster): void {
     await untilProblem('page', null)
   })
 
-  it('if a local volume has no backup, every member’s status says so, and `node remove` for the volume’s machine prints the volume’s path', async () => {
+  it('a local volume without a backup is reported by `status` on every member, and by `node remove` for the volume’s machine', async () => {
     const { server, members, call } = of()
     const made = await call('POST', '/api/v1/persistentvolumes', localVolume('notes', server.name, 'default'))
     expect(made.status, made.text).toBe(201)

@@ -98,7 +98,7 @@ async function addContext(name: string, member: LabHost, ...right: string[]): Pr
   await type(['context', 'add', name, member.address, '--key', key, '--yes'])
 }
 
-it('over remote access, an operator can apply a manifest from standard input, and a read-only key can only list apps', async () => {
+it('over remote access, an operator key can apply an app, and a reader key can list apps but not remove one', async () => {
   await addContext('boss', apps.server)
   await addContext('guest', apps.server, '--read-only')
   const applied = await type(['--cluster', 'boss', 'app', 'apply', '-', '--name', 'afar'], map('afar'))

@@ -123,25 +123,29 @@ describe('machines that download their k3s binary', () => {
       expect((await statusOf(host)).problems.map(({ code }) => code)).not.toContain('k3s.pods-cut-off')
   })
 
-  itNeeds([], 'print a kubeconfig for remote use on any server, but not on agents', async () => {
-    const laptop = await cluster.lab.addHost()
-    const name = 'api.shop-12.example'
-    await laptop.exec(['sh', '-c', `echo '${server(2).host.address} ${name}' >>/etc/hosts`])
-    const kubeconfig = '/run/kubeconfig'
-    for (const [by, words, reached] of [
-      [server(1).host, [], server(1).host.address],
-      [server(0).host, ['--address', name], name],
-    ] as const) {
-      const given = await succeeded(by.muster(['kubeconfig', ...words]))
-      expect(given.stdout).toContain(`server: https://${reached}:6443`)
-      await laptop.exec(['sh', '-c', `cat >${kubeconfig}`], { input: given.stdout })
-      expect(await callApi(laptop, 'GET', '/readyz', { kubeconfig })).toEqual({ status: 200, text: 'ok' })
-    }
-    for (const agent of hosts.filter((host) => servers.every((each) => each.host !== host))) {
-      const refused = await agent.muster(['kubeconfig'])
-      expect(refused).toMatchObject({ exitCode: 1, stderr: expect.stringContaining('only a server') })
-    }
-  })
+  itNeeds(
+    [],
+    'print a working kubeconfig for `muster kubeconfig` if they are servers, and an error if they are agents',
+    async () => {
+      const laptop = await cluster.lab.addHost()
+      const name = 'api.shop-12.example'
+      await laptop.exec(['sh', '-c', `echo '${server(2).host.address} ${name}' >>/etc/hosts`])
+      const kubeconfig = '/run/kubeconfig'
+      for (const [by, words, reached] of [
+        [server(1).host, [], server(1).host.address],
+        [server(0).host, ['--address', name], name],
+      ] as const) {
+        const given = await succeeded(by.muster(['kubeconfig', ...words]))
+        expect(given.stdout).toContain(`server: https://${reached}:6443`)
+        await laptop.exec(['sh', '-c', `cat >${kubeconfig}`], { input: given.stdout })
+        expect(await callApi(laptop, 'GET', '/readyz', { kubeconfig })).toEqual({ status: 200, text: 'ok' })
+      }
+      for (const agent of hosts.filter((host) => servers.every((each) => each.host !== host))) {
+        const refused = await agent.muster(['kubeconfig'])
+        expect(refused).toMatchObject({ exitCode: 1, stderr: expect.stringContaining('only a server') })
+      }
+    },
+  )
 
   itNeeds([], 'report an error and keep k3s running if an upgrade has the wrong checksum', async () => {
     await untilRun(first)
@@ -180,7 +184,7 @@ describe('machines that download their k3s binary', () => {
 
   itNeeds(
     [],
-    'fail on only one server when an unknown k3s flag is rolled out, and recover once it is removed',
+    'confine the failure to one server if a rollout adds an unknown k3s flag, and recover once the flag is removed',
     async () => {
       await apply(server(0), 'unknown-flag', configWith(first, '--no-such-flag=1'))
       const view = await untilView(hosts, 'a machine reports the unknown flag', (seen) =>
@@ -265,7 +269,7 @@ describe('machines that download their k3s binary', () => {
 
   itNeeds(
     ['node', 'rotation'],
-    'rotate their tokens, and admit a new machine with the new token',
+    'admit a new machine that has the new network token after `token rotate`',
     async () => {
       const members = hosts.filter((host) => servers.every((each) => each.host !== host))
       const by = server(0)

@@ -8,7 +8,7 @@ const CUSTOM = '/api/v1/namespaces/kube-system/configmaps/coredns-custom'
 
 itNeeds(
   [],
-  'muster publishes the machine names to CoreDNS until the user disables that',
+  'muster adds DNS records for the cluster’s machines to CoreDNS, and removes them if `vpn.names` is set to false',
   async ({ onTestFinished }) => {
     const cluster = await createK3sCluster({ name: 'k3s-names', hosts: 1 })
     onTestFinished(() => cluster.lab.destroy())

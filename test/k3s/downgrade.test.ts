@@ -58,7 +58,7 @@ describeNeeds(['versions', 'minor'], 'on a server whose k3s was upgraded from a 
     await change('first', 'rollout', 'rollback', '--settings')
   })
 
-  it('a rollback to an older k3s minor version is refused, and requesting the newer version again ends the stuck rollout without restarting k3s', async () => {
+  it('a rollback to an older k3s minor version is reported as a problem, and k3s keeps running without a restart', async () => {
     await upgrade('minor')
     const pids = await machineOf(cluster, cluster.host(1)).pids()
     await muster('rollout', 'rollback', '--settings')

@@ -71,7 +71,7 @@ describeNeeds(['node'], 'a machine that drains its own Kubernetes Node', () => {
       async () => (await each.changeWorkload('uncordon')).fault === null,
     )
 
-  itNeeds([], 'is cordoned and drained, except for DaemonSet, static and unmanaged pods', async () => {
+  itNeeds([], 'cordons the Node and evicts all but DaemonSet, static and unmanaged pods', async () => {
     for (const each of [server, agent]) {
       const { self } = each
       await make('web', self.name, 'ReplicaSet')
@@ -83,7 +83,11 @@ describeNeeds(['node'], 'a machine that drains its own Kubernetes Node', () => {
         await make(name, self.name, 'Node', { annotations: { 'kubernetes.io/config.mirror': 'x' } })
       const other = self.name === server.self.name ? agent : server
       await make('elsewhere', other.self.name, 'ReplicaSet')
-      expect(await each.changeWorkload('drain')).toEqual({ change: 'drain', mustUncordon: true, fault: null })
+      expect(await each.changeWorkload('drain')).toEqual({
+        change: 'drain',
+        mustUncordon: true,
+        fault: null,
+      })
       expect(await node(self.name)).toEqual({ isCordoned: true, isMarked: true })
       expect(await pods()).toEqual(['alone', 'elsewhere', 'log', ...mirrors])
       // A daemon that was killed during a drain repeats the drain.

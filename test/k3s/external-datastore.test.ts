@@ -77,7 +77,7 @@ describe('three machines with an external datastore', () => {
 
   itNeeds(
     [],
-    'run the user’s hooks before and after the k3s setup in order, and do not repeat them when k3s restarts',
+    'each run the user’s hook commands once before and once after the k3s setup, and not again when k3s restarts',
     async () => {
       const expected = (host: LabHost): string[] =>
         ['before', 'after'].map((when) => `${when} server ${host.name}`)

@@ -23,7 +23,7 @@ describeNeeds(['fake'], 'with three k3s servers whose leader fails,', () => {
 
   failoverChecks(() => failing)
 
-  it('Traefik is configured to run on two servers once k3s has created its chart', async () => {
+  it('muster configures two Traefik replicas once k3s has created the Traefik HelmChart', async () => {
     const helm = '/apis/helm.cattle.io/v1/namespaces/kube-system'
     const annotations = { 'objectset.rio.cattle.io/owner-name': 'traefik' }
     await failing.call('POST', `${helm}/helmcharts`, { metadata: { name: 'traefik', annotations } })

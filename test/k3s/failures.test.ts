@@ -45,22 +45,18 @@ describe.concurrent('the k3s server that initialises the datastore', () => {
     })
   }
 
-  itNeeds(
-    [],
-    'resumes the interrupted initialisation after a power cut, instead of starting a new attempt',
-    async (test) => {
-      const node = await fresh(test)
-      node.start().apply('initialise')
-      await node.until('it runs', ({ running }) => running)
-      await machines.lab.powerOff(node.machine.host)
-      await machines.lab.powerOn(node.machine.host)
-      node.start()
-      expect((await node.until('facts', () => true)).dataEpoch).toBe(1)
-      node.apply('initialise')
-      await node.untilHealthy()
-      expect(await node.machine.voters()).toEqual([node.self.name])
-    },
-  )
+  itNeeds([], 'resumes the initialisation after a power cut instead of starting over', async (test) => {
+    const node = await fresh(test)
+    node.start().apply('initialise')
+    await node.until('it runs', ({ running }) => running)
+    await machines.lab.powerOff(node.machine.host)
+    await machines.lab.powerOn(node.machine.host)
+    node.start()
+    expect((await node.until('facts', () => true)).dataEpoch).toBe(1)
+    node.apply('initialise')
+    await node.untilHealthy()
+    expect(await node.machine.voters()).toEqual([node.self.name])
+  })
 
   itNeeds(
     [],
@@ -96,7 +92,7 @@ describe.concurrent('the k3s server that initialises the datastore', () => {
     expect(node.facts?.clusterId).toBe(clusterId)
   })
 
-  itNeeds([], 'stops k3s if the data on disk belongs to another cluster', async (test) => {
+  itNeeds([], 'is stopped by muster if its data on disk belongs to another cluster', async (test) => {
     const node = await fresh(test)
     node.start().apply('initialise')
     await node.untilHealthy()

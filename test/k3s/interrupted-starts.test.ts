@@ -32,7 +32,7 @@ describeNeeds(['node'], 'five machines with an expected cluster size of five', (
   const rounds = Array.from({ length: isLong ? 10 : 2 }, (_, i) => i + 1)
 
   it.for(rounds)(
-    'form one cluster with three servers whatever order they start in (order number %i)',
+    'form one cluster with three servers regardless of the order in which they start (run %i)',
     async (round, test) => {
       const cluster = await make(test, { name: `k3s-five-${round}`, hosts: 5 })
       const { hosts } = cluster.lab
@@ -152,15 +152,15 @@ async function expectRejoin(test: TestContext, { isNamed }: { isNamed: boolean }
   if (isNamed) expect(logged(joiner, 'datastore.evicted')).toHaveLength(1)
 }
 
-describeNeeds(['real'], 'a joining server that loses power before its etcd has stored the members', () => {
+describeNeeds(['real'], 'a joining server that loses power before its etcd has saved the member list', () => {
   it('joins the etcd cluster successfully after it restarts', (test) =>
     expectRejoin(test, { isNamed: false }))
 
-  it('joins after it restarts, even if etcd already lists its name, which k3s rejects as a duplicate', (test) =>
+  it('joins after it restarts, even if the etcd cluster already has a member with that server’s name', (test) =>
     expectRejoin(test, { isNamed: true }))
 })
 
-describe('three machines', () => {
+describe('three machines that bootstrap a k3s cluster', () => {
   itNeeds(
     ['fake'],
     'form one datastore although each server loses power at every startup stage',

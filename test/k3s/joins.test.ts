@@ -27,7 +27,7 @@ describe('a k3s server that joins an existing cluster', () => {
 
   itNeeds(
     ['fake'],
-    'requests its own promotion from etcd learner to voter, which clears the status problem about an earlier k3s exit',
+    'gets itself promoted from etcd learner to voter if the existing server does not promote it',
     async () => {
       await first.machine.injectFailures({ promotes: false })
       const taken = { do: 'exit', times: 1, words: 'listen tcp 0.0.0.0:6443: bind: address already in use' }

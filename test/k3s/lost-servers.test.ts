@@ -62,7 +62,7 @@ describeNeeds(['node'], 'four machines, three of them servers', () => {
   const nameOf = async (host: LabHost): Promise<string> => (await statusOf(host)).self.name
   const causes = async (): Promise<string[]> => (await historyOf(server(0))).map(({ cause }) => cause)
 
-  itNeeds([], 'keep the same servers if one server is briefly powered off twice', async () => {
+  itNeeds([], 'do not replace a server that is briefly powered off twice', async () => {
     const flapping = server(1)
     for (let time = 1; time <= 2; time++) {
       await cluster.lab.powerOff(flapping)
@@ -181,7 +181,7 @@ describeNeeds(['node'], 'four machines, three of them servers', () => {
 
   itNeeds(
     [],
-    'form no new cluster when all have lost muster’s state, and report what to restore',
+    'form no new cluster if all of them lose muster’s state directory, and tell the user to restore that directory',
     async () => {
       await Promise.all(hosts.map((host) => cluster.lab.powerOff(host)))
       const kept = (host: LabHost): string => `${host.place.stateDirectory}.kept`

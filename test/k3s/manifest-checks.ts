@@ -89,12 +89,12 @@ export function manifestChecks(of: () => ManifestCluster): void {
     await untilView(of().hosts, 'all ready', (seen) => isReady(seen, of().hosts.length), TIMEOUT_MS)
   }
 
-  it('the manifest from the initial configuration is applied', async () => {
+  it('an app manifest that the cloud-config lists is applied when the cluster forms', async () => {
     await untilPlaced(of().servers, 1)
     await uidOf((await leaderAndOther())[0], 1)
   })
 
-  it('a server that was powered off during an app update deletes none of the app’s objects on its return, and only servers store the manifest', async () => {
+  it('a server that was powered off during an app update does not delete or recreate the app’s objects when the server returns', async () => {
     const { cluster, hosts, servers } = of()
     const [leader, late] = await leaderAndOther()
     await cluster.lab.powerOff(late)
@@ -106,7 +106,7 @@ export function manifestChecks(of: () => ManifestCluster): void {
       expect((await host.exec(['test', '-e', stored])).exitCode === 0, host.name).toBe(servers.includes(host))
   })
 
-  it('an app’s manifest file is removed from the auto-deploy directory when the muster daemon is killed, and the app’s objects remain', async () => {
+  it('killing the muster daemon removes an app’s manifest from the k3s auto-deploy directory, but does not delete the app’s objects', async () => {
     const [leader, other] = await leaderAndOther()
     const uid = await uidOf(leader, 2)
     for (const server of [leader, other]) await server.kill9()

@@ -74,11 +74,15 @@ describeNeeds(['node'], 'four misconfigured machines', () => {
     await Promise.all(founders.map(freePort))
   })
 
-  itNeeds([], 'download k3s from a server if the local binary has the wrong architecture', async () => {
-    await expectOneCluster(cluster, hosts, 3)
-    const own = await agent.exec(['head', '-c', '4', OTHER])
-    expect(own.stdout).toContain('ELF')
-    const { stdout } = await agent.exec(['ls', `${STATE_PATH}/k3s/bin`])
-    expect(stdout).toMatch(/^k3s-[0-9a-f]{16}$/m)
-  })
+  itNeeds(
+    [],
+    'form a cluster although an agent’s k3s binary is for the wrong CPU architecture, because the agent downloads the right binary',
+    async () => {
+      await expectOneCluster(cluster, hosts, 3)
+      const own = await agent.exec(['head', '-c', '4', OTHER])
+      expect(own.stdout).toContain('ELF')
+      const { stdout } = await agent.exec(['ls', `${STATE_PATH}/k3s/bin`])
+      expect(stdout).toMatch(/^k3s-[0-9a-f]{16}$/m)
+    },
+  )
 })

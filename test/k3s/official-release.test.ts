@@ -14,7 +14,7 @@ import { describeNeeds, itNeeds, testedK3s } from './tested-program.ts'
 const PATCHED = 'v1.33.10+k3s2'
 const MISTYPED = 'v1.83.10+k3s1'
 
-describeNeeds(['node'], 'machines without k3s, of which one has internet', () => {
+describeNeeds(['node'], 'machines with no k3s installed, only one of which has internet access,', () => {
   let cluster: Cluster
   let origin: OriginServer
   let hosts: LabHost[]
@@ -95,19 +95,23 @@ describeNeeds(['node'], 'a machine whose first configuration names a k3s version
   let cluster: Cluster
   afterAll(() => cluster?.lab.destroy())
 
-  itNeeds([], 'reports the error, and starts k3s once the user applies the suggested fix', async () => {
-    const settings = { bin: undefined, version: MISTYPED }
-    cluster = await createK3sCluster({ name: 'k3s-mistyped', hosts: 1, settings })
-    const origin = await OriginServer.start(cluster.lab)
-    const host = cluster.host(1)
-    const { path, version } = await k3sBinary(cluster, testedK3s.binary, FIRST_VERSION)
-    await host.startDaemon({ env: await origin.publishK3s(path, version) })
-    await host.untilStatus('the status names the cause and the fix', ({ problems }) =>
-      problems.some(
-        ({ message, hint }) => message.includes('404') && hint.includes('muster k3s upgrade VERSION'),
-      ),
-    )
-    await succeeded(host.muster(['k3s', 'upgrade', version, '--yes']))
-    await expectOneCluster(cluster, [host], 1)
-  })
+  itNeeds(
+    [],
+    'reports the failed download, and starts k3s after `muster k3s upgrade` to an existing version',
+    async () => {
+      const settings = { bin: undefined, version: MISTYPED }
+      cluster = await createK3sCluster({ name: 'k3s-mistyped', hosts: 1, settings })
+      const origin = await OriginServer.start(cluster.lab)
+      const host = cluster.host(1)
+      const { path, version } = await k3sBinary(cluster, testedK3s.binary, FIRST_VERSION)
+      await host.startDaemon({ env: await origin.publishK3s(path, version) })
+      await host.untilStatus('the status names the cause and the fix', ({ problems }) =>
+        problems.some(
+          ({ message, hint }) => message.includes('404') && hint.includes('muster k3s upgrade VERSION'),
+        ),
+      )
+      await succeeded(host.muster(['k3s', 'upgrade', version, '--yes']))
+      await expectOneCluster(cluster, [host], 1)
+    },
+  )
 })

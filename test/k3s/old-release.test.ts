@@ -17,39 +17,33 @@ describe('servers with k3s 1.21', () => {
   })
   afterAll(() => machines.lab.destroy())
 
-  itNeeds(
-    ['fake'],
-    'form a cluster although the first join fails, and report that token rotation needs a newer k3s',
-    async () => {
-      for (const { machine } of [a, b]) {
-        await machine.install('old')
-        // k3s 1.21 names its etcd member after the hostname, so give both machines the same hostname.
-        await machine.host.exec(['hostname', 'kairos'])
-      }
-      a.start().apply('initialise')
-      await a.untilHealthy()
-      const words = 'cannot fetch cluster info from peer urls'
-      await b.machine.injectFailures({ stages: { 'peers-asked': { do: 'exit', times: 1, words } } })
-      b.start().apply('join', planOf(a, b, [a]))
-      await b.untilHealthy()
-      for (const server of [a, b]) server.apply('run', planOf(a, server, [a, b]))
-      for (const server of [a, b]) {
-        const { version } = await server.until(
-          'ready, with both etcd members named as in the plan',
-          ({ ready, members }) =>
-            ready &&
-            members
-              .map(({ name }) => name)
-              .sort()
-              .join() === 'node-1,node-2',
-        )
-        expect(version).toBe(OLD_VERSION)
-        expect(await server.untilProblem('k3s.old-release')).toMatch(
-          /muster token rotate.*v1\.28\.3 and later/,
-        )
-      }
-    },
-  )
+  itNeeds(['fake'], 'form a cluster, and report that token rotation needs a newer k3s', async () => {
+    for (const { machine } of [a, b]) {
+      await machine.install('old')
+      // k3s 1.21 names its etcd member after the hostname, so give both machines the same hostname.
+      await machine.host.exec(['hostname', 'kairos'])
+    }
+    a.start().apply('initialise')
+    await a.untilHealthy()
+    const words = 'cannot fetch cluster info from peer urls'
+    await b.machine.injectFailures({ stages: { 'peers-asked': { do: 'exit', times: 1, words } } })
+    b.start().apply('join', planOf(a, b, [a]))
+    await b.untilHealthy()
+    for (const server of [a, b]) server.apply('run', planOf(a, server, [a, b]))
+    for (const server of [a, b]) {
+      const { version } = await server.until(
+        'ready, with both etcd members named as in the plan',
+        ({ ready, members }) =>
+          ready &&
+          members
+            .map(({ name }) => name)
+            .sort()
+            .join() === 'node-1,node-2',
+      )
+      expect(version).toBe(OLD_VERSION)
+      expect(await server.untilProblem('k3s.old-release')).toMatch(/muster token rotate.*v1\.28\.3 and later/)
+    }
+  })
 
   itNeeds(['fake'], 'save a snapshot before a settings change', async () => {
     a.apply('run', planOf(a, a, [a, b], { snapshot: 'muster-1-abc' }))

@@ -18,7 +18,7 @@ const DATA = '/api/v1/namespaces/default/configmaps'
 describe('three servers whose OS images contain k3s', () => {
   itNeeds(
     ['minor', 'night'],
-    'roll back the OS, and restore the datastore to its state before the upgrade',
+    'return to the pre-upgrade OS image and datastore content after `rollout rollback --restore-snapshot`',
     async ({ onTestFinished }) => {
       const cluster = await createK3sCluster({
         name: 'k3s-return',

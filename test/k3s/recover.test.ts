@@ -8,7 +8,7 @@ import { itNeeds } from './tested-program.ts'
 
 const DATA = '/api/v1/namespaces/default/configmaps'
 
-describe('three servers, two of which are lost', () => {
+describe('in the recovery of a three-server k3s cluster from the loss of two servers,', () => {
   let cluster: Cluster
   let hosts: LabHost[]
 
@@ -23,7 +23,7 @@ describe('three servers, two of which are lost', () => {
   const left = (): LabHost => cluster.host(1)
   const lost = (): LabHost[] => hosts.filter((host) => host !== left())
 
-  itNeeds([], 'reject `muster recover` before the loss, while the cluster still has a quorum', async () => {
+  itNeeds([], '`muster recover` is refused as long as the cluster still has a quorum', async () => {
     const written = await machineOf(cluster, left()).call('POST', DATA, {
       metadata: { name: 'kept' },
       data: { motto: 'one token' },
@@ -38,7 +38,7 @@ describe('three servers, two of which are lost', () => {
 
   itNeeds(
     [],
-    'become a single-server cluster with the existing data after `muster recover` on the surviving server',
+    '`muster recover` turns the surviving server into a single-server cluster with the existing data',
     async () => {
       const before = await statusOf(left())
       await Promise.all(lost().map((host) => cluster.lab.powerOff(host)))
@@ -67,7 +67,7 @@ describe('three servers, two of which are lost', () => {
   )
 
   // The new machines start as agents, which need a kubelet.
-  itNeeds(['node'], 'promote two replacement machines to servers of the same datastore', async () => {
+  itNeeds(['node'], 'two replacement machines join as servers and serve the existing data', async () => {
     for (const host of lost()) {
       cluster.lab.wipe(host)
       await cluster.lab.powerOn(host)

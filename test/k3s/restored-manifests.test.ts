@@ -83,7 +83,7 @@ describe('three k3s servers whose configuration files list an outdated app manif
 
   itNeeds(
     ['rotation'],
-    'use the backup’s manifest, not the outdated one, after a restore that follows the loss of all machines',
+    'use the manifest from a backup instead after that backup is restored on new machines',
     async () => {
       await startAll(hosts)
       await serversOf(cluster, hosts)
@@ -110,17 +110,21 @@ describe('three k3s servers whose configuration files list an outdated app manif
     },
   )
 
-  itNeeds(['rotation'], 'apply no manifest after restoring a backup without manifests', async () => {
-    const token = parseToken(cluster.token)
-    const { about } = await checkBackup(shared('last.backup'))
-    const opened = await openBackup(shared('last.backup'), [token], shared('opened'), 'last')
-    await sealBackup({ ...opened, settings: null }, about, token, shared('older.backup'))
-    await apply('one', ONE)
-    await first().until('the initial manifest has deleted the claim', async () => (await claim()) === null)
+  itNeeds(
+    ['rotation'],
+    'stop applying that manifest after the restore of a backup that contains no manifests',
+    async () => {
+      const token = parseToken(cluster.token)
+      const { about } = await checkBackup(shared('last.backup'))
+      const opened = await openBackup(shared('last.backup'), [token], shared('opened'), 'last')
+      await sealBackup({ ...opened, settings: null }, about, token, shared('older.backup'))
+      await apply('one', ONE)
+      await first().until('the initial manifest has deleted the claim', async () => (await claim()) === null)
 
-    expect(await restore('older.backup')).toContain('So muster stops applying shop')
-    expect(await filesOfServers()).toEqual(['', '', ''])
-    await untilVersion('two')
-    expect(await claim()).toBe(uid)
-  })
+      expect(await restore('older.backup')).toContain('So muster stops applying shop')
+      expect(await filesOfServers()).toEqual(['', '', ''])
+      await untilVersion('two')
+      expect(await claim()).toBe(uid)
+    },
+  )
 })

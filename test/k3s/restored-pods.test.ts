@@ -18,7 +18,7 @@ const eventually = <T>(what: string, check: () => Promise<T>) =>
 
 itNeeds(
   ['fake'],
-  'a datastore restore stops the pods from before the restore exactly once on every machine, including an agent that was off',
+  'a datastore restore makes every machine stop its existing pods exactly once, including an agent that was powered off during the restore',
   async ({ onTestFinished }) => {
     const cluster = await createK3sCluster({ name: 'k3s-restored-pods', hosts: 5 })
     const { lab } = cluster

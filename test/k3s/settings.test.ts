@@ -140,19 +140,23 @@ describe('on a k3s server,', () => {
     await expectAirgapImage(a.machine)
   })
 
-  itNeeds([], 'switching kube-vip to a static pod removes its auto-deploy manifest', async () => {
-    const kubevip = { ...KUBEVIP, mode: 'static-pod' } as const
-    const clusterId = a.facts?.clusterId ?? null
-    a.apply('run', { settings: { ...settings(), kubevip }, revision: 2, clusterId })
-    await a.until('its new settings', ({ revision, ready }) => revision === 2 && ready)
-    const pod = await sh(`cat ${DATA}/agent/pod-manifests/muster-kube-vip.yaml`)
-    expect(pod).toContain('kind: Pod')
-    expect(pod).toContain('path: /etc/rancher/k3s/k3s.yaml')
-    expect(await sh(`ls ${DATA}/server/manifests`)).not.toContain('muster-kube-vip')
-    if (!testedK3s.has.includes('node')) return
-    const path = '/api/v1/namespaces/kube-system/pods/kube-vip-node-1'
-    await a.machine.until('it runs', async () => (await a.machine.raw(path))?.includes(KUBEVIP.eip))
-  })
+  itNeeds(
+    [],
+    'switching kube-vip to static pod mode replaces kube-vip’s auto-deploy manifest with a static pod manifest',
+    async () => {
+      const kubevip = { ...KUBEVIP, mode: 'static-pod' } as const
+      const clusterId = a.facts?.clusterId ?? null
+      a.apply('run', { settings: { ...settings(), kubevip }, revision: 2, clusterId })
+      await a.until('its new settings', ({ revision, ready }) => revision === 2 && ready)
+      const pod = await sh(`cat ${DATA}/agent/pod-manifests/muster-kube-vip.yaml`)
+      expect(pod).toContain('kind: Pod')
+      expect(pod).toContain('path: /etc/rancher/k3s/k3s.yaml')
+      expect(await sh(`ls ${DATA}/server/manifests`)).not.toContain('muster-kube-vip')
+      if (!testedK3s.has.includes('node')) return
+      const path = '/api/v1/namespaces/kube-system/pods/kube-vip-node-1'
+      await a.machine.until('it runs', async () => (await a.machine.raw(path))?.includes(KUBEVIP.eip))
+    },
+  )
 
   itNeeds(
     [],

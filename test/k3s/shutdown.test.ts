@@ -70,12 +70,12 @@ describeNeeds(['node'], 'with `muster shutdown`, three k3s servers and an agent'
     await cluster.lab.destroy()
   })
 
-  itNeeds([], 'stay on if the command is run on the agent', async () => {
+  itNeeds([], 'stay powered on if the command is run on the agent instead of a server', async () => {
     const { exitCode, stderr } = await agent.muster(['shutdown', '--yes'])
     expect([exitCode, stderr]).toEqual([1, expect.stringContaining('only a server')])
   })
 
-  itNeeds([], 'power off in order, and recover their state when powered on in another order', async () => {
+  itNeeds([], 'power off, and form the same healthy cluster again when they are powered on', async () => {
     const call = machineOf(cluster, server(0)).call.bind(machineOf(cluster, server(0)))
     for (const [name, on, kind, namespace] of [
       ['web', agent, 'ReplicaSet', 'default'],
@@ -120,7 +120,7 @@ describeNeeds(['node'], 'with `muster shutdown`, three k3s servers and an agent'
 
   itNeeds(
     [],
-    'power off even if the leader is down, and the leader does not run the missed shutdown at its next boot',
+    'power off even if the leader is already down, and all stay on after the next boot',
     async () => {
       const { cluster: seen, nodes } = await statusOf(agent)
       const leader = hosts.find(({ name }) => name === nodes.find(({ id }) => id === seen.leader)?.name)

@@ -8,7 +8,7 @@ import { describeNeeds, itNeeds } from './tested-program.ts'
 const NEW = new Uint8Array(32).fill(17)
 const NEW_AGENT = new Uint8Array(32).fill(19)
 
-describeNeeds(['node', 'rotation'], 'during a token rotation, k3s nodes', () => {
+describeNeeds(['node', 'rotation'], 'during a token rotation,', () => {
   let machines: K3sMachines
   let a: DistributionNode
   let b: DistributionNode
@@ -77,24 +77,28 @@ describeNeeds(['node', 'rotation'], 'during a token rotation, k3s nodes', () => 
   })
   afterAll(() => machines.lab.destroy())
 
-  itNeeds([], 'keep the old k3s tokens until the rollout reaches them', async () => {
+  itNeeds([], 'k3s keeps its old server token until the rollout reaches the first server', async () => {
     for (const node of [a, b, agent]) waiting(node)
     for (const node of [a, b, agent]) await node.untilReady()
     expect(await a.machine.token()).toContain(serverPassword(SECRET, 1))
   })
 
-  itNeeds([], 'accept the new server token and reject the old tokens after their rollout step', async () => {
-    move(a)
-    await a.until('moved', ({ revision, ready }) => revision === 2 && ready)
-    expect(await a.machine.token()).toContain(serverPassword(NEW, 1))
-    expect(await asked(a, `server:${serverPassword(SECRET, 1)}`, '/v1-k3s/server-bootstrap')).toBe('401')
-    expect(await asked(a, `server:${serverPassword(NEW, 1)}`, '/v1-k3s/server-bootstrap')).toBe('200')
-    expect(await asked(a, `node:${agentPassword(AGENT_SECRET, 1)}`, '/v1-k3s/readyz')).toBe('401')
-  })
+  itNeeds(
+    [],
+    'a k3s server that has completed its rollout step accepts the new server token and rejects the old tokens',
+    async () => {
+      move(a)
+      await a.until('moved', ({ revision, ready }) => revision === 2 && ready)
+      expect(await a.machine.token()).toContain(serverPassword(NEW, 1))
+      expect(await asked(a, `server:${serverPassword(SECRET, 1)}`, '/v1-k3s/server-bootstrap')).toBe('401')
+      expect(await asked(a, `server:${serverPassword(NEW, 1)}`, '/v1-k3s/server-bootstrap')).toBe('200')
+      expect(await asked(a, `node:${agentPassword(AGENT_SECRET, 1)}`, '/v1-k3s/readyz')).toBe('401')
+    },
+  )
 
   itNeeds(
     [],
-    'start with the new server token if k3s crashes on a server before that server’s rollout step',
+    'a k3s server that crashes before its own rollout step restarts with the new server token',
     async () => {
       await b.machine.kill()
       await b.until('down', ({ healthy }) => !healthy)
@@ -107,7 +111,7 @@ describeNeeds(['node', 'rotation'], 'during a token rotation, k3s nodes', () => 
   itNeeds(
     // The real k3s accepts an agent by its certificate, whatever its token.
     ['fake'],
-    'in the agent role are rejected with the old token, and rejoin with the new token before their rollout step',
+    'a k3s agent whose old join token is rejected rejoins with the new token without waiting for its rollout step',
     async () => {
       move(b)
       await b.until('moved', ({ revision, ready }) => revision === 2 && ready)
@@ -123,25 +127,29 @@ describeNeeds(['node', 'rotation'], 'during a token rotation, k3s nodes', () => 
     },
   )
 
-  itNeeds([], 'all end up with the new tokens, and reject the old tokens', async () => {
-    for (const node of [b, agent]) {
-      move(node)
-      await node.until('moved', ({ revision, ready }) => revision === 2 && ready)
-    }
-    for (const server of [a, b]) {
-      expect(await asked(server, `server:${serverPassword(SECRET, 1)}`, '/v1-k3s/server-bootstrap')).toBe(
-        '401',
-      )
-      expect(await asked(server, `node:${agentPassword(AGENT_SECRET, 1)}`, '/v1-k3s/readyz')).toBe('401')
-    }
-    for (const node of [a, b, agent]) {
-      expect(node.output).not.toContain(serverPassword(NEW, 1))
-      expect(node.output).not.toContain(agentPassword(NEW_AGENT, 1))
-    }
-    expect((await a.machine.nodes()).every(({ conditions }) => conditions.Ready === 'True')).toBe(true)
-  })
+  itNeeds(
+    [],
+    'every k3s server rejects the old tokens once all machines have completed their rollout steps',
+    async () => {
+      for (const node of [b, agent]) {
+        move(node)
+        await node.until('moved', ({ revision, ready }) => revision === 2 && ready)
+      }
+      for (const server of [a, b]) {
+        expect(await asked(server, `server:${serverPassword(SECRET, 1)}`, '/v1-k3s/server-bootstrap')).toBe(
+          '401',
+        )
+        expect(await asked(server, `node:${agentPassword(AGENT_SECRET, 1)}`, '/v1-k3s/readyz')).toBe('401')
+      }
+      for (const node of [a, b, agent]) {
+        expect(node.output).not.toContain(serverPassword(NEW, 1))
+        expect(node.output).not.toContain(agentPassword(NEW_AGENT, 1))
+      }
+      expect((await a.machine.nodes()).every(({ conditions }) => conditions.Ready === 'True')).toBe(true)
+    },
+  )
 
-  itNeeds([], 'survive repeated restarts, and a power cut of all machines', async () => {
+  itNeeds([], 'the k3s cluster survives repeated restarts and a power cut of all machines', async () => {
     // The first start reads the passwords in the datastore, the second what the first one wrote.
     for (const server of [a, a, b, b]) {
       const before = await server.machine.pids()

@@ -19,7 +19,7 @@ afterAll(() => machines.lab.destroy())
 it.each([
   ['its kubeconfigs and its etcd member name', 'server/cred/*.kubeconfig server/db/etcd/name'],
   [
-    'its program, and all keys and certificates',
+    'its k3s binary, and all keys and certificates',
     'data/current/bin/k3s server/tls server/cred agent/*.key agent/*.crt',
   ],
 ])(

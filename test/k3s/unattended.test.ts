@@ -127,7 +127,7 @@ itNeeds(
   },
 )
 
-itNeeds([], 'the shared address moves away from a server whose API hangs', async () => {
+itNeeds([], 'the shared address moves away from a server whose Kubernetes API server hangs', async () => {
   const holder = await untilAddressHolder(servers)
   const write = await clientOn(servers.find((host) => host !== holder) ?? first)
   const pids = await machineOf(cluster, holder).pids()

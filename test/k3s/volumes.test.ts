@@ -61,7 +61,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
   })
   afterAll(() => cluster.lab.destroy())
 
-  it('is backed up to the server and the backup folder without any volume-specific setting, and the status says so', async () => {
+  it('is backed up by default to both a server and the configured backup folder', async () => {
     await write(agent, 'monday')
     await callApi(server, 'POST', CLAIMS, { body: localClaim('till') })
     await callApi(server, 'POST', '/api/v1/persistentvolumes', {
@@ -94,7 +94,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect(await sh(agent, `cat ${PATH}/books ${PATH}.aside-*/books`)).toBe('monday\ntuesday')
   })
 
-  it('can be restored on the server while the agent is down, and the agent moves its stale copy aside when it returns', async () => {
+  it('can be restored on a server while the agent is down, and the returning agent moves its outdated copy aside', async () => {
     await write(agent, 'wednesday')
     await muster('volume save till')
     await write(agent, 'stale')
@@ -183,7 +183,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect(await type('--cluster shop volume list')).toMatch(new RegExp(`default/till +${agent.name}`))
   })
 
-  it('raises an event and a metric when its backup is overdue', async () => {
+  it('is reported by an event and by the muster_volumes_late metric if the volume’s backup is overdue', async () => {
     await muster('volume save till')
     const stored = JSON.parse((await callApi(server, 'GET', RECORD)).text)
     const record = JSON.parse(stored.data.record)
@@ -219,7 +219,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect(await problems()).toEqual([])
   })
 
-  it('is reported as volume.shrunk if its files vanish, and `volume restore` skips the empty backup until the user passes --accept-size to `volume save`', async () => {
+  it('is reported as volume.shrunk if its files vanish, and is then restored from the last non-empty backup by default', async () => {
     const emptyAndSave = async () => {
       await sh(agent, `rm ${PATH}/books`)
       expect((await tries('volume save till')).stderr).toContain('almost empty')
@@ -234,7 +234,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect([await books(agent), await problems()]).toEqual(['', []])
   })
 
-  it('has corrupt backups reported in the status until their restic repository is moved aside', async () => {
+  it('is reported as volume.damaged if its restic backup repository is corrupt', async () => {
     const repository = '/var/lib/usb/volumes/*/default/till'
     await sh(
       server,
@@ -248,7 +248,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     await muster('volume save till')
   })
 
-  it('is restored on machines with other names after the loss of all machines', async () => {
+  it('is restored on replacement machines with different host names after the loss of all machines', async () => {
     await write(agent, 'friday')
     await muster('volume save till')
     await expect.poll(() => muster('status'), SOON).toMatch(/off site with app +1 of 1 volumes/)
@@ -274,7 +274,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect(await books((await till()).machine === server.name ? server : agent)).toBe('friday')
   })
 
-  it('is moved off a machine that is being removed, if the operator confirms', async () => {
+  it('is moved to another machine during `node remove` for that agent if the user confirms the move', async () => {
     if ((await till()).machine !== agent.name) await muster(`volume move till --to ${agent.name} --yes`)
     // Each answer waits for its question.
     const answers = `for asked in 1 2; do until [ "$(grep -c 'y/N' /run/typed)" = $asked ]; do sleep 0.5; done; echo y; done`

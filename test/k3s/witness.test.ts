@@ -11,7 +11,7 @@ const TAINT = { key: 'witness', effect: 'NoSchedule' }
 
 itNeeds(
   ['node'],
-  'a third server that a rule taints with NoSchedule still counts towards the quorum when another server fails',
+  'a three-server cluster still accepts writes after one server fails, even if a remaining server has a NoSchedule taint',
   async (test) => {
     const rules = [{ names: ['*-3'], taints: ['witness:NoSchedule'] }]
     const cluster = await createK3sCluster({ name: 'k3s-witness', hosts: 3, settings: { rules } })

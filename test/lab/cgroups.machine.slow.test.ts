@@ -3,7 +3,7 @@ import { expect, it } from 'vitest'
 import { hierarchiesIn } from '../../lab/machines/cgroups.ts'
 import { createLab } from '../../lab/machines/lab.ts'
 
-it('lab machine cgroups are created below the test’s own cgroup in each v1 hierarchy', () => {
+it('with cgroup v1, the test lab creates a simulated machine’s cgroups below the cgroups of the test process', () => {
   const mounts = [
     '31 24 0:27 / /sys/fs/cgroup/unified rw,nosuid shared:10 - cgroup2 cgroup2 rw,nsdelegate',
     '32 24 0:28 / /sys/fs/cgroup/systemd rw shared:11 - cgroup cgroup rw,xattr,name=systemd',
@@ -25,14 +25,14 @@ it('lab machine cgroups are created below the test’s own cgroup in each v1 hie
   ])
 })
 
-it('lab machine cgroups are created at the root of the v2 hierarchy', () => {
+it('with cgroup v2, the test lab creates a simulated machine’s cgroup at the root of the hierarchy', () => {
   const mounts = '31 24 0:27 / /sys/fs/cgroup rw,nosuid shared:10 - cgroup2 cgroup2 rw,nsdelegate\n'
   expect(hierarchiesIn(mounts, '0::/user.slice/session-1.scope\n')).toEqual([
     { mountPoint: '/sys/fs/cgroup', options: null, parent: '/sys/fs/cgroup' },
   ])
 })
 
-it('lab machine cgroups contain the machine’s processes and child cgroups, and are removed with it', async () => {
+it('destroying a test lab removes the cgroups of its simulated machines, including child cgroups', async () => {
   const ofLabs = () => globSync('/sys/fs/cgroup/**/lab-*/of-a-pod')
   const program = { argv: ['/bin/false'], bundle: null }
   const lab = await createLab({ name: 'cgroups', hosts: 1, config: '', program })

@@ -118,7 +118,7 @@ describe('the test lab of simulated machines', () => {
     expect(await reaches(one, three)).toBe(true)
   })
 
-  it('starts, pauses, resumes and kills a daemon', async () => {
+  it('can start, pause, resume and kill a machine’s daemon process', async () => {
     await one.startDaemon()
     const pid = one.daemonPid
     const state = (): string => readFileSync(`/proc/${pid}/stat`, 'utf8').split(') ')[1]?.[0] ?? ''
@@ -133,7 +133,7 @@ describe('the test lab of simulated machines', () => {
     expect(existsSync(`/proc/${pid}`)).toBe(false)
   })
 
-  it('keeps the disk and machine ID across a power cycle, and resets volatile state', async () => {
+  it('keeps a machine’s disk and machine ID across a power cycle, but clears /run and changes the boot ID', async () => {
     const facts = (): Promise<string[]> =>
       Promise.all(
         ['/etc/machine-id', '/proc/sys/kernel/random/boot_id'].map((file) => text(two, 'cat', file)),

@@ -47,7 +47,7 @@ const quiet = [
   [one, status('id-one')],
 ] as const
 
-it('the demo’s progress log does not repeat an unchanged status, and identifies machines by lab host name if their node names are equal', () => {
+it('the demo’s progress log prints no new line for a machine whose status has not changed', () => {
   const lines = narrate(...quiet, [one, status('id-one')])
   expect(lines).toHaveLength(2)
   expect(lines[1]).toBe(
@@ -56,7 +56,7 @@ it('the demo’s progress log does not repeat an unchanged status, and identifie
   )
 })
 
-it('the demo’s progress log omits a problem that appears in only one status poll, but prints when a longer problem starts and ends', () => {
+it('the demo’s progress log prints the start and end of a lasting problem, but omits a problem that appears in only one status poll', () => {
   const unhealthy = status('id-one', { problems: [unresponsive] })
   expect(narrate(...quiet, [one, unhealthy], [one, status('id-one')]).slice(2)).toEqual([])
   expect(
@@ -74,7 +74,7 @@ it('the demo’s progress log omits a problem that appears in only one status po
   ])
 })
 
-it('the demo’s progress log prints a single "waits for" line if several machines are waiting for the same thing', () => {
+it('the demo’s progress log prints one "waits for" line, not one per machine, if several machines wait for the same condition', () => {
   const waits = (id: string) => status(id, { waitingFor: ['a third machine (since yesterday)'] })
   const polls = Array.from(
     { length: 5 },
@@ -89,7 +89,7 @@ it('the demo’s progress log prints a single "waits for" line if several machin
   ])
 })
 
-it('when an unresponsive machine answers again, the demo’s progress log says so and prints only the status fields that changed', () => {
+it('the demo’s progress log prints "answers again" and the changed status fields when an unreachable machine returns', () => {
   const moved = status('id-one', { self: { ...status('id-one').self, stage: 'meshing' } })
   expect(narrate(...quiet, [one, null], [one, moved]).slice(2)).toEqual([
     '   2.00 s  node-1    does not answer',

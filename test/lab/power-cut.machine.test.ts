@@ -25,7 +25,7 @@ const sh = async (on: LabHost, script: string): Promise<string> =>
   (await on.exec(['sh', '-c', script])).stdout
 
 it.each([DISK_PATH, '/etc', '/var/lib'])(
-  'a lab power cut keeps synced data in %s and loses unsynced data',
+  'a simulated power cut of a test machine keeps synced data in %s and loses unsynced data',
   async (path) => {
     // Any program on this computer may sync all file systems between the write and the cut.
     const left = await until('a power cut loses data', async () => {
@@ -39,7 +39,7 @@ it.each([DISK_PATH, '/etc', '/var/lib'])(
   },
 )
 
-it('a lab power cut changes the boot ID, and does not affect other machines', async () => {
+it('a simulated power cut of a test machine changes its boot ID, and does not affect other machines', async () => {
   const ids = async () => (await sh(host, 'cat /etc/machine-id /proc/sys/kernel/random/boot_id')).split('\n')
   const [machineId, bootId] = await ids()
   await sh(neighbour, 'echo unsynced > /etc/a')
@@ -49,7 +49,7 @@ it('a lab power cut changes the boot ID, and does not affect other machines', as
   expect(await sh(neighbour, 'cat /etc/a')).toBe('unsynced')
 })
 
-it('a clean lab shutdown loses no data', async () => {
+it('a clean shutdown of a simulated test machine keeps data that was not yet synced to disk', async () => {
   await sh(host, 'echo unsynced > /var/lib/c')
   await lab.halt(host)
   await lab.powerOn(host)
@@ -58,7 +58,7 @@ it('a clean lab shutdown loses no data', async () => {
   expect(await sh(host, 'cat /var/lib/c')).toBe('unsynced')
 })
 
-it('a lab power cut refuses to shut down a file system that is not on the machine’s loop device', async () => {
+it('a simulated power cut refuses to shut down a file system that is not on the test machine’s loop device', async () => {
   // On the neighbour's disk, so that a broken guard does this computer no harm.
   const notMounted = join(neighbour.place.stateDirectory, '../not-mounted')
   mkdirSync(notMounted)
@@ -66,7 +66,7 @@ it('a lab power cut refuses to shut down a file system that is not on the machin
   expect(await sh(neighbour, 'echo works > /etc/d && sync /etc/d && cat /etc/d')).toBe('works')
 })
 
-it('destroying a lab leaves no loop device behind', async () => {
+it('destroying a test lab of simulated machines leaves no loop device behind', async () => {
   const devices = async () => (await execa('losetup', ['--list'])).stdout
   expect(await devices()).toContain(lab.directory)
   await lab.destroy()

@@ -57,7 +57,7 @@ interface Seen {
 
 const ipOf = (address = ''): string => address.split(':')[0] ?? ''
 
-describe('the multi-site lab', () => {
+describe('the test lab’s simulated multi-site network', () => {
   let sites: LabSites
   let lab: Lab
   const host = (index: number): LabHost => {
@@ -107,7 +107,7 @@ describe('the multi-site lab', () => {
     expect(host(2).address).toBe('44.0.0.2')
   })
 
-  it('simulates a full-cone NAT: one public port that accepts any sender', async () => {
+  it('has a full-cone NAT that uses one public port and lets in packets from any sender', async () => {
     const { udp, tcp } = await ask(3)
     const seen = `${sites.publicAddressOf(1)}:51871`
     expect(udp).toEqual(
@@ -116,17 +116,17 @@ describe('the multi-site lab', () => {
     expect(tcp.map(({ seen }) => ipOf(seen))).toEqual(Array(2).fill(sites.publicAddressOf(1)))
   })
 
-  it('simulates a port-restricted NAT: one public port that accepts only replies', async () => {
+  it('has a port-restricted NAT that uses one public port for all destinations and lets in only replies', async () => {
     const seen = `${sites.publicAddressOf(2)}:51871`
     expect((await ask(4)).udp).toEqual({ '44.0.0.1:7000': seen, '44.0.0.2:7000': seen })
   })
 
-  it('simulates a port-changing NAT: one different public port that accepts only replies', async () => {
+  it('has a NAT that rewrites the source port to one public port for all destinations and lets in only replies', async () => {
     const seen = `${sites.publicAddressOf(8)}:${CHANGED_PORT}`
     expect((await ask(10)).udp).toEqual({ '44.0.0.1:7000': seen, '44.0.0.2:7000': seen })
   })
 
-  it('simulates a symmetric NAT: one public port per destination, also behind a carrier-grade NAT', async () => {
+  it('has a symmetric NAT that uses one public port per destination, also behind a carrier-grade NAT', async () => {
     for (const [machine, site] of [
       [5, 3],
       [6, 4],
@@ -158,7 +158,7 @@ describe('the multi-site lab', () => {
     expect(await connects(3, host(1).address)).toBe(true)
   })
 
-  it('simulates latency and packet loss', async () => {
+  it('can add latency and packet loss', async () => {
     const [count, least] = [100, 2 * 50]
     const argv = ['ping', '-q', '-c', String(count), '-i', '0.01', host(1).address]
     const { stdout } = await host(9).exec(argv)
@@ -189,7 +189,7 @@ describe('the multi-site lab', () => {
     expect(await received()).toBe(before)
   })
 
-  it('gives a site another public address', async () => {
+  it('can change a site’s public IP address', async () => {
     const before = sites.publicAddressOf(1)
     await sites.readdress(1)
     const after = sites.publicAddressOf(1)
@@ -197,7 +197,7 @@ describe('the multi-site lab', () => {
     expect((await ask(3)).udp['44.0.0.1:7000']).toBe(`${after}:51871`)
   })
 
-  it('moves a running machine to another site', async () => {
+  it('can move a running machine to another site', async () => {
     await sites.move(3, 3)
     expect(host(3).address).toBe('192.168.1.11')
     expect(ipOf((await ask(3)).udp['44.0.0.1:7000'])).toBe(sites.publicAddressOf(3))

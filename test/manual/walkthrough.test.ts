@@ -194,7 +194,7 @@ const k3sStarts = (): Promise<string[]> =>
 
 let token: string
 
-it('a user who follows the manual builds the package, and makes a token on the laptop', async () => {
+it('a user who follows the manual can build muster’s Debian package and generate a network token on a laptop', async () => {
   const [first, ...others] = atLeast(1, BLOCKS.onLaptop)
   // The checkout is on this computer, whose system must stay as it is. So only the build runs here.
   const [build = '', ...rest] = first.text.split(' && ')
@@ -209,7 +209,7 @@ it('a user who follows the manual builds the package, and makes a token on the l
   )
 })
 
-it('a user who follows the manual forms a cluster of three from a token-only configuration, and reaches it with kubectl', async () => {
+it('a user who follows the manual can form a three-machine cluster from only a network token, and reach the cluster with kubectl', async () => {
   now.servers = [rack1, rack2, rack3]
   now.version = releases.first.version
   await Promise.all(now.servers.map((rack) => install(rack, token)))
@@ -223,7 +223,7 @@ it('a user who follows the manual forms a cluster of three from a token-only con
   expect(status).toContain(`k3s ${now.version}, healthy: rack-`)
 })
 
-it('a user who follows the manual sets the shared address, and reaches Kubernetes there', async () => {
+it('a user who follows the manual can set a shared address and reach the Kubernetes API at that address', async () => {
   await shop.type(rack1, COMMANDS.setAddress, AT_ADDRESS)
   await shop.eventually('the address answers', () => shop.shell(laptop, `ping -c 1 -W 1 ${ADDRESS}`))
   await getKubeconfig()
@@ -241,7 +241,7 @@ it('a user who follows the manual applies an app, which answers at the shared ad
   await expectHealthy()
 })
 
-it('a user who follows the manual is asked to confirm the objects that an app update deletes, and k3s does not restart', async () => {
+it('a user who follows the manual is asked for confirmation before an app update deletes objects', async () => {
   const starts = await k3sStarts()
   expect(await updateApp(rack2, 'new-prices')).toMatch(/offer[\s\S]*\[y\/N\]/)
   await expectHealthy()
@@ -258,7 +258,7 @@ it('a user who follows the manual views an app’s history and manifest, and rol
   await expectHealthy()
 })
 
-it('a user who follows the manual adds an agent with a token that is pinned to the cluster, and approves the agent for promotion to server', async () => {
+it('a user who follows the manual can add an agent with a pinned token', async () => {
   const pinned = tokenIn(await shop.typeAsRoot(rack2, COMMANDS.pin))
   expect(pinned).not.toBe(token)
   await install(rack4, pinned)
@@ -296,7 +296,7 @@ it('a user who follows the manual rolls back a k3s setting without undoing a lat
 
 itNeeds(
   ['versions'],
-  'a user who follows the manual upgrades k3s from a file on one server, pauses and resumes the rollout, and gets a healthy cluster with the new version',
+  'a user who follows the manual can upgrade k3s from a local file, even if the rollout is paused and resumed',
   async () => {
     if (releases.next === null) throw new Error('there is no next release')
     rack1.receive(releases.next.path, 'k3s')
@@ -310,7 +310,7 @@ itNeeds(
   },
 )
 
-it('a user who follows the manual reboots the server that has the shared address, and the cluster is healthy again', async () => {
+it('a user who follows the manual has a healthy cluster again after rebooting the server that has the shared address', async () => {
   const holder = (await shop.status(rack1)).cluster.address?.holder
   const rack = now.servers.find(({ name }) => name === holder)
   if (rack === undefined) throw new Error(`the address is at ${holder}`)
@@ -319,7 +319,7 @@ it('a user who follows the manual reboots the server that has the shared address
   await expectHealthy()
 })
 
-it('a user who follows the manual updates the packages of all machines, and reboots only the one that requires it', async () => {
+it('a user who follows the manual can update the OS packages of all machines, and only a machine with /run/reboot-required reboots', async () => {
   const boots = members().map((rack) => rack.boots + (rack === rack2 ? 1 : 0))
   await shop.shell(rack2, 'touch /run/reboot-required')
   await shop.typeAsRoot(rack1, COMMANDS.updatePackages)
@@ -362,7 +362,7 @@ it('a user who follows the manual restores a snapshot, after which a ConfigMap f
   expect(await configMaps()).toHaveProperty('before')
 })
 
-it('a user who follows the manual manages the cluster from the laptop with an operator key', async () => {
+it('a user who follows the manual can manage the cluster from a laptop with an operator key', async () => {
   const key = publicKeyIn(await shop.type(laptop, COMMANDS.newKey))
   for (const command of BLOCKS.allowKey)
     await shop.type(rack1, command, command.text.includes('…') ? { fill: { '12D3KooW…': key } } : {})
@@ -398,7 +398,7 @@ it('a user who follows the manual starts the rendezvous service, and finds the r
   await shop.shell(laptop, 'systemctl disable --now muster-rendezvous')
 })
 
-it('a user who follows the manual runs doctor, logs, events and support on a healthy cluster, without exposing the token', async () => {
+it('a user who follows the manual can run the diagnostic commands, and gets a support archive that does not contain the network token', async () => {
   expect(await shop.typeAsRoot(rack4, COMMANDS.doctor)).not.toMatch(/^no /m)
   expect(await shop.typeAsRoot(rack1, COMMANDS.logs, { fill: { NODE: rack4.name } })).toMatch(/\bready\b/)
   expect(await shop.typeAsRoot(rack1, COMMANDS.events)).toContain('rollout')
@@ -467,7 +467,7 @@ it('a user who follows the manual removes an app, which deletes its objects', as
   await expectHealthy()
 })
 
-it('the manual’s end-to-end test has run every command that it extracts from the manual', () => {
+it('the end-to-end test of the manual leaves out none of the manual’s commands that are listed as tested', () => {
   const { askApp, upgrade, pause, showRollout, resume } = COMMANDS
   const leftOut = [
     ...(RUNS_PODS ? [] : [askApp]),

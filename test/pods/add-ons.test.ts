@@ -11,7 +11,7 @@ import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
 const ADDRESS = '10.77.0.100'
 const ADD_ONS = { traefik: 'app.kubernetes.io/name=traefik', coredns: 'k8s-app=kube-dns' }
 
-describeNeeds(['containerd', 'images'], 'k3s with its own add-ons', () => {
+describeNeeds(['containerd', 'images'], 'a muster cluster with the default k3s add-ons', () => {
   let cluster: Cluster
   let client: LabHost
 
@@ -64,7 +64,7 @@ describeNeeds(['containerd', 'images'], 'k3s with its own add-ons', () => {
       return machines.length === count && new Set(machines)
     })
 
-  it('serves the example app at the shared address, and to pods by its Service name', async () => {
+  it('serves the manual’s example app at the shared address and, inside the cluster, under the app’s Service name', async () => {
     await apply('shop', EXAMPLE_APP)
     expect(await page('/')).toBe('Welcome to the shop.')
     const byName = () => kubectl('exec deploy/shop -- busybox wget -qO- http://shop')

@@ -38,7 +38,7 @@ describeNeeds(['containerd'], 'pods of a server and of an agent behind NAT', () 
     dnsAddress: '10.43.0.10',
   })
 
-  it('run with node-external-ip set only on the server, because the agent’s private address may be in use on another LAN', async () => {
+  it('run on a k3s that has node-external-ip set on the server but not on the agent', async () => {
     const [server, agent] = hosts
     const configs = await Promise.all(
       [server, agent].map(

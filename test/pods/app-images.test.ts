@@ -25,7 +25,7 @@ spec:
     spec: {terminationGracePeriodSeconds: 1, containers: [{name: shop, image: "shop:${tag}", imagePullPolicy: Never}]}
 `
 
-describeNeeds(['containerd', 'images'], 'an uploaded app image', () => {
+describeNeeds(['containerd', 'images'], 'a container image that a user uploads with an app', () => {
   let cluster: Cluster
   let server: LabHost
   let later: LabHost
@@ -74,7 +74,7 @@ describeNeeds(['containerd', 'images'], 'an uploaded app image', () => {
   })
   afterAll(() => cluster?.lab.destroy())
 
-  it('runs on all machines, including one that joins later and then loses power', async () => {
+  it('runs on all machines, including a machine that joins later and loses power just after importing the image', async () => {
     await save('1')
     await succeeds(apply('1'))
     // Pin the token. With `expect: 1`, a machine that is slow to find the server would otherwise form its own cluster.

@@ -23,7 +23,7 @@ const SHOP = filled(EXAMPLE_APP, {
 })
 const kubectl = (start: string): string => command(PAGE, `${MUSTER} kubectl ${start}`).text
 
-describeNeeds(['containerd', 'images'], 'the manual’s procedures for operating an app', () => {
+describeNeeds(['containerd', 'images'], 'with an app that is operated as the manual describes,', () => {
   let cluster: Cluster
   const laptop = (script: string): Promise<string> =>
     succeeds(
@@ -60,7 +60,7 @@ describeNeeds(['containerd', 'images'], 'the manual’s procedures for operating
   })
   afterAll(() => cluster?.lab.destroy())
 
-  it('show a crashing app in the status, and the cause in its log', async () => {
+  it('`muster status` lists the app as not up if it crashes, and `kubectl logs` shows the cause', async () => {
     await setPassword('wrong')
     await laptop(`${MUSTER} app apply ${SHARED_PATH}/shop.yaml --yes`)
     await expect.poll(() => laptop(`${MUSTER} status`), POLL).toMatch(/^not up[\s\S]*default\/shop, 0 of 1/m)
@@ -71,13 +71,13 @@ describeNeeds(['containerd', 'images'], 'the manual’s procedures for operating
       .toContain('password wrong')
   })
 
-  it('make an app that crashed on a wrong password serve again, by setting the right password and restarting it', async () => {
+  it('correcting a wrong password and running `kubectl rollout restart` makes the crashed app serve requests again', async () => {
     await setPassword('right')
     await laptop(`${kubectl('rollout restart')}; ${kubectl('rollout status')}`)
     await expect.poll(() => laptop(`curl -fsS -m 5 ${cluster.host(1).address}`), POLL).toContain('Welcome')
   })
 
-  it('can rely on CoreDNS to pick up a changed name server from the machine’s resolv.conf automatically', async () => {
+  it('CoreDNS automatically picks up a changed name server from the machine’s resolv.conf', async () => {
     const onServer = (script: string) => succeeds(cluster.host(1).exec(['sh', '-ec', script]))
     const line = `nameserver ${cluster.host(2).address}`
     await onServer(`echo ${line} >${RESOLVER_PATH}`)

@@ -42,7 +42,7 @@ spec:
       volumes: [{name: data, persistentVolumeClaim: {claimName: books}}]
 `
 
-describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded image', () => {
+describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded container image', () => {
   let cluster: Cluster
   let server: LabHost
   const confirmed: string[] = []
@@ -103,13 +103,13 @@ describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded im
     await expectAllRows()
   })
 
-  it('is rolled back after a typo in its image tag', async () => {
+  it('can be rolled back after an update with a mistyped image tag', async () => {
     await breakWith(() => succeeds(apply(LEDGER.replace('ledger:1', 'ledger:l'))))
     await muster('app rollback ledger')
     await expectAllRows()
   })
 
-  it('is rolled back after a crashing build was uploaded under the same tag', async () => {
+  it('can be rolled back after a crashing image was uploaded under the same tag', async () => {
     await breakWith(async () =>
       succeeds(apply(LEDGER.replace('first', 'second'), await upload('ledger:1', 'exit 1'))),
     )
@@ -117,14 +117,14 @@ describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded im
     await expectAllRows()
   })
 
-  it('is rolled back after Kubernetes applied only a part of its manifest', async () => {
+  it('can be rolled back after an update that Kubernetes applied only in part', async () => {
     const broken = LEDGER.replace('  strategy', '  replicas: 0\n  strategy').replace('WriteOnce', 'WriteMany')
     await breakWith(async () => expect((await apply(broken)).stderr).toContain('Kubernetes refuses ledger'))
     await muster('app rollback ledger')
     await expectAllRows()
   })
 
-  it('gets its latest data back with the restore command that muster prints, after renaming its PVC deleted the volume', async () => {
+  it('gets its data back through the `volume restore` command that `app rollback` prints, after a PVC rename deleted the volume', async () => {
     await breakWith(() =>
       succeeds(
         apply(LEDGER.replace('name: books', 'name: boks').replace('first', 'third'), '--name ledger --yes'),
@@ -137,7 +137,7 @@ describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded im
     await expectAllRows()
   })
 
-  it('gets its latest data back after it was removed and re-created, although the new empty volume also has a backup', async () => {
+  it('gets its original data back from `volume restore` after being removed and reinstalled, even if the new empty volume has a newer backup', async () => {
     await breakWith(() => muster('app remove ledger --yes'))
     await muster('app rollback ledger --wait')
     await expect.poll(async () => (await listedOn(server, 'shop/books')).backup, SOON).not.toBeNull()
@@ -145,7 +145,7 @@ describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded im
     await expectAllRows()
   })
 
-  it('has only its last five versions in the app history, and muster deletes an image that none of those versions uses', async () => {
+  it('keeps only its last five versions in `app history`', async () => {
     expect((await versions()).map(({ version }) => version)).toEqual([5, 6, 7, 8, 9])
     await expect.poll(() => muster('history'), SOON).toMatch(/no\s+kept\s+version\s+of\s+ledger/)
   })
@@ -185,7 +185,7 @@ spec:
     expect(await muster('app show ledger --revision 8')).toContain('boks')
   })
 
-  it('has its old versions and their image deleted if the disk is nearly full, which the status reports as app.history-trimmed', async () => {
+  it('loses its old versions if the disk is nearly full, which is reported as app.history-trimmed', async () => {
     await succeeds(
       apply(LEDGER.replace('ledger:1', 'ledger:2'), `${await upload('ledger:2', `${SERVER} -v`)} --wait`),
     )

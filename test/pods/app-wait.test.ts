@@ -120,7 +120,7 @@ spec: {restartPolicy: Never, containers: [{name: migrate, image: "localhost:1/mi
     ])
   })
 
-  it('shows a crashing container’s log, and why a pod, a claim and a load balancer are pending', async () => {
+  it('fails with a crashing container’s log and the reason why each pending pod, PVC or LoadBalancer Service is not ready', async () => {
     const manifest = [
       deployment('crash', { command: ['busybox', 'sh', '-c', 'echo no database; exit 3'] }),
       deployment('large', { resources: { requests: { memory: '9Ti' } } }),

@@ -15,7 +15,7 @@ describeNeeds(['containerd', 'images'], 'three k3s servers that run apps', () =>
     ['no-driver', /the workloads check fails: default\/driver/],
     ['no-containers', NO_CONTAINERS],
   ])(
-    'detect the injected OS image defect "%s" on the first upgraded machine, which falls back to its previous image',
+    'roll back the first upgraded machine if a serving check fails on a deliberately broken OS image (image version "%s")',
     async (version, failure) => {
       await site.upgrade(version)
       await site.expectFallback(version, failure, LASTING_MS)
@@ -23,7 +23,7 @@ describeNeeds(['containerd', 'images'], 'three k3s servers that run apps', () =>
     },
   )
 
-  it('report each failing health check in turn for an OS image with several defects, and fall back to the previous image if one defect remains', async () => {
+  it('report the next failing serving check each time a defect of a new OS image is repaired, and roll back if one defect remains', async () => {
     await site.upgrade('several')
     for (const [index, { failure }] of DROPPED_TRAFFIC.entries()) {
       await site.untilFailing('several', failure, LASTING_MS)
@@ -40,7 +40,7 @@ describeNeeds(['containerd', 'images'], 'three k3s servers that run apps', () =>
     expect(longestGapMs()).toBeLessThan(15_000)
   })
 
-  it('move the shared address away from a server that stops forwarding packets, and report that server until it is fixed', async () => {
+  it('move the shared address away from a server that stops forwarding packets', async () => {
     const name = await site.until('a server has the address', ({ cluster }) => cluster.address?.holder)
     const holder = site.hosts.find((host) => host.name === name) ?? expect.unreachable()
     await applyDefect(holder, 'forward-drop')
@@ -55,7 +55,7 @@ describeNeeds(['containerd', 'images'], 'three k3s servers that run apps', () =>
     )
   })
 
-  it('halt `muster run --all` after the first machine if the command breaks packet forwarding, and can then roll out a repair command', async () => {
+  it('halt `muster run --all` after the first machine if the command breaks packet forwarding', async () => {
     const run = (change: string, timeout: string) =>
       site.muster('run', '--all', '--timeout', timeout, '--', 'nft', `add table inet defect; ${change}`)
     await run('add chain inet defect c { type filter hook forward priority 0; policy drop; }', '1m')

@@ -15,8 +15,8 @@ import { TILL_FILES, writeChart } from '../k3s/till-chart.ts'
 
 const SOON = { timeout: 360_000, interval: 3_000 }
 
-describeNeeds(['containerd', 'images'], 'a chart that the configuration lists by URL', () => {
-  it('is installed from an offline bundle that contains the chart archive and the container image, but no Helm values', async () => {
+describeNeeds(['containerd', 'images'], 'a Helm chart that the cloud-config lists by URL', () => {
+  it('is installed from an offline bundle that contains the chart archive and its container image', async () => {
     const program = await cachedProgram()
     const common = { token: await newToken(program, 1), distribution: 'k3s' } as const
     const ownDirectories = ['/etc', '/var/lib', '/var/log']

@@ -138,7 +138,7 @@ else
     beforeAll(setUp)
     afterAll(() => lab?.destroy())
 
-    it('a chart archive is installed from a server without the Helm CLI, including its CRD but not its test hook', async () => {
+    it('`app apply` installs a chart archive, including its CRD but not its test hook, on a server that has no Helm CLI', async () => {
       expect(await outputOf(muster(`app apply ${TILL}-1.0.0.tgz --namespace shop --wait`))).toContain(
         'till is ready',
       )
@@ -174,7 +174,7 @@ else
       await expectVersion('1.1.0')
     })
 
-    it('a Helm value that a template error quotes is visible with an operator key, but not with a reader key', async () => {
+    it('a Helm value that appears in a template error is shown to a user with an operator key, but not to a user with a reader key', async () => {
       expect(await app(`apply ${TILL} ${values(`reject: ${LICENCE}`)} --yes`)).toMatchObject(
         failure(1, /Helm cannot deploy.*has\s+expired/s),
       )
@@ -187,7 +187,7 @@ else
       expect(seen.join()).not.toContain(LICENCE)
     })
 
-    it('readers can list all pods and read the app’s log, but not the log of the Helm job', async () => {
+    it('a user with a reader key can read an app’s log, but not the log of the Helm job that installs the app', async () => {
       const reader = (line: string) => muster(`--cluster reader kubectl ${line}`, laptop)
       const log = '-n kube-system logs job/helm-install-till'
       await expect.poll(() => kubectl(log), SOON).toContain(LICENCE)
@@ -198,13 +198,13 @@ else
       for (const form of [LICENCE, btoa(`reject: ${LICENCE}`)]) expect(objects).not.toContain(form)
     })
 
-    it('a chart installation that failed without creating a revision is retried', async () => {
+    it('a Helm job that failed without creating a release revision is retried', async () => {
       const job = () => kubectl('-n kube-system get job helm-install-till -o jsonpath={.metadata.uid}')
       const first = await job()
       await expect.poll(job, SOON).not.toBe(first)
     })
 
-    it('a corrected chart from an OCI registry is accepted, and a PersistentVolumeClaim that the new version omits is not deleted', async () => {
+    it('an upgrade to a chart from an OCI registry keeps a PersistentVolumeClaim that the new chart version omits', async () => {
       const registry = `oci://${laptop.address}:5000/charts`
       await helm(`push ${TILL}-1.2.0.tgz ${registry} --plain-http`, laptop)
       const line = `apply ${registry}/till --plain-http ${values('image: {name: till, tag: 2}')}`
@@ -298,14 +298,14 @@ else
       expect(await outputOf(muster('app list'))).toMatch(/seed +refused.*does not repeat its hooks/)
     })
 
-    it('removing a chart fails for as long as a hook blocks the uninstall', async () => {
+    it('`app remove` fails for as long as a chart’s pre-delete hook fails', async () => {
       for (let attempt = 0; attempt < 2; attempt++)
         expect(await muster('app remove seed --yes')).toMatchObject(failure(1, /could not uninstall/))
       await helm('uninstall seed --no-hooks')
       expect(await outputOf(muster('app remove seed --yes'))).toBe('seed is removed')
     })
 
-    it('a chart stays installed after a downgrade to muster 0.3.0, which refuses to change it', async () => {
+    it('a chart stays installed, but cannot be changed, after a downgrade to muster 0.3.0', async () => {
       const previous = await release(LEVEL_16_RELEASE)
       onTestFinished(() => rmSync(previous.directory, { recursive: true }))
       await server.stop()

@@ -29,15 +29,15 @@ else
     afterAll(() => site?.lab.destroy())
 
     it('the cluster saves its backups to an S3 bucket', () => openShop(site))
-    it('a recovery drill on other machines leaves the running cluster’s shared address and backups alone', () =>
+    it('a test recovery on separate machines does not affect the running cluster’s shared address or backups', () =>
       drill(site))
-    it('after the loss of all machines, three replacements with new names offer to recover the cluster', () =>
+    it('after the loss of all machines, three replacement machines with new names report that the cluster can be recovered', () =>
       loseAllMachines(site))
     it('one command recovers a lost cluster on new machines', () => recover(site))
     it('a cluster that was recovered from backups serves requests again within 15 s after any one server loses power', async () => {
       expect(Math.max(...(await cutEachServer(site)))).toBeLessThan(15)
     })
-    it('after a datastore restore in the same cluster brings back a deleted namespace, every Traefik replica routes to it again', () =>
+    it('every Traefik replica routes to an app again after a datastore restore brings back the app’s deleted namespace', () =>
       restoreInPlace(site))
     it('a datastore restore completes despite a power cut', () => cutDuringRestore(site))
   })

@@ -115,7 +115,7 @@ describeNeeds(['containerd', 'images'], 'on three servers,', () => {
   afterAll(() => site?.stop())
 
   // The two scenarios overlap, because each of them mostly waits.
-  it('a Helm release keeps its data if a server loses power during a chart upgrade, and the release’s volume is backed up to another server', async () => {
+  it('a Helm release keeps its data if a server loses power during a chart upgrade', async () => {
     await scheduleOn(home())
     await applyChart('1.0.0')
     const data = await dataOf('1.0.0')

@@ -154,7 +154,7 @@ function scenario(): void {
     expect(await succeeds(as('anna', 'curl -sS 127.0.0.1:8080'))).toBe('hello')
   })
 
-  it('`muster forward` reaches SSH and a Service, but refuses an IP address and a Service that selects no pods', async () => {
+  it('`muster forward` connects to a machine’s SSH port or a Service, but refuses an IP address or a Service without a pod selector', async () => {
     const machine = cluster.host(SERVERS)
     const input = await succeeds(as('anna', 'ssh-keygen -qt ed25519 -N "" -f id; cat id.pub'))
     const sshd = `mkdir -p /var/lib/anna/.ssh; cd /var/lib/anna; cat >.ssh/authorized_keys

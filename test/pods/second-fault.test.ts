@@ -157,7 +157,7 @@ describeNeeds(['containerd', 'images'], 'apps whose machine is disconnected from
     expect(results).not.toContain(false)
   })
 
-  it('are named in the status if muster later evicts a pod to rebalance them and the new pod lands on the same machine', async () => {
+  it('are listed in the status if a pod that muster later evicts for rebalancing is scheduled on the same machine again', async () => {
     const status = async () => (await server.muster(['status'])).stdout.replaceAll(/\s+/g, ' ')
     await expect
       .poll(status, soon)

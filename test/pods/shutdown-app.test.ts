@@ -47,7 +47,7 @@ const deployment = (replicas: number): object => ({
 })
 
 describeNeeds(['containerd'], 'an app on a server and an agent', () => {
-  it('closes its files before the machines power off, and runs again after they boot', async () => {
+  it('is stopped gracefully by `muster shutdown`, and runs again after the machines boot', async () => {
     const cluster = await createK3sCluster({ name: 'k3s-shutdown-app', hosts: 2 })
     const { lab } = cluster
     const hosts = [...lab.hosts]

@@ -40,10 +40,10 @@ async function addArgument(argument: string): Promise<void> {
   )
 }
 
-describeNeeds(['containerd', 'images'], 'in a rollout, a single server', () => {
+describeNeeds(['containerd', 'images'], 'in a rollout, a single-server cluster', () => {
   useSite(1, 1)
 
-  it('keeps a working OS image even under restricted Pod Security and a default-deny NetworkPolicy', async () => {
+  it('accepts a working OS image even under restricted Pod Security and a default-deny NetworkPolicy', async () => {
     await kubectl('label namespace kube-system pod-security.kubernetes.io/enforce=restricted')
     await kubectl('apply -f -', DEFAULT_DENY)
     await site.upgrade('good', '--accept-downtime')
@@ -54,7 +54,7 @@ describeNeeds(['containerd', 'images'], 'in a rollout, a single server', () => {
     ])
   })
 
-  it('rolls back an image that cannot start containers, even if the power is cut during the checks', async () => {
+  it('rolls back an OS image that cannot start containers, even if the power is cut during the serving checks', async () => {
     await site.upgrade('no-containers', '--accept-downtime')
     await site.untilFailing('no-containers', NO_CONTAINERS, 0)
     await site.machines.cutPower(site.cluster.host(1))
@@ -70,7 +70,7 @@ describeNeeds(['containerd', 'images'], 'in a rollout, a single server', () => {
     await site.expectFallback('forward-drop', /the (dns|ingress) check fails.*is unknown/, LASTING_MS)
   })
 
-  it('keeps a working OS image although one app is broken and no health results from before the upgrade exist', async () => {
+  it('accepts a working OS image even if an app is broken and no pre-upgrade health check results exist', async () => {
     site.dropsBaseline = true
     await site.upgrade('unrecorded', '--accept-downtime', '--health-deadline', '3m')
     expect(await site.outcome('unrecorded')).toMatchObject({ state: 'done' })
@@ -95,7 +95,7 @@ describeNeeds(['containerd', 'images'], 'in a rollout, a single server', () => {
     expect(lastPasses()).toMatchObject([{ skipped: expect.stringContaining('the Node is full') }])
   })
 
-  it('and a newly joined agent both run the health checks after a kubelet argument changes', async () => {
+  it('runs the serving checks on a newly joined agent too if a kubelet argument changes', async () => {
     await site.start([site.cluster.host(2)])
     await eventually('the load balancer is ready on the agent', async () =>
       /^svclb\S+ +2\/2 /m.test(
@@ -114,10 +114,10 @@ describeNeeds(['containerd', 'images'], 'in a rollout, a single server', () => {
   })
 })
 
-describeNeeds(['containerd', 'images'], 'in an OS upgrade, a single server with another CNI', () => {
+describeNeeds(['containerd', 'images'], 'in an OS upgrade, a single server with a custom CNI', () => {
   useSite(1, 0, { hasOwnCni: true })
 
-  it('accepts a working OS image without waiting for a slow app', async () => {
+  it('accepts a working OS image without waiting for a slow-starting app to become ready', async () => {
     const readyPods = () => kubectl('get daemonset slow -o jsonpath={.status.numberReady}')
     await kubectl('apply -f -', SLOW_APP)
     await eventually('the slow app is ready', async () => (await readyPods()) === '1')

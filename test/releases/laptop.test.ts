@@ -69,7 +69,7 @@ it('in a cluster with two muster releases, a remote `config set` works through e
   }
 })
 
-it('a remote upgrade uploads a file only once, and the 0.2.0 server downloads it from its peers', {
+it('a remote OS upgrade uploads the image file only once and upgrades every member, including a server that runs muster 0.2.0', {
   timeout: 6 * TIMEOUT_MS,
 }, async () => {
   expect((await succeeded(at(2, 'upgrade', IMAGE, '--dry-run'))).stderr).toContain('sent 9 MiB of 9 MiB')
@@ -80,7 +80,7 @@ it('a remote upgrade uploads a file only once, and the 0.2.0 server downloads it
     await untilSeen(members, `${host.name} runs it`, () => machines.running(host) === 'v2')
 })
 
-it('if a machine’s passive slot may contain an old muster, `level raise` warns, and a later OS rollback is refused', async () => {
+it('`level raise` warns if a machine’s passive slot may contain a muster that is too old, and an OS rollback to that slot is then refused', async () => {
   const old = cluster.host(1)
   await untilSeen(members, 'the upgrade is over', async () => (await statusOf(old)).rollout?.state === 'done')
   await old.stop()

@@ -59,7 +59,7 @@ export function testMixedCluster(commit: string, level: number): void {
   })
   afterAll(() => rmSync(made.directory, { recursive: true }))
 
-  it('a cluster formed by an earlier muster release survives a rolling update and downgrade, and admits a machine with that release', async ({
+  it('a cluster formed by an earlier muster release keeps working through a rolling update to the current release and a rolling downgrade', async ({
     onTestFinished,
   }) => {
     const { lab } = await createCluster({ name: 'mixed', hosts: 3, distribution: 'etcd' })

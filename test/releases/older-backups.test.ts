@@ -26,7 +26,7 @@ const muster = (host: LabHost, line: string) =>
 const sh = (host: LabHost, script: string) => succeeds(host.exec(['sh', '-ec', script]))
 
 it.each([DEBIAN_12_RELEASE, LEVEL_15_RELEASE, LEVEL_16_RELEASE, RELEASE_BEFORE])(
-  'a backup that release %s made is recovered on a new machine, and restored there again',
+  'a backup made by muster release %s works with the current `snapshot recover` and `snapshot restore` on a new machine',
   async (commit) => {
     const released = await release(commit)
     onTestFinished(() => rmSync(released.directory, { recursive: true }))

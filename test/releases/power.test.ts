@@ -11,7 +11,7 @@ import {
 } from '../../lab/machines/released.ts'
 import { cachedProgram, createCluster, logged, untilReady, untilSeen } from '../e2e/cluster.ts'
 
-describe.each([RELEASE_BEFORE, LEVEL_15_RELEASE])('with release %s', (commit) => {
+describe.each([RELEASE_BEFORE, LEVEL_15_RELEASE])('in a cluster of muster release %s,', (commit) => {
   let made: Released
 
   beforeAll(async () => {
@@ -20,7 +20,7 @@ describe.each([RELEASE_BEFORE, LEVEL_15_RELEASE])('with release %s', (commit) =>
   afterAll(() => rmSync(made.directory, { recursive: true }))
 
   it.for(['server', 'agent', 'server and agent'])(
-    'a server’s reset and shutdown requests reach its agent when muster is updated on the %s',
+    '`node reset` and `shutdown` on the server still reach the agent after muster is updated on the %s',
     async (updated, { onTestFinished }) => {
       const roles = updated.split(' and ')
       const { lab } = await createCluster({

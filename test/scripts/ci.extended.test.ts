@@ -17,7 +17,7 @@ function run(stages: string, ...args: string[]) {
   return execa(join(root, '.ci/run'), args, { reject: false, env: { PATH: `${root}:${process.env.PATH}` } })
 }
 
-it('the CI gate reports the output and the failure of a stage that ran in the background', async () => {
+it('the CI script .ci/run prints the output of a failed background stage and exits with code 1', async () => {
   const { stdout, exitCode } = await run(
     `gate compose 1 true; gate boot 1 'echo no kernel; exit 3'; nightly other 1 false`,
   )
@@ -26,7 +26,7 @@ it('the CI gate reports the output and the failure of a stage that ran in the ba
   expect(exitCode).toBe(1)
 })
 
-it('.ci/run runs only the named stages, and refuses an unknown name', async () => {
+it('the CI script .ci/run runs only the stages given as arguments, and rejects an unknown stage name', async () => {
   const stages = 'gate a 1 true; gate b 1 false; nightly c-1 1 true'
   expect(await run(stages, 'a', 'c-*')).toMatchObject({
     exitCode: 0,
@@ -35,7 +35,7 @@ it('.ci/run runs only the named stages, and refuses an unknown name', async () =
   expect(await run(stages, 'a', 'd')).toMatchObject({ exitCode: 2, stdout: '' })
 })
 
-it('the CI job matrix generator omits, with a note, a stage that needs a program without a download, and fails if a stage declares an unknown requirement', async () => {
+it('the CI job matrix omits a stage that requires a program that cannot be downloaded, and prints a note about that stage', async () => {
   expect(await run('nightly a 1 true K3S_BIN; nightly b 1 true BY_HAND', '--matrix', 'full')).toMatchObject({
     stdout: '[{"stage":"a","needs":"K3S_BIN"}]',
     stderr: 'left out b: no download',
@@ -43,7 +43,7 @@ it('the CI job matrix generator omits, with a note, a stage that needs a program
   expect(await run('nightly a 1 true UNKNOWN', '--matrix', 'full')).toMatchObject({ exitCode: 2, stdout: '' })
 })
 
-it('the release workflow includes disaster recovery on the real k3s', async () => {
+it('the full CI job matrix includes the disaster recovery test with a real k3s binary', async () => {
   const { stdout } = await execa(join(CI, 'run'), ['--matrix', 'full'])
   expect(JSON.parse(stdout)).toContainEqual({
     stage: 'pods-disaster',

@@ -31,7 +31,7 @@ it('the Debian package of a later commit has a higher version, even for commits 
     expect(execaSync('dpkg', ['--compare-versions', versions[i] ?? '', 'lt', version]).exitCode).toBe(0)
 })
 
-it('a build records its commit, marks uncommitted changes, and ignores a repository in a parent folder', () => {
+it('a muster build is labelled with the commit hash of its own checkout, plus ".dirty" if there are uncommitted changes', () => {
   const { root, git, edit, commit } = repository()
   commit('2026-12-26T01:00:00Z')
   const hash = git(['rev-parse', 'HEAD']).slice(0, 8)

@@ -71,7 +71,7 @@ describe('scripts/setup.mjs', () => {
       { ...INSTALLED, 'node_modules/needed': { version: '1.0.0', integrity: 'sha512-x' } },
     ],
     ['a missing package', { '': {} }],
-  ] as const)('reinstalls if node_modules has %s', ([, packages]) => {
+  ] as const)('reinstalls the dependencies if node_modules has %s', ([, packages]) => {
     writePackages('node_modules/.package-lock.json', packages)
     write('node_modules/.bin/node', '')
     expect(setUp().stderr).toContain('node_modules/needed is not what package-lock.json says')
@@ -85,7 +85,7 @@ describe('scripts/setup.mjs', () => {
     expect(calls()).toBe('')
   })
 
-  it('reinstalls if the pinned Node.js is missing', () => {
+  it('reinstalls the dependencies if the pinned Node.js binary is missing', () => {
     writePackages('node_modules/.package-lock.json', INSTALLED)
     expect(setUp().stderr).toContain('.bin/node is missing: installing')
     expect(calls()).toMatch(/^ci /)

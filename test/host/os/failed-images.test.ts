@@ -4,7 +4,7 @@ import { leaderOf, planIn, statusIn } from '../../core/harness.ts'
 import { OLD, slotted, upgrade } from '../../core/os-harness.ts'
 import { testDirectory } from '../../directories.ts'
 
-test('after a failed OS upgrade, a rollout of the previous image clears the os.fell-back warning, but the failed image stays recorded across daemon restarts', async () => {
+test('after a failed OS upgrade, a rollout of the previous image clears the os.fell-back warning, but muster still remembers which image failed', async () => {
   const directory = testDirectory()
   const stage = await slotted({ count: 3 })
   const cluster = { plan: () => planIn(leaderOf(stage)).plan, status: () => statusIn(stage, leaderOf(stage)) }

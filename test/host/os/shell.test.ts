@@ -30,7 +30,7 @@ it('the runner of OS update tools accepts unlimited stderr output and keeps its 
   expect(stderr).toMatch(/\.the disk is full\n$/)
 })
 
-it('the runner of OS update tools lets scripts reopen their standard streams, as flatcar-update does', async () => {
+it('the runner of OS update tools lets a script open /dev/stdin, /dev/stdout and /dev/stderr', async () => {
   const shell = systemShell({ env: process.env, notes: tmpdir() })
   const script =
     'set -e; cat /dev/stdin >/dev/stdout; echo before >&2; echo sorry >/dev/stderr; echo after >&2; exit 4'

@@ -73,7 +73,7 @@ test('during a trial boot, muster repeatedly marks the OS image as unconfirmed, 
   await eventually(() => expect(held).toBeGreaterThan(3))
 })
 
-test('after a recovery from quorum loss, a rollout that has the same number as an earlier one does not boot the earlier rollout’s OS image', async () => {
+test('a machine does not select a staged OS image for booting if a rollout with the same sequence number now asks for a different image', async () => {
   const wanted = 'c'.repeat(64)
   const slots = start({
     prepare: async ({ images }) => ({
@@ -126,7 +126,7 @@ describe('a machine that upgrades its OS in a rollout', () => {
     expect(machine.calls).toEqual(['stage b', 'empty', 'arm 7', 'reboot', 'confirm 7', 'restore'])
   })
 
-  test('still reports itself as drained after a daemon restart, but not after a reboot', async () => {
+  test('reports itself as drained after a daemon restart that follows the drain, but no longer after a reboot', async () => {
     start().apply(order({ kind: 'stage' }))
     await expectFacts({ staged: 1 })
     running?.apply(order({ kind: 'drain', attempt: 7 }))
@@ -152,7 +152,7 @@ describe('a machine that upgrades its OS in a rollout', () => {
     expect(machine.calls).toEqual(['rollback 7', 'reboot'])
   })
 
-  test('ignores a request to keep or roll back the image if the request belongs to a different upgrade attempt', async () => {
+  test('ignores a request to confirm or roll back the new image if the request belongs to an earlier upgrade attempt', async () => {
     const slots = start()
     machine.armed = { attempt: 7, digest: NEW }
     machine.boot()
@@ -165,7 +165,7 @@ describe('a machine that upgrades its OS in a rollout', () => {
   })
 })
 
-test('an OS upgrade attempt that was interrupted before the new image was selected for booting is resumed, and is reported as failed only if the rollout rejects the image', async () => {
+test('an OS upgrade that was interrupted before the new image was selected for booting is resumed instead of being reported as failed', async () => {
   machine.declares = { ...NO_TRAITS, armReboots: true }
   machine.fallback = { from: NEW, attempt: 7, reason: 'never-armed', evidence: '' }
   const slots = start()
@@ -184,7 +184,7 @@ describe('a requested rollback to the previous OS image', () => {
     machine.reversible = 7
   })
 
-  test('downloads nothing, drains first, and is not reported as a failed boot', async () => {
+  test('drains the Node and reboots into that image without downloading anything', async () => {
     const slots = start({ prepare: () => Promise.reject(new Error('fetched')) })
     slots.apply(wayBack({ kind: 'stage' }))
     await expectFacts({ isReversible: true, problem: null, drained: null })
@@ -252,7 +252,7 @@ describe('a requested rollback to the previous OS image', () => {
     expect(machine.calls).toEqual(['empty', 'restore'])
   })
 
-  test('is reported as a problem and not repeated if the machine comes back with the image that it was meant to leave', async () => {
+  test('is reported as failed and is not retried if the machine runs the same image after the reboot as before', async () => {
     machine.former = NEW
     const slots = start()
     slots.apply(wayBack({ kind: 'drain', attempt: 9 }))
@@ -319,7 +319,7 @@ describe('in an OS upgrade, a requested reboot that fails to restart the machine
     expect(reboots()).toBeGreaterThan(1)
   })
 
-  test('leaves a rolled-back image running, but muster never marks that image as good', async () => {
+  test('during a rollback does not lead muster to mark the rejected image, which is still running, as good', async () => {
     start({ reboot })
     machine.armed = { attempt: 7, digest: NEW }
     machine.boot()
@@ -388,7 +388,7 @@ describe('with an update tool that sets an image to boot next as soon as it is s
     expect(machine.calls).toEqual([])
   })
 
-  test('drains before staging if the staging cannot be undone without a reboot, and leaves the reboot to the tool', async () => {
+  test('drains the Node before staging if undoing the staging would need a reboot', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true, armReboots: true, rollbackReboots: true }
     const arm = machine.arm
     machine.arm = async (trial) => {
@@ -454,7 +454,7 @@ describe('a Node drain before an OS upgrade', () => {
   })
 })
 
-test('muster tries to update the recovery image only once, while no upgrade is running, and can still stage an OS image if that update fails', async () => {
+test('a failed update of the recovery system is not retried, and does not prevent staging an OS image', async () => {
   machine.renewRecovery = async () => {
     machine.calls.push('renew')
     throw new SlotError('MUSTER_E_SLOT_SPACE', 'no room', 'make some')

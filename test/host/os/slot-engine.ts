@@ -151,14 +151,14 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await upgrade('v2', 6)).toBe('v2')
     })
 
-    it('offers no rollback to the previous image once a further image has been written to disk', async () => {
+    it('offers no rollback to the previous image once the image for the next upgrade has been staged', async () => {
       await upgrade('v2', 5)
       await (await machine.engine()).confirm(5)
       await (await machine.engine()).stage(machine.target('v3'))
       expect((await status()).reversible).toBeNull()
     })
 
-    it('does not boot an image that was written but not yet activated, unless the OS’s update tool does both in one step', async () => {
+    it('does not boot an image that is only staged, unless the OS’s update tool also selects an image for booting when staging it', async () => {
       const engine = await machine.engine()
       await engine.stage(machine.target('v2'))
       expect(await machine.boot()).toBe(engine.declares.stageArms ? 'v2' : 'v1')
@@ -239,7 +239,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       for (let i = 0; i < 3; i++) expect(await machine.boot()).toBe('v2')
     })
 
-    it('boots the same images if each step (write, activate, confirm, roll back) is run twice', async () => {
+    it('upgrades and rolls back correctly even if each step (stage, activate, confirm, roll back) is run twice', async () => {
       const target = machine.target('v2')
       for (let i = 0; i < 2; i++) await (await machine.engine()).stage(target)
       await twice(async () => (await machine.engine()).arm({ attempt: 1, digest: target.digest }))

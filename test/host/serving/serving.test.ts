@@ -86,7 +86,7 @@ async function change(
   return { ...(await round()), isUncordoned: machine.uncordon.mock.calls.length > 0 }
 }
 
-describe('if Kubernetes was unreachable when a machine’s health was recorded before a rollout changed it,', () => {
+describe('if Kubernetes was unreachable during the health checks that precede a machine’s rollout step,', () => {
   test.each([
     ['no pod starts', NO_PODS],
     ['an app is not ready', till({ isReady: false })],
@@ -95,7 +95,7 @@ describe('if Kubernetes was unreachable when a machine’s health was recorded b
     expect((await change(null, after)).failure).toContain('its result before the change is unknown')
   })
 
-  test('a guarded command is not blocked, and its checks are reported as unknown', async () => {
+  test('the health checks that fail after a guarded command are reported as skipped, not as failed', async () => {
     expect(await change(null, NO_PODS, { isTrial: false })).toMatchObject({
       failure: null,
       skipped:
@@ -133,7 +133,7 @@ describe('if no health check results were saved before an OS upgrade, as with mu
     expect(await round()).toMatchObject({ failure: expect.stringContaining('no runc'), isOverdue: true })
   })
 
-  test('an unready app fails the health check at first, but after five minutes of failing the check of apps is reported as skipped', async () => {
+  test('an unready app fails the post-upgrade health check for five minutes, after which app readiness is no longer checked', async () => {
     const { round } = start({}, till({ isReady: false }))
     expect((await round())?.failure).toContain('default/till')
     vi.advanceTimersByTime(300_000)
@@ -152,7 +152,7 @@ describe('if no health check results were saved before an OS upgrade, as with mu
     expect(await round()).toMatchObject({ failure: null, skipped: 'all (no built-in containerd)' })
   })
 
-  test('an agent that is upgraded before all servers passes the health checks', async () => {
+  test('an agent skips its post-upgrade health checks while no server is new enough to support them', async () => {
     const { machine, round } = start({}, null)
     machine.canSurvey = () => false
     expect(await round()).toMatchObject({ failure: null, skipped: expect.stringContaining('0.3.0') })
@@ -180,7 +180,7 @@ test('the health check of a machine in a rollout asks other servers to probe the
 })
 
 describe('the health check of a machine that a rollout has just changed', () => {
-  test('keeps reporting the original cause of a failure when a later request to Kubernetes gets no answer', async () => {
+  test('still reports that pods do not start if a later request to Kubernetes times out', async () => {
     expect((await change({}, NO_PODS, { losesLastRequest: true })).failure).toBe(
       'the pod check fails: a new pod does not start: no runc; now Kubernetes does not answer: timeout',
     )
@@ -230,7 +230,7 @@ describe('the health check of a machine that a rollout has just changed', () => 
       { ...NO_PODS, skipAnnotation: 'pod' },
     ],
   ] as const)(
-    'passes if checks have to be skipped, and lists them with the reason as "%s"',
+    'passes if some serving checks are skipped, and reports their names and the reason as "%s"',
     async (skipped, before, after) => {
       expect(await change(before, after)).toMatchObject({ failure: null, skipped })
     },
@@ -247,7 +247,7 @@ describe('the health check of a machine that a rollout has just changed', () => 
     })
   })
 
-  test('uncordons the Node for an evicted pod that is still unscheduled, but not while pods fail to start on the machine', async () => {
+  test('uncordons the Node so that an evicted, still unscheduled pod can return, unless new pods fail to start on the machine', async () => {
     const evicted = till({ isScheduled: false, isReady: false, container: null })
     expect(await change({}, { ...evicted, ...NO_PODS })).toMatchObject({ isUncordoned: false })
     expect(await change({}, evicted)).toMatchObject({ isUncordoned: true })

@@ -141,7 +141,7 @@ describe('the daemon’s consensus event loop', () => {
     expect(machine.done[0]).toBe('saved')
   })
 
-  it('saves the initial members’ format levels and then its vote for a new cluster, before it sends that vote', async () => {
+  it('saves the initial members’ format levels to disk before it saves and sends a bootstrap vote', async () => {
     const node = run()
     await eventually(() => expect(machine.done).toEqual(['saved']))
     node.handle({ kind: 'connected', peer })
@@ -150,7 +150,7 @@ describe('the daemon’s consensus event loop', () => {
     expect(machine.done.slice(1, 3)).toEqual(['saved founder levels', 'saved'])
   })
 
-  it('returns the result of a command to its caller', async () => {
+  it('answers a request to remove a node with "not in a cluster" if the machine has joined no cluster', async () => {
     const command = { verb: 'remove', node: 'node-2' } as const
     const answer = await run().command(command, { who: 'root', why: null, operator: null })
     expect(answer).toMatchObject({ ok: false, message: expect.stringMatching(/not in a cluster/) })
@@ -200,7 +200,7 @@ describe('the daemon’s consensus event loop', () => {
     expect(await node.survey(null, by)).toMatchObject({ refused: { hint: expect.stringContaining('free') } })
   })
 
-  it('answers an accepted command with a "not finished" error if saving the state then fails', async () => {
+  it('answers a user’s command with a "not finished" error if the state cannot be saved to disk', async () => {
     machine.disk = () => Promise.reject(new Error('no space left'))
     const answer = await run().command(
       { verb: 'remove', node: 'node-2' },
@@ -232,7 +232,7 @@ describe('the daemon’s consensus event loop', () => {
     expect(asked).toBeLessThan(20)
   })
 
-  it('orders the rollback of a trial boot that missed its health deadline, even if the state cannot be saved', async () => {
+  it('starts an OS rollback if a trial boot does not become healthy in time, even while the state cannot be saved to disk', async () => {
     const world = await upgrading({ count: 3 })
     world.workUntil(() => world.boots.length === 1)
     const [server] = atLeast(1, world.boots)
@@ -264,7 +264,7 @@ describe('the daemon’s consensus event loop', () => {
     }
   })
 
-  it('timestamps the plan with the current clock, even after a clock change', async () => {
+  it('timestamps a new plan with the current system time', async () => {
     const world = await slotted({ count: 1 })
     const { keys, id, disk: durable, settings } = leaderOf(world)
     driver = startCoreDriver(keys.crypto, machine, { ...given(), id, settings, durable })
@@ -310,7 +310,7 @@ describe('the daemon’s consensus event loop', () => {
     expect(sent()).toEqual([])
   })
 
-  it('shows an exception in a diagnostic check as a problem in the status, logs it once, and keeps running', async () => {
+  it('keeps running if a diagnostic check throws, and reports the exception as a problem', async () => {
     const { settings } = given()
     let polls = 0
     // Only the comparison of this machine's file with the plan asks whether the file names keys.

@@ -62,12 +62,12 @@ describe('in the check whether muster’s state survives a reboot, a state direc
     expect(whyEphemeral(STATE, root)).toBe('this is the recovery system')
   })
 
-  it('is classified correctly if the mount point contains spaces', () => {
+  it('counts as ephemeral on a tmpfs whose mount point contains a space', () => {
     mounts(DISK, '40 36 0:5 / /my\\040data rw - tmpfs tmpfs rw')
     expect(whyEphemeral('/my data/state', root)).toBe('/my data is a tmpfs')
   })
 
-  it('is classified correctly from the real mount table', () => {
+  it('under /dev/shm counts as ephemeral according to the test host’s real mount table', () => {
     expect(whyEphemeral('/proc')).toBeNull()
     expect(whyEphemeral('/dev/shm')).toMatch(/tmpfs/)
   })

@@ -130,7 +130,7 @@ describe.each([
     ).toBe(true)
   })
 
-  it('lets the current release start on that machine, and gains no new fields when it is saved again', async () => {
+  it('lets the current release start, and gains no new fields when the current release saves it', async () => {
     const { store, durable, identity, crypto } = await open()
     const { state, effects } = start(crypto, millis(0), {
       ...FIRST_START,
@@ -266,7 +266,7 @@ describe('the data that release ff7c959e stored', () => {
     expect(key).toBe(read('node-2/volumes/key'))
   })
 
-  it('includes the format level that its OS image supports, which the current release can read', async () => {
+  it('includes the format level that an installed OS image supports, which the current release can read', async () => {
     const slot = { slot: 'a', digest: 'a'.repeat(64), version: null, state: 'good' } as const
     const booted = { ...slot, slot: 'b', digest: 'b'.repeat(64) }
     const levelsOf = trackSlotLevels(at('os'), false)

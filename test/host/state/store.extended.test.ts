@@ -66,7 +66,7 @@ describe('the daemon’s state directory', () => {
     expect((await open()).load()).toEqual({ kind: 'state', value: { n: 3 }, version: 1 })
   })
 
-  it('still counts as new, not as damaged, after a daemon run that saved nothing', async () => {
+  it('counts as new, not as damaged, if a daemon created an identity key there but never saved a state', async () => {
     const store = await open()
     await loadOrCreateIdentity(store)
     await store.close()
@@ -148,7 +148,7 @@ describe('a state file', () => {
     return store.load()
   }
 
-  it('loads normally if it is an intact copy', async () => {
+  it('that is undamaged loads with the saved value and format version', async () => {
     expect(await loadFrom(saved)).toEqual({ kind: 'state', value: { n: 42 }, version: 1 })
   })
 
@@ -181,7 +181,7 @@ describe('a state file', () => {
     expect(existsSync(join(directory, 'state'))).toBe(false)
   })
 
-  it('is still reported as damaged at the daemon start after the one that moved the damaged file aside', async () => {
+  it('that was moved aside as damaged is still reported as damaged at the next daemon start', async () => {
     const first = await open()
     await loadOrCreateIdentity(first)
     await first.save({ n: 1 })

@@ -40,7 +40,7 @@ describe('compose.yaml', () => {
     expect(new Set(machines).size).toBe(1)
   })
 
-  it('starts only three nodes and the laptop by default, because the other services set `deploy.replicas: 0`', () => {
+  it('starts only the services node-1, node-2, node-3 and laptop by default', () => {
     const started = Object.keys(services).filter((name) => services[name]?.deploy?.replicas !== 0)
     expect(started).toEqual(['node-1', 'node-2', 'node-3', 'laptop'])
   })

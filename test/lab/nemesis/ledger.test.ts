@@ -51,7 +51,7 @@ describe('the chaos test’s comparison of the final datastore content with the 
   })
 })
 
-it('the chaos test flags a read that differs from the last acknowledged value as stale', () => {
+it('the chaos test reports a stale read if a client reads a value other than the last acknowledged write', () => {
   const ledger = new Ledger()
   ledger.next('a')
   ledger.acknowledged('a')

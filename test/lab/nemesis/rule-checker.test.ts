@@ -46,7 +46,7 @@ describe('the chaos test’s log checker', () => {
     ],
     [
       'plan',
-      'two certified plans at one index',
+      'two different signed plans with the same index',
       [
         [
           on('one', 'plan.certified', { term: 1, index: 4, cause: 'join' }),
@@ -126,7 +126,7 @@ describe('the chaos test’s status checker', () => {
   it.for([
     ['that two nodes share', [{ id: 'A', address: '10.0.0.1' }], [{ id: 'B', address: '10.0.0.1' }]],
     ['that changes', [{ id: 'A', address: '10.0.0.1' }], [{ id: 'A', address: '10.0.0.2' }]],
-  ] as const)('reports a violation for a node address %s', ([, before, after]) => {
+  ] as const)('reports a safety violation for a node IP address %s', ([, before, after]) => {
     const checker = new RuleChecker()
     checker.status('one', status(before))
     expect(checker.faults('address')).toEqual([])

@@ -12,21 +12,21 @@ const linesOf = (steps: readonly Step[]): string[] =>
   )
 
 describe('the CLI fuzzer', () => {
-  it('has a valid value for every configuration key', () => {
+  it('can generate a valid value for every configuration key', () => {
     const random = randomFrom(1, 'values')
     // Use several seeds, because each generated list or section has only some of its fields.
     for (const key of [...musterKeys(), ...clusterKeys()])
       for (let i = 0; i < 20; i++) expect(rightValue(key, random), key).toBeDefined()
   })
 
-  it('generates a call of every muster subcommand that is not on the exemption list', async () => {
+  it('generates a call of every muster subcommand, except for explicitly excluded subcommands', async () => {
     const lines = linesOf(await drawSteps(1, 1))
     const names = (await allSubcommands()).map(({ name }) => name)
     const missing = names.filter((name) => !lines.some((line) => line.startsWith(`${name} `)))
     expect(missing.toSorted()).toEqual(Object.keys(NOT_DRAWN).toSorted())
   })
 
-  it('generates a `config set` for every cluster setting, and a file edit for every configuration key that is not on the exemption list', async () => {
+  it('generates a change of every cluster setting and configuration file key, except for explicitly excluded keys', async () => {
     const steps = await drawSteps(1, 1)
     const sets = linesOf(steps).filter((line) => line.startsWith('config set '))
     expect(clusterKeys().filter((key) => !sets.some((line) => line.includes(` ${key} `)))).toEqual([])

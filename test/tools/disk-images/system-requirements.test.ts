@@ -154,7 +154,7 @@ it.each([
   },
 )
 
-it('for muster’s Debian image, the OS image check accepts `users:` in the cloud-config, but warns about invalid keys and about `packages:`, which only an image build reads', async () => {
+it('the OS image check warns about `packages:` but not about `users:` in a cloud-config for muster’s Debian image', async () => {
   const image = await imageOf([...DEBIAN, 'usr/lib/muster/cloud-config'])
   const wanted = { ...NOTHING, others: ['users', 'packages'], machineErrors: ['a fault'] }
   expect(await checkSystemRequirements(image, wanted)).toEqual([

@@ -67,7 +67,7 @@ describe('at boot (the agent.bootstrap event), muster’s Kairos provider plugin
     expect(existsSync(join(root, 'etc'))).toBe(false)
   })
 
-  it('overrides the unit’s binary path if Kairos hides the image’s /usr/local', async () => {
+  it('overrides ExecStart of muster’s systemd unit if the unit names a missing binary in /usr/local', async () => {
     make('run/systemd/system/x')
     make('usr/lib/systemd/system/muster.service', '[Service]\nExecStart=/usr/local/bin/muster up\n')
     const dropIn = join(root, 'run/systemd/system/muster.service.d/program.conf')
@@ -80,7 +80,7 @@ describe('at boot (the agent.bootstrap event), muster’s Kairos provider plugin
     expect(existsSync(dropIn)).toBe(false)
   })
 
-  it('adds no binary path override if the image uses the systemd unit or OpenRC script that muster ships', async () => {
+  it('does not override the path of the muster binary in muster’s own systemd unit or OpenRC script', async () => {
     make('usr/bin/muster')
     make('run/systemd/system/x')
     make('usr/lib/systemd/system/muster.service', readFileSync('config/muster.service', 'utf8'))
@@ -93,7 +93,7 @@ describe('at boot (the agent.bootstrap event), muster’s Kairos provider plugin
     expect(existsSync(join(root, 'etc/conf.d'))).toBe(false)
   })
 
-  it('starts the OpenRC service from the image or from muster’s tarball', async () => {
+  it('installs muster’s OpenRC script if /etc/init.d lacks it, and starts the service', async () => {
     make('run/openrc/softlevel')
     expect((await bootstrap(WITH_TOKEN)).error).toMatch(/etc\/init\.d\/muster/)
     make('usr/share/muster/muster.initd', readFileSync('config/muster.initd', 'utf8'))
@@ -129,7 +129,7 @@ describe('at boot (the agent.bootstrap event), muster’s Kairos provider plugin
     },
   )
 
-  it('is not needed to detect a conflict with Kairos’ own provider, because muster’s configuration loader also reports the conflict', () => {
+  it('relies on a configuration loader that rejects `k3s.enabled` if Kairos’ own provider plugin is installed', () => {
     const read = () => readConfig({ files: [], env: {}, flags: {}, root })
     make('system/providers/agent-provider-kairos')
     make('oem/90_custom.yaml', `#cloud-config\n${muster()}`)
@@ -138,7 +138,7 @@ describe('at boot (the agent.bootstrap event), muster’s Kairos provider plugin
     expect(read).toThrow(/agent-provider-kairos.*use a \*core\* image/s)
   })
 
-  it('reports a configuration error on a new node if Kairos’ own provider would also start k3s, even if the token is pinned to a cluster', () => {
+  it('reports a configuration error on a new machine if Kairos’ own provider would also start k3s, even with a pinned token', () => {
     const pinned = encodeToken(pinToken(parseToken(TOKEN), 'ab'.repeat(32)))
     make('system/providers/agent-provider-kairos')
     make('oem/90_custom.yaml', `#cloud-config\nmuster: {token: ${pinned}}\nk3s: {enabled: true}\n`)
@@ -158,7 +158,7 @@ describe('at boot (the agent.bootstrap event), muster’s Kairos provider plugin
     expect(await bootstrap(WITH_TOKEN)).toMatchObject({ state: 'success', error: '' })
   })
 
-  it('writes the configuration that Kairos fetched to a file for the daemon', async () => {
+  it('saves the cloud-config that Kairos fetched from `config_url` where the muster daemon can read it', async () => {
     make('run/systemd/system/x')
     const fetched = `config_url: https://files.example.org/x\n${muster()}`
     make('oem/90_custom.yaml', '#cloud-config\nconfig_url: https://files.example.org/x\n')
@@ -250,7 +250,7 @@ describe('at boot (the agent.bootstrap event), muster’s Kairos provider plugin
   })
 })
 
-it('muster’s Kairos provider answers agent.install.challenge with the network token, and agent.install with an error that pairing is unsupported', async () => {
+it('muster’s Kairos provider answers the event agent.install.challenge with the network token, and the event agent.install with an error', async () => {
   expect((await ask('agent.install.challenge', { config: WITH_TOKEN })).data).toBe('secret-token')
   expect((await ask('agent.install', { token: 'x', config: '' })).error).toMatch(/does not pair/)
 })

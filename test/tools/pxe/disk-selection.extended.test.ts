@@ -93,7 +93,7 @@ it('the installer ignores the hidden multipath device of an NVMe drive', () => {
   expect(run('choose && echo "takes $disk"')).toBe('takes nvme0n1\n')
 })
 
-it('the installer finds a USB stick that appears late, and does not treat it as a target disk', () => {
+it('the OS installer finds its installation USB stick even if the kernel detects the stick late, and does not offer the stick as a target disk', () => {
   addDisk('sdb', '', { at: 'late' })
   putFile(join(root, 'late/sdb2/uevent'), 'DEVNAME=sdb2\nPARTNAME=muster-image\n')
   const plugIn = 'mv late sys/block/sdb; mkdir sys/class/block; ln -s ../../block/sdb/sdb2 sys/class/block/'
@@ -102,7 +102,7 @@ it('the installer finds a USB stick that appears late, and does not treat it as 
   )
 })
 
-it('with `--wipe MAC`, the installer selects the disk that it had named to the user, even if another disk has appeared since', () => {
+it('with `--wipe MAC`, the OS installer selects the disk that its earlier message proposed to erase, even if another disk has appeared since', () => {
   addDisk('sda', 'photos')
   addDisk('nvme0n1', 'letters', { at: 'late' })
   const named = `named=${MAC}; choose && echo "takes $disk"`
@@ -170,7 +170,7 @@ it('the installer asks again before erasing a disk if another disk has taken the
   )
 })
 
-it('if --wipe names a machine that already has the OS image, the installer reinstalls on the same disk, and only once', () => {
+it('the OS installer reinstalls exactly once, on the same disk, if --wipe names a machine that is already installed', () => {
   addCopyOfImage('sda')
   addDisk('nvme0n1', '')
   writeFileSync(join(root, 'sys/block/nvme0n1/serial'), 'FAST\n')
@@ -201,7 +201,7 @@ it('the installer’s disk summary names Windows, BitLocker and other file syste
   ])
 })
 
-it('the installer describes NTFS as Windows only on a bootable disk', () => {
+it('the OS installer describes a disk with an NTFS partition as "Windows" only if the disk is bootable', () => {
   addDisk('sda', '')
   addPartition('sda', 1, '', 'NTFS    ')
   expect(run('summary_of sda')).toBe('NTFS')

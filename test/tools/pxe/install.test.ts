@@ -28,7 +28,7 @@ function disk(size: number, filled: readonly number[]): Buffer {
   return bytes
 }
 
-it('the install server splits a disk image into checksummed chunks, skips all-zero regions, and makes separate chunks of the first and last MiB', async () => {
+it('the install server splits a disk image into chunks, and computes a checksum for each chunk that is not all zeros', async () => {
   const bytes = disk(50, [0, 1, 2, 40, 49])
   const sumOf = (at: number, size: number): string =>
     createHash('sha256')
@@ -44,7 +44,7 @@ it('the install server splits a disk image into checksummed chunks, skips all-ze
   ])
 })
 
-it('the installer includes a kernel module’s hard and soft dependencies', () => {
+it('the OS installer’s dependency list for a kernel module includes both modules.dep and softdep entries', () => {
   const dep = [
     'kernel/drivers/net/ethernet/r8169.ko.xz: kernel/drivers/net/libphy.ko.xz',
     'kernel/drivers/net/phy/realtek-phy.ko.xz: kernel/drivers/net/libphy.ko.xz',
@@ -59,7 +59,7 @@ it('the installer includes a kernel module’s hard and soft dependencies', () =
   expect(needs.get('kernel/drivers/net/libphy.ko.xz')).toEqual([])
 })
 
-it('the installer resolves a module dependency by alias to the generic variant that runs on every CPU', () => {
+it('the OS installer resolves a kernel module alias such as crc32c to the generic module, not to a CPU-specific module', () => {
   const dep = 'net/bnx2x.ko: lib/libcrc32c.ko\nlib/libcrc32c.ko:\ncrc32c_generic.ko:\ncrc32c-intel.ko:\n'
   const needs = needsIn(
     dep,
@@ -102,7 +102,7 @@ it.each([
   expect(sharedAddressWarning(shared, nic)).toEqual(warning)
 })
 
-describe('the install server’s tracking of machines that boot over the network', () => {
+describe('the PXE install server', () => {
   const follow = () => {
     const updates: Pick<Machine, 'state' | 'address' | 'percent'>[] = []
     const machines = new Machines([0, 7, 9], ({ state, address, percent }) =>
@@ -122,7 +122,7 @@ describe('the install server’s tracking of machines that boot over the network
     `dnsmasq-dhcp[7]: 1365568864 PXE(br0) ${MAC} proxy`,
   ]
 
-  it('follows a machine from its first DHCP request until it is installed', () => {
+  it('reports each stage of a machine’s installation, from the first DHCP request to completion', () => {
     const { updates, machines, hear } = follow()
     hear(0, ...asks('00000'))
     hear(
@@ -183,7 +183,7 @@ describe('the install server’s tracking of machines that boot over the network
     })
   })
 
-  it('skips the installer at every later boot if the user declined to install on a machine, but at only one boot if the user did not answer', () => {
+  it('skips the installer on all later boots of a machine if the user declined the installation, but on only one boot if the user did not answer', () => {
     const { machines, hear } = follow()
     const leavesAfter = (state: string) => {
       machines.reported({ card: MAC, address: '192.0.2.87', state, text: state }, 0)
@@ -196,7 +196,7 @@ describe('the install server’s tracking of machines that boot over the network
     expect(leavesAfter('writing')).toEqual(['no', 'no'])
   })
 
-  it('ignores ordinary DHCP clients', () => {
+  it('does not track DHCP clients that are not booting over the network', () => {
     const { updates, hear } = follow()
     hear(
       0,

@@ -41,7 +41,7 @@ function laptop() {
   }
 }
 
-it('install prompts appear one machine at a time, and progress output scrolls above the input line', async () => {
+it('the install server shows the disk erase prompts of several machines one at a time, below its progress output', async () => {
   const { answerTo, type, print, screen } = laptop()
   expect([FIRST, SECOND].map(answerTo)).toEqual(['wait', 'wait'])
   await type('y')
@@ -68,7 +68,7 @@ it.each([
   },
 )
 
-it('key presses meant for one install prompt do not answer the next', async () => {
+it('the install server does not accept keys that were typed ahead as the answer to the next machine’s disk erase prompt', async () => {
   const { answerTo, type, screen } = laptop()
   for (const question of [FIRST, SECOND]) answerTo(question)
   await type('y\ry\r')
@@ -77,7 +77,7 @@ it('key presses meant for one install prompt do not answer the next', async () =
   expect(screen()).toContain('This question is new: read it, and answer again.')
 })
 
-it('the install prompt of a powered-off machine is removed together with any partial input', async () => {
+it('the install server removes the disk erase prompt of a machine that has stopped responding, and discards any partly typed answer', async () => {
   const { answerTo, type, screen } = laptop()
   answerTo(FIRST)
   await type('y', 30_000)
@@ -88,7 +88,7 @@ it('the install prompt of a powered-off machine is removed together with any par
   expect(answerTo(SECOND)).toBe('no')
 })
 
-it('an install prompt ignores invalid input, exits on Ctrl-C, and treats Ctrl-D as no', async () => {
+it('the install server’s disk erase prompt ignores invalid input, exits on Ctrl-C, and treats Ctrl-D as "no"', async () => {
   const { answerTo, type, interrupt } = laptop()
   answerTo(FIRST)
   await type('yy\r')
@@ -99,6 +99,6 @@ it('an install prompt ignores invalid input, exits on Ctrl-C, and treats Ctrl-D 
   expect(answerTo(FIRST)).toBe('no')
 })
 
-it('if `image serve` has no terminal, it tells a machine that asks to erase its disk that nobody can confirm', () => {
+it('without a terminal, `image serve` answers an installer’s request to erase a disk by saying that no user can confirm', () => {
   expect(new Questions(null).answerTo(FIRST, 0)).toBe('nobody')
 })

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { initiationFor, isHandshakeInitiation } from '../../../src/tools/rendezvous-server/port-observer.ts'
 import { INITIATION, initiationTo, RECEIVER } from '../../host/net/mesh/initiation.ts'
 
-it('a real WireGuard handshake initiation matches only its recipient’s public key', () => {
+it('the rendezvous matches a WireGuard handshake initiation packet to the recipient’s public key and to no other key', () => {
   expect(isHandshakeInitiation(INITIATION)).toBe(true)
   expect(initiationFor(RECEIVER)(INITIATION)).toBe(true)
   const other = Buffer.from(RECEIVER).fill(1, 31)
@@ -10,7 +10,7 @@ it('a real WireGuard handshake initiation matches only its recipient’s public 
   expect(initiationFor(other)(initiationTo(other))).toBe(true)
 })
 
-it('a modified WireGuard handshake initiation does not match its recipient', () => {
+it('the rendezvous does not match a WireGuard handshake initiation packet to the recipient’s public key if a bit is flipped', () => {
   for (const at of [4, 60, 115, 116, 131]) {
     const changed = Buffer.from(INITIATION)
     changed[at] = (changed[at] ?? 0) ^ 1
@@ -18,7 +18,7 @@ it('a modified WireGuard handshake initiation does not match its recipient', () 
   }
 })
 
-it('a packet of another size or type is not a WireGuard handshake initiation', () => {
+it('the rendezvous does not treat a packet with the wrong length or message type as a WireGuard handshake initiation', () => {
   const ofType = (type: number): Buffer => Buffer.concat([Buffer.of(type), INITIATION.subarray(1)])
   const others = [
     Buffer.alloc(0),

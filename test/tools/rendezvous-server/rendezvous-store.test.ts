@@ -18,7 +18,7 @@ describe('the rendezvous server’s store', () => {
     return found
   }
 
-  it('keeps a bounded number of provider records, and no other DHT records', () => {
+  it('keeps a bounded number of libp2p DHT provider records, and discards DHT value records', () => {
     const store = new RendezvousStore()
     store.put(key('/dht/record/abc'), value)
     expect(store.has(key('/dht/record/abc'))).toBe(false)

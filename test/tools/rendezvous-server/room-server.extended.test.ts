@@ -61,7 +61,7 @@ it('two machines connect through a rendezvous even if one of its two configured 
   await eventually(() => expect(a.network.connected()).toEqual([b.id]))
 })
 
-it('a client that knows the name under which a cluster meets at the rendezvous, but not the network token, gets no connection to its machines', async () => {
+it('a client that knows a cluster’s rendezvous lookup key, but not the network token, cannot connect to the cluster’s machines', async () => {
   const rendezvous = [addressOf(await points.open())]
   const token = newToken()
   const one = await home(token, rendezvous)
@@ -72,7 +72,7 @@ it('a client that knows the name under which a cluster meets at the rendezvous, 
   expect([one, liar].map(({ network }) => network.connected())).toEqual([[], []])
 })
 
-it('two machines switch their relay from the rendezvous to a cluster member once both are connected to that member', async () => {
+it('two machines that relay traffic through the rendezvous switch to relaying through a cluster member once both are connected to that member', async () => {
   const rendezvous = [addressOf(await points.open())]
   const token = newToken()
   const member = await points.machine(token, [])
@@ -84,7 +84,7 @@ it('two machines switch their relay from the rendezvous to a cluster member once
   await eventually(() => expect(ways()).toEqual([member.id, member.id]))
 })
 
-it('after a token rotation, members stay connected through the rendezvous, and machines with only the old or only the new token can reach them', async () => {
+it('after a token rotation, a machine with either the old or the new network token can reach the members through the rendezvous', async () => {
   const rendezvous = [addressOf(await points.open())]
   const [former, newest] = [newToken(), newToken()]
   let tokens: readonly [Token, ...Token[]] = [former]
@@ -189,7 +189,7 @@ it('a machine reports rendezvous.full while the rendezvous is at its --max-machi
   await eventually(() => expect(rendezvous.problems()).not.toContainEqual(problem))
 })
 
-it('a machine reports the rendezvous limit that prevents a connection to another machine', async () => {
+it('a machine reports rendezvous.full if the --max-connections limit of the rendezvous prevents a connection to another machine', async () => {
   const full = await points.open(`127.0.0.1:${await freePort()}`, points.directory(), { maxConnections: 0 })
   const token = newToken()
   const machines = [await home(token, [addressOf(full)]), await home(token, [addressOf(full)])]

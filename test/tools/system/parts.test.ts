@@ -29,7 +29,7 @@ it('the Node.js release pinned for OS images matches package-lock.json on both a
   })
 })
 
-it('an installed muster is copied into an OS image without unrelated or CPU-specific files', async () => {
+it('copying an installed muster into an OS image leaves out other programs and architecture-specific files such as the Node.js binary', async () => {
   const program = saved('local/lib/muster/muster.mjs')
   saved('local/bin/muster', '', 0o700)
   const others = [
@@ -87,7 +87,7 @@ describe('the k3s binary for an OS image', () => {
     return path === null ? null : readFileSync(path, 'utf8')
   }
 
-  it('is the tested release for the target architecture, unless the configuration names a version', async () => {
+  it('is muster’s default k3s release for the target architecture, unless the configuration names a version', async () => {
     expect(await got('arm64')).toBe('tested, arm64')
     expect(await got('amd64', '{version: v1.35.7+k3s1}')).toBe('older')
     expect(await got('amd64', '{kind: none}')).toBeNull()
@@ -102,7 +102,7 @@ describe('the k3s binary for an OS image', () => {
     expect(await got('amd64', own)).toBe('own')
   })
 
-  it('is rejected on a checksum mismatch, and can then be supplied at the path in the hint', async () => {
+  it('is rejected if its download has the wrong checksum, with a hint that says where to put a correct copy', async () => {
     await expect(got('amd64')).rejects.toMatchObject({
       code: 'MUSTER_E_CONTENT_CHECKSUM',
       hint: expect.stringContaining(`at ${directory}/k3s`),

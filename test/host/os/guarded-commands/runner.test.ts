@@ -87,7 +87,7 @@ it.each([
   expect(verdicts[0]?.[1]).toMatch(/x E: disk full$/)
 })
 
-it('a guarded command never runs if the rollout withdraws the command while the machine is still waiting for the cluster’s permission', async () => {
+it('a guarded command never runs if its rollout is cancelled while the machine is still waiting for permission to run the command', async () => {
   const { part, verdicts, asked } = start({
     begin: async ({ process: name }) => {
       asked.push(name)
@@ -187,7 +187,7 @@ it('no result of a guarded command is reported while the machine is shutting dow
   await expect.poll(() => verdicts).toHaveLength(1)
 })
 
-it('a guarded command rollout is refused on a machine that accepts only signed images', async () => {
+it('a machine that is configured to accept only signed OS images refuses to run a guarded command from a rollout', async () => {
   const { part, verdicts, asked } = start({ takesSignedOnly: true })
   part.apply(order(`echo began >${note()}`))
   await expect.poll(() => verdicts).toEqual([[7, expect.stringContaining('os.keys')]])

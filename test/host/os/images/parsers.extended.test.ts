@@ -178,7 +178,7 @@ describe('extracting a container image layer over its lower layers', () => {
     })
   })
 
-  it('deletes nothing beforehand if the layer only replaces a regular file with another regular file', async () => {
+  it('marks no path for deletion if the layer only overwrites a regular file with another regular file', async () => {
     expect(await planLayer([file('a')], below({ a: 'other' }))).toEqual({ remove: [], empty: [], through })
   })
 
@@ -211,7 +211,7 @@ describe('extracting a container image layer over its lower layers', () => {
     expect((await planLayer(entries, below({ out: 'symlink' }))).remove).toEqual(['out'])
   })
 
-  it('needs less than three times the CPU time to check 60,000 files with 3,000 whiteouts as with one', async () => {
+  it('takes less than three times as much CPU time to check a 60,000-file layer if the number of whiteouts rises from 1 to 3,000', async () => {
     const names = (count: number, name: string): LayerEntry[] =>
       Array.from({ length: count }, (_, i) => file(`usr/share/doc/${i % 500}/${name}${i}`))
     const cpuTime = async (whiteouts: number): Promise<number> => {

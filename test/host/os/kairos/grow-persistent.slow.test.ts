@@ -97,7 +97,7 @@ it.each([
   expect(sizes()).toEqual({ table: size, kernel: size, isResized: false })
 })
 
-it('the persistent partition is not grown over a partition that the kernel has not seen yet', async () => {
+it('muster does not grow the persistent partition if another partition follows it in the partition table, even one that the kernel has not seen yet', async () => {
   const { grow, sizes, sfdisk } = machine()
   sfdisk('start=2G,size=8M', '--append')
   expect(await grow()).toEqual([])

@@ -59,7 +59,7 @@ it.each(['muster run', 'muster act run'])(
   },
 )
 
-it('the leader reports both Kubernetes operators and local services that reboot machines on their own, each with a command that removes or disables it', async () => {
+it('the leader reports a problem that lists the Kubernetes operators and systemd services that reboot machines on their own, with commands to disable them', async () => {
   await using api = await ApiServerFake.start()
   const { spec } = DEFINITION
   const names = { plural: 'plans', singular: 'plan', kind: 'Plan', listKind: 'PlanList' }

@@ -12,7 +12,7 @@ const startWithoutNode = (): void => {
 }
 beforeEach(startWithoutNode)
 
-test('if a new OS image boots before the rollout asked for a reboot and is then rejected, muster selects the previous image but does not reboot', async () => {
+test('if a rollout rejects an OS image that a machine booted ahead of schedule, muster selects the previous image for the next boot without rebooting', async () => {
   machine.armed = { attempt: 7, digest: NEW }
   await expectFacts({ armed: 7, trial: null })
   machine.boot()
@@ -24,7 +24,7 @@ test('if a new OS image boots before the rollout asked for a reboot and is then 
   expect(machine.calls).toEqual(['rollback 7'])
 })
 
-test('if a machine staged a different OS image than the rollout’s first machine, the image’s boot is cancelled and the upgrade fails with that reason', async () => {
+test('if a rollout rejects the OS image that a machine has staged, the machine deselects that image for the next boot and reports the reason', async () => {
   slots.apply(order({ kind: 'stage' }))
   await expectFacts({ staged: 1 })
   slots.apply(order({ kind: 'drain', attempt: 7 }))

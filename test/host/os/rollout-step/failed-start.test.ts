@@ -23,7 +23,7 @@ const judge = (upMs: number, engine = async (): Promise<TwoSlotMachine | null> =
     reboot: async () => void machine.calls.push('reboot'),
   })
 
-test('a daemon that rejects its configuration during a trial boot exits so that it is restarted, and reports the time left until the OS is rolled back', async () => {
+test('a daemon with an invalid configuration during a trial boot exits with code 1, and prints the time left until the OS is rolled back', async () => {
   const judged = await judge(LATE_MS - 1)
   expect(machine.calls).toEqual([])
   const failure = failureOf(judged)
@@ -50,7 +50,7 @@ test('a daemon that fails to start does not roll back the OS outside a trial boo
   expect(await judge(LATE_MS)).toBeNull()
 })
 
-test('a daemon that fails to start and cannot read the OS slots yet exits so that it is restarted', async () => {
+test('a daemon that fails to start exits with code 1 and does not roll back the OS if the OS slots cannot be read', async () => {
   const judged = await judge(LATE_MS, () => Promise.reject(new Error('the service starts')))
   expect(failureOf(judged)?.exitCode).toBe(1)
   expect(machine.calls).toEqual([])

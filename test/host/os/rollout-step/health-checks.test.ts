@@ -30,7 +30,7 @@ async function runs(word: string): Promise<boolean> {
 }
 
 describe('user-defined health checks', () => {
-  test('pass immediately if the list of checks is empty, and otherwise count as failing until their first run has finished', async () => {
+  test('count as failing until their first run has finished, unless no check is configured', async () => {
     expect(start([]).failure()).toBeNull()
     expect(start(['true', 'true']).failure()).toBe('its checks have not run yet')
     await expectFailure(null)

@@ -63,7 +63,7 @@ describe.each(recorded)(
     const known = new Set(turns.flatMap(({ files }) => keysOf(files)))
 
     it.each(turns)(
-      'in the upgrade state "$state" is compatible in both directions: the current muster reads the same status from the file, and writes back only keys that the older muster knows',
+      'in the upgrade state "$state" is read correctly by the current muster, which adds no key that the older muster does not know',
       async (turn) => {
         for (const [name, content] of Object.entries(turn.files))
           writeFileSync(join(directory, name), JSON.stringify(content))

@@ -67,7 +67,7 @@ afterEach(async () => {
   await machine.remove()
 })
 
-it('a machine that has rolled back a new OS image boots that image when the upgrade is retried', async () => {
+it('retrying an OS upgrade after a rollback boots the new image again', async () => {
   await order({ kind: 'stage' }, { staged: 1 })
   await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
   expect(await reboot()).toBe('v2')
@@ -109,7 +109,7 @@ it('a trial boot that a power cut interrupts is retried exactly once', async () 
   await order({ kind: 'wait' }, { fallback: expect.objectContaining({ attempt: 2 }) })
 })
 
-it('after a power cut at any step of an OS upgrade, the new image is reported as ready only if it can really be selected for the next boot', async () => {
+it('after a power cut at any step of selecting a new OS image for the next boot, a retry eventually boots that image', async () => {
   await slots.stop()
   await machine.engine().stage(v2)
   for (let step = 0; machine.running.version === 'v1'; step++) {
@@ -119,7 +119,7 @@ it('after a power cut at any step of an OS upgrade, the new image is reported as
   }
 })
 
-it('if the maintenance window closes before an OS upgrade’s reboot, the next attempt selects the new image for booting again', async () => {
+it('an OS upgrade that is postponed after the drain boots the new image on the next attempt', async () => {
   await order({ kind: 'stage' }, { staged: 1 })
   await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
   await order({ kind: 'stage' }, { staged: 1, drained: null })
@@ -131,7 +131,7 @@ it.each([
   ['do nothing', 'rest'],
   ['only stage the new image', 'stage'],
 ] as const)(
-  'a drained machine still boots its old OS image if the rollout postpones its upgrade and tells it to %s, and can upgrade later',
+  'a drained machine whose OS upgrade is postponed with the instruction to %s keeps booting its old image until the upgrade resumes',
   async (_, kind) => {
     await order({ kind: 'stage' }, { staged: 1 })
     await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
@@ -143,7 +143,7 @@ it.each([
   },
 )
 
-it('a machine keeps its current image if the rollout is cancelled before the reboot', async () => {
+it('a machine keeps booting its current OS image if an OS rollout is cancelled before the machine reboots', async () => {
   await order({ kind: 'stage' }, { staged: 1 })
   await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
   slots.apply({ number: 2, target: null, window: null, step: { kind: 'rest' } })

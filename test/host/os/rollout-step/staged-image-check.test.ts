@@ -23,7 +23,7 @@ describe('a new OS image that does not contain muster', () => {
     why = 'muster is not in it'
   })
 
-  test('is reported as a problem when it is written to disk, and accepted once a later check finds muster in it', async () => {
+  test('is reported as a problem, and does not count as staged until a repeated inspection finds muster in the image', async () => {
     await restart({ stagedImageError })
     running?.apply(order({ kind: 'stage' }))
     await expectFacts({ staged: null, problem: 'muster is not in it' })
@@ -43,7 +43,7 @@ describe('a new OS image that does not contain muster', () => {
   })
 })
 
-describe('an OS image that fills the disk', () => {
+describe('a new OS image that fills the disk during its trial boot', () => {
   const reserve = (): string => join(directory, 'reserve')
 
   test('is rolled back with a reboot even though muster cannot write its progress file', async () => {
@@ -60,7 +60,7 @@ describe('an OS image that fills the disk', () => {
     rmdirSync(full)
   })
 
-  test('cannot use muster’s reserved disk space, because the reserve file is deleted only after the rollback has rebooted the machine', async () => {
+  test('cannot take the disk space that muster has reserved, which is freed only after the rollback’s reboot', async () => {
     const bytes = 3 * 1024 * 1024
     await restart({ reserveBytes: bytes })
     machine.armed = { attempt: 7, digest: NEW }

@@ -219,7 +219,7 @@ describe('an OS container image in a registry', () => {
     expect(files.size).toBe(0)
   })
 
-  it('needs a signature of its digest, which each machine verifies, if signing keys are configured and bootc pulls the image', async () => {
+  it('is accepted for bootc only with a valid signature of the image digest if signing keys are configured', async () => {
     const source = `docker://${registry.host}/os/test:v1`
     const keys = [SIGNER.key]
     const asking = offerImage(wanted(source, { architectures: ['amd64'] }), options({ kind: 'bootc', keys }))
@@ -246,7 +246,7 @@ describe('an OS container image in a registry', () => {
     await expect(there(elsewhere)).rejects.toMatchObject(refusal)
   })
 
-  it('is kept after conversion to a disk image so that the user can sign that file, and is then accepted with the signature', async () => {
+  it('is rejected without a required signature, and is accepted once the user signs the converted disk image that the hint names', async () => {
     const keys = [SIGNER.key]
     const asking = offerImage(wanted(`docker://${registry.host}/os/test:v1`), options({ keys }))
     const refusal: unknown = await asking.catch((error: unknown) => error)
@@ -317,7 +317,7 @@ describe('an OS container image from an offline bundle', () => {
   const offered = (kind: SlotKind) => offerImage(wanted('bundle:os-v2.tar'), options({ kind, bundled }))
 
   it.each<SlotKind>(['bootc', 'rpm-ostree', 'kairos-agent'])(
-    'is passed unchanged to machines that use %s',
+    'is distributed without conversion to a disk image if the OS update tool is %s',
     async (kind) => {
       expect((await offered(kind)).images).toEqual([
         { digest: 'a'.repeat(64), arch: null, size: 5, source: null, signature: null },

@@ -18,7 +18,7 @@ afterEach(() => {
   vi.useRealTimers()
 })
 
-test('an OS image download that no peer can serve is reported as a problem only after a delay, while other download problems are reported immediately', () => {
+test('a machine reports that no peer has an OS image only after ten minutes, but reports a checksum mismatch immediately', () => {
   const reported: (string | null)[] = []
   using delayed = delayMissingImage(({ problem }) => void reported.push(problem))
   delayed.onProgress(progress(scarce))
@@ -31,7 +31,7 @@ test('an OS image download that no peer can serve is reported as a problem only 
   expect(reported.at(-1)).toBe(wrong.message)
 })
 
-test('the grace period before muster reports that no peer has an OS image starts over if a peer briefly has the image, and is cancelled when the download ends', () => {
+test('the ten-minute delay before a machine reports that no peer has an OS image starts over if the image is briefly available', () => {
   const reported: (string | null)[] = []
   const delayed = delayMissingImage(({ problem }) => void reported.push(problem))
   delayed.onProgress(progress(scarce))

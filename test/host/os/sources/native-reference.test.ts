@@ -128,7 +128,7 @@ it('an OS upgrade to an rpm-ostree branch deploys the commit to which the rollou
   await machine.remove()
 })
 
-it('a MicroOS distribution upgrade (`ref:dup`) reports a fingerprint of the package repositories, so that differences between machines can be detected', async () => {
+it('after a MicroOS upgrade (`ref:dup`), machines report different package fingerprints if their repositories offered different packages', async () => {
   const target = osReleaseSchema.parse(await offer('ref:dup', 'transactional-update'))
   const originOn = async (index: string, changes: Partial<SnapperFake> = {}): Promise<ImageOrigin | null> => {
     const machine = Object.assign(new SnapperFake(), changes)

@@ -160,7 +160,7 @@ describe('an OS image', () => {
     expect(machine.steps).toEqual([])
   })
 
-  it('whose source fails mid-download is reported, and staged once the source is back', async () => {
+  it('whose download breaks off causes a problem, and is staged once a later download completes', async () => {
     const bytes = Buffer.concat([good, Buffer.alloc(1)])
     origin.content = bytes
     const breakOff: TestOrigin['behaviour'] = (_request, response) => {

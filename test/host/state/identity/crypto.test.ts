@@ -48,7 +48,7 @@ describe('a node’s Ed25519 signatures', () => {
     )
   })
 
-  it('do not verify against a read-only key in the form in which the settings store it, so that such a key cannot sign commands', () => {
+  it('do not verify against a reader key as it is encoded in the cluster settings, so a reader key cannot sign commands', () => {
     const signed = utf8ToBytes('a command')
     const [word = alice.id] = writtenKeys({ operators: [], readers: [alice.id] })
     expect(asBob.verify(alice.id, signed, asAlice.sign(signed))).toBe(true)
@@ -141,7 +141,7 @@ describe('a secret that is encrypted to a machine’s public key', () => {
     )
   })
 
-  it('yields no ciphertext if the public key is a low-order point, because anyone could decrypt it', () => {
+  it('yields an empty ciphertext if that key is an insecure low-order X25519 point', () => {
     const order8 = Buffer.from('e0eb7a7c3b41b8ae1656e3faf19fc46ada098deb9c32b1fd866205165f49b800', 'hex')
     for (const key of [
       new Uint8Array(32),

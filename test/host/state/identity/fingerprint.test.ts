@@ -81,13 +81,13 @@ describe('the hardware IDs of a machine without DMI', () => {
   const [A, B] = ['b8:27:eb:12:34:56', 'b8:27:eb:65:43:21']
   const [NIC, COPY] = ['035344534c33324780', '1b534d454231515430']
 
-  it('detect a cloned disk by the CPU serial number', () => {
+  it('indicate a cloned disk if the CPU serial number has changed', () => {
     const known = board({ serial: '100000003d1d1c36', mac: A, card: NIC })
     expect(isOtherMachine(known, board({ serial: '10000000aabbccdd', mac: A, card: NIC }))).toBe(true)
     expect(isOtherMachine(known, board({ serial: '100000003d1d1c36', mac: B, card: COPY }))).toBe(false)
   })
 
-  it('detect a cloned disk without a CPU serial if both MAC address and disk ID differ', () => {
+  it('indicate a cloned disk if there is no CPU serial number and both the MAC address and the disk ID have changed', () => {
     const known = board({ mac: A, card: NIC })
     expect(isOtherMachine(known, board({ mac: B, card: COPY }))).toBe(true)
   })

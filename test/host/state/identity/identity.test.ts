@@ -71,7 +71,7 @@ describe('a machine’s identity key', () => {
     expect(statSync(join(directory, 'identity')).mode & 0o777).toBe(0o600)
   })
 
-  it('shows no secret however it is printed', async () => {
+  it('is redacted in JSON, util.inspect and log output', async () => {
     const identity = await loadOrCreateIdentity(store)
     const lines: string[] = []
     pino({}, { write: (line: string) => lines.push(line) }).info({ identity })
@@ -103,7 +103,7 @@ describe('a machine’s lost or damaged identity key file', () => {
     })
   })
 
-  it('is not replaced if it is truncated or changed, and the file stays as it is', async () => {
+  it('causes the error MUSTER_E_IDENTITY_DAMAGED, and no new key, if the file is truncated or has a flipped bit', async () => {
     await loadOrCreateIdentity(store)
     const path = join(directory, 'identity')
     const whole = readFileSync(path)

@@ -93,7 +93,7 @@ it('the registry client fails with the reason if a registry offers only Negotiat
 })
 
 it.each([[['Basic realm="a"']], [['Bearer realm="REALM"']]])(
-  'the registry client names the host that has no configured credentials (challenge: %s)',
+  'the registry client fails with an error that names the registry if a login is required (%s) and no credentials are configured',
   async (logins) => {
     registry.logins = logins
     await expect(get({})).rejects.toThrow(`os.registries has none for ${registry.host}`)
