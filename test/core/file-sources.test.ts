@@ -48,7 +48,7 @@ describe('when choosing a peer to download a file from, a node', () => {
     expect(choose(0, behind, { bytes: 50, originAt: null }).kind).toBe('none')
   })
 
-  it('picks a peer that already uploads to another node, unless an idle peer will soon have the next part of the file', () => {
+  it('picks a peer that is busy with another upload only if no idle peer is about to have the missing data', () => {
     const busy = whole(1, { followers: 1 })
     expect(choose(0, [busy])).toEqual(from(1, 1))
     expect(choose(0, [whole(1, { followers: FOLLOWERS_MAX })]).kind).toBe('none')
@@ -59,7 +59,7 @@ describe('when choosing a peer to download a file from, a node', () => {
     expect(choose(0, [busy, next], { ...half, isPatient: false })).toEqual(from(1, 1))
   })
 
-  it('stays with its current peer after catching up with it, as long as that peer’s own download advances', () => {
+  it('keeps its current peer even if both have the same number of bytes, unless that peer’s own download has stalled', () => {
     const source = holder(1, { bytes: 50, asks: true })
     const following = { bytes: 50, source: at(1) }
     expect(choose(0, [source], following)).toEqual(from(1))
@@ -84,13 +84,13 @@ describe('when choosing a peer to download a file from, a node', () => {
   })
 })
 
-describe('a file that nodes share peer-to-peer is downloaded from its origin URL', () => {
-  it('immediately by a node without peers', () => {
+describe('in peer-to-peer file sharing, a node', () => {
+  it('that has no peers downloads from the origin URL immediately', () => {
     expect(choose(0, [])).toEqual({ kind: 'origin' })
     expect(choose(0, [], { originAt: null }).kind).toBe('none')
   })
 
-  it('by one node, which all nodes select identically for that file', () => {
+  it('agrees with all other nodes on which node downloads a given file from the origin URL first', () => {
     for (const given of [NODES, [...NODES].reverse()]) expect(originOrder(ARTEFACT, given)).toEqual(ORDER)
     const firsts = Array.from({ length: 64 }, (_, i) => originOrder(`${i}`, NODES)[0])
     expect(new Set(firsts).size).toBe(NODES.length)
@@ -100,38 +100,38 @@ describe('a file that nodes share peer-to-peer is downloaded from its origin URL
     expect(choose(2, [holder(0), holder(1)], idleFor(DOWNLOAD_STAGGER_MS)).kind).toBe('none')
   })
 
-  it('only after the peers have had time to report what they have', () => {
+  it('waits for its peers to report whether they have a file before it downloads from the origin URL', () => {
     expect(choose(0, [], { isComplete: false }).kind).toBe('none')
     expect(choose(0, [], { isComplete: false, ...idleFor(CONTENT_SETTLE_MS) })).toEqual({ kind: 'origin' })
   })
 
-  it('without waiting for a peer that does not need the file', () => {
+  it('downloads from the origin URL without waiting for a peer that does not need the file', () => {
     expect(choose(1, [holder(0, { wants: false })])).toEqual({ kind: 'origin' })
   })
 
-  it('by no other node while the node that is downloading it makes progress', () => {
+  it('does not download from the origin URL while a peer’s download from that URL makes progress', () => {
     expect(choose(0, [holder(2, { asks: true })]).kind).toBe('none')
     const stalled = holder(2, { asks: true, movedAt: millis(NOW - CONTENT_STALL_MS) })
     expect(choose(0, [stalled])).toEqual({ kind: 'origin' })
   })
 
-  it('by another node if the first node’s download fails', () => {
+  it('downloads from the origin URL if a peer’s download from that URL has failed', () => {
     expect(choose(1, [holder(0, { failed: true })])).toEqual({ kind: 'origin' })
   })
 
-  it('by a node until a peer has more of the file, at which point the node switches to that peer', () => {
+  it('switches from the origin URL to a peer once that peer has more of the file', () => {
     const asking = { source: 'origin', bytes: 10 } as const
     expect(choose(0, [holder(1, { bytes: 10, asks: true })], asking)).toEqual({ kind: 'origin' })
     expect(choose(0, [holder(1, { bytes: 11, asks: true, followers: 1 })], asking)).toEqual(from(1, 1))
   })
 
-  it('if a peer claims to have the whole file but never serves it', () => {
+  it('falls back to the origin URL if a peer has the whole file but stays too busy to serve it', () => {
     const useless = whole(1, { followers: FOLLOWERS_MAX })
     expect(choose(0, [useless]).kind).toBe('none')
     expect(choose(0, [useless], idleFor(CONTENT_STALL_MS))).toEqual({ kind: 'origin' })
   })
 
-  it('again only after a back-off if the previous attempt failed', () => {
+  it('retries the origin URL only after its back-off has expired', () => {
     expect(choose(0, [], { originAt: millis(NOW + 1) }).kind).toBe('none')
     expect(choose(0, [], { originAt: millis(NOW) })).toEqual({ kind: 'origin' })
   })
@@ -267,7 +267,7 @@ it('peer-to-peer sharing delivers a file to all machines in about the time of on
   )
 })
 
-it('the description of a file to download is valid only with a full lower-case SHA-256, a name and a size within the limit', () => {
+it('the metadata of a file for peer-to-peer sharing is rejected if it has a malformed SHA-256, an empty name or an out-of-range size', () => {
   const good = { sha256: ARTEFACT, size: null, url: null, name: 'k3s' }
   expect(artefactSchema.parse(good)).toEqual(good)
   for (const bad of [

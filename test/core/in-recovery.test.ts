@@ -55,18 +55,18 @@ function eventsOn(world: TestWorld, actor: Actor): string[] {
   return events.map(({ event, message }) => `${event}: ${message}`)
 }
 
-describe('for a machine that has booted its recovery OS,', async () => {
+describe('a machine that has booted its recovery system', async () => {
   const { world, machine, other } = await withStandIn('boot.recovery')
   const leader = leaderOf(world)
   const heartbeat = sent(leader, 'lead').at(-1) ?? expect.fail('it leads')
 
-  test('incoming peer messages are ignored, and each new peer is told that the machine is in recovery', () => {
+  test('announces that state to its peers, and ignores the leader’s heartbeats', () => {
     const steps = [machine, other].map((actor) => copyOf(actor, world.now).step())
     expect(steps.map((step) => isAboutRecovery(step, leader.id, heartbeat))).toEqual([true, false])
     expect(steps.map(announceRecovery)).toEqual([true, false])
   })
 
-  test('a peer clears the machine’s recovery state, but not its other problems, on receiving a message from the machine’s normal OS', () => {
+  test('is no longer treated as in recovery once a peer receives a message from the machine’s normal OS', () => {
     const { state, step } = copyOf(other, world.now)
     const trouble = {
       kind: 'trouble',
@@ -80,7 +80,7 @@ describe('for a machine that has booted its recovery OS,', async () => {
     expect(state.sharedProblems.others.has(machine.id)).toBe(true)
   })
 
-  test('muster still writes log messages, but publishes no records to the DHT', () => {
+  test('writes log messages, but publishes no records to the DHT', () => {
     const effects = ['log', 'publish'].map(
       (kind) => leader.effects.find((each) => each.kind === kind) ?? expect.fail(`no ${kind}`),
     )
@@ -88,7 +88,7 @@ describe('for a machine that has booted its recovery OS,', async () => {
   })
 })
 
-test('other members show a machine that has booted its recovery OS as in recovery, not as unreachable, until the machine is repaired', async () => {
+test('the status on other members shows a machine that has booted its recovery system as in recovery until the machine is repaired', async () => {
   const { world, machine, other, repair } = await withStandIn('boot.recovery')
   expect(eventsOn(world, other)).toEqual([`problem.appeared: ${machine.claim.name} says: it fell`])
   for (const member of [leaderOf(world), other]) {
@@ -109,7 +109,7 @@ test('a machine in the recovery system is reported as unreachable once it powers
   expect(codesOn(world, other)).toEqual([`node.silent.${machine.claim.name}`])
 })
 
-test('a server that has booted its recovery OS never votes, even if the quorum needs its vote and a non-persistent state directory is allowed', async () => {
+test('a server that has booted its recovery system does not vote, even if no leader can be elected without its vote', async () => {
   const { world, machine, other } = await withStandIn('boot.recovery')
   world.switchOff(leaderOf(world))
   world.pass(120_000)
@@ -117,7 +117,7 @@ test('a server that has booted its recovery OS never votes, even if the quorum n
   expect(new Set(machine.outbox.map(({ message }) => message.kind))).toEqual(new Set(['trouble']))
 })
 
-test('the leader replaces a server with an agent if the server stays in its recovery OS', async () => {
+test('the leader replaces a server with an agent if the server stays in its recovery system', async () => {
   const { world, machine } = await withStandIn('boot.recovery', 4)
   world.pass(180_000)
   const { voters } = planIn(leaderOf(world)).plan

@@ -6,7 +6,7 @@ import { agentsOf, orderOf, running, serversOf } from './k3s-harness.ts'
 
 const K0S = { distribution: 'k0s', k3s: { ...plainKubernetes(), version: 'v1.36.1+k0s.0' } } as const
 
-test('a k0s cluster assigns roles, datastore initialisation and joins, and secrets to its machines in the same way as a k3s cluster', async () => {
+test('a five-machine k0s cluster forms a three-member datastore, and gives its agents the join secret but not the server secret', async () => {
   const world = await running({ count: 5, cluster: K0S })
   const [server] = serversOf(world)
   const [agent] = agentsOf(world)

@@ -37,7 +37,7 @@ describe('k3s servers', () => {
     expect(causes.filter((cause) => cause === 'joined')).toHaveLength(2)
   })
 
-  describe('whose join fails with a permanent error', () => {
+  describe('that keep failing to join the datastore', () => {
     const ERROR: HostProblem = { code: 'k3s.port-taken', severity: 'error', message: 'taken', hint: 'end it' }
     /** The first server is healthy, and a second server cannot join. */
     const stuck = async (others: (actor: Actor, holder: Actor) => Partial<DistributionFacts>) => {
@@ -56,7 +56,7 @@ describe('k3s servers', () => {
       return { world, began, except, isOver, holder: () => holder }
     }
 
-    test('pass the disruption lock to the next server after a minute', async () => {
+    test('lose the disruption lock after a minute, so that another server can join', async () => {
       const { world, began, except, isOver, holder } = await stuck(() => ({}))
       workUntil(world, isOver, except)
       expect(planIn(world.actor(0)).plan.datastore.aborted).toEqual([holder()?.id])
@@ -90,14 +90,14 @@ describe('k3s servers', () => {
       for (const ms of lasted) expect(ms).toBeLessThan(UPGRADE_ERROR_MS + 10_000)
     })
 
-    test('keep the disruption lock until the deadline if no other server is ready to join', async () => {
+    test('keep the disruption lock until the join times out if no other server is ready to join', async () => {
       const { world, began, except, isOver } = await stuck(() => ({ prepared: null }))
       workUntil(world, isOver, except)
       expect(world.now - began).toBeGreaterThan(K3S_DEADLINE_MS - 1_000)
     })
   })
 
-  test('report the datastore as lost, naming the unresponsive peers, if etcd is unhealthy for 16 seconds but not for 6 seconds', async () => {
+  test('report the datastore as lost after etcd has been unhealthy for 16 seconds, but not yet after 6 seconds', async () => {
     const world = await running({ count: 3 })
     const server = world.actor(0)
     world.pass(5_000)
@@ -145,7 +145,7 @@ describe('k3s servers', () => {
     expect(statusIn(world, found).problems.map(({ code }) => code)).not.toContain('datastore-lost')
   })
 
-  test('are each configured by muster with the names of all servers, the other datastore members and the server secret', async () => {
+  test('each get a configuration that lists all servers and the other etcd members', async () => {
     const world = await running({ count: 5 })
     const names = planIn(world.actor(0))
       .plan.members.filter(({ role }) => role === 'server')
@@ -218,7 +218,7 @@ describe('k3s agents', () => {
     expect(logged(newcomer, 'secret.received')).toHaveLength(1)
   })
 
-  test('are refused the k3s join secret by every server if they are not cluster members', async () => {
+  test('that are not cluster members do not get the k3s join secret from any server', async () => {
     const world = await running({ count: 4, expect: 3, off: (i) => i === 3 })
     const stranger = world.actor(3)
     const { era } = planIn(world.actor(0)).plan
@@ -249,7 +249,7 @@ describe('k3s agents', () => {
     expect(logged(agent, 'message.refused')).toHaveLength(before + 2)
   })
 
-  test('that replace a machine get its name only after its Kubernetes Node is deleted, and the Node with their previous name is then deleted too', async () => {
+  test('take over the name of a machine that they replace only after the old machine’s Kubernetes Node is deleted', async () => {
     const world = await running({ count: 5 })
     const [old, heir] = atLeast(2, agentsOf(world))
     const leader = leaderOf(world)

@@ -61,7 +61,7 @@ describe('a new cluster', () => {
     expect(OLDEST.messageSchema.safeParse({ kind: 'genesis.share', certified }).success).toBe(true)
   })
 
-  test('refuses a machine whose muster release lacks the cluster’s format level, with a problem in the status of both, until that machine is updated', async () => {
+  test('admits a machine whose muster release is too old for the cluster’s format level only after muster is updated on that machine', async () => {
     const world = await formed({
       count: 2,
       expect: 1,
@@ -108,14 +108,14 @@ describe('after a power cut between bootstrap and the first Raft log entry,', ()
   }
 
   test.each(['present', 'previous', '0.3.0'] as const)(
-    'the cluster still gets its intended format level and volume backup settings while a member that runs the %s muster release stays off',
+    'the cluster still sets its initial format level and volume backup settings even if a member with the %s muster release stays off',
     async (release) => {
       const world = await cutPower([PRESENT, PRESENT, coreOf(release)])
       expect(planOf(world)).toMatchObject({ level: coreOf(release).level, settings: BACKUPS })
     },
   )
 
-  test('the cluster waits for a member whose supported format level is unknown before it commits that entry, even across a leader change', async () => {
+  test('the leader delays that entry while it does not know which format level a member supports', async () => {
     const world = await cutPower([], { losesLevels: true })
     world.pass(30_000)
     expect(planIn(leaderOf(world)).index).toBe(0)
@@ -182,7 +182,7 @@ describe('a cluster formed by muster 0.2.0', () => {
     expect(planIn(old).plan).toMatchObject({ level: LEVEL, raisedFrom: 15 })
   })
 
-  test('converts its stored settings when the format level is raised during a rollout, without changing what any machine runs', async () => {
+  test('keeps every machine’s k3s configuration unchanged when the format level is raised during a rollout', async () => {
     const world = await running({ count: 3, cluster: HIDDEN, core: () => OLDEST })
     install(world, followersOf(world))
     const { k3s } = planOf(world).settings
@@ -229,7 +229,7 @@ describe('a cluster formed by muster 0.2.0', () => {
     },
   )
 
-  test('reports a server’s damaged datastore to the leader, whether that server or the leader runs the older muster release', async () => {
+  test('detects a server’s damaged datastore even if that server and the leader run different muster releases', async () => {
     for (const isLeaderOld of [true, false]) {
       const world = await running({ count: 3, core: () => OLDEST })
       if (!isLeaderOld) install(world, world.actors)
@@ -243,7 +243,7 @@ describe('a cluster formed by muster 0.2.0', () => {
   })
 })
 
-test('muster refuses to raise the format level during an OS rollout, and refuses an OS rollback to an image whose muster release lacks the cluster’s format level', async () => {
+test('muster refuses to raise the format level during an OS rollout, and to roll back to an OS image that is too old for the raised level', async () => {
   const world = await slotted({ count: 3, core: () => OLDEST })
   install(world, world.actors)
   const tellSlots = (fallback: number): void => {
@@ -296,7 +296,7 @@ describe('the record that a machine was removed for a factory reset', () => {
   test.each([
     ['kept after old history is pruned if the format level was raised', true, MARK],
     ['lost when old history is pruned if the format level was not raised', false, MARK_FORGOTTEN],
-  ])('by muster 0.2.0 is %s', async (_, isRaised, mark) => {
+  ])('is, if muster 0.2.0 wrote it, %s', async (_, isRaised, mark) => {
     const world = await formed({ count: 4, core: () => OLDEST })
     const [{ id } = world.actor(0)] = agentsOf(world)
     give(world, { verb: 'remove', node: id }, `factory reset ${MARK}: full`)
@@ -369,7 +369,7 @@ test.each([
     ],
   ],
 ] as const)(
-  'every message or stored-state field added since the %s muster release is declared as needing a higher format level, apart from listed exceptions',
+  'every message or state field added since the %s muster release has a minimum format level or is explicitly exempt',
   (release, unlisted) => {
     const earlier = coreOf(release)
     const known = ({ messageSchema: message, durableSchema: state }: Core): string[] =>
@@ -386,7 +386,7 @@ test.each([
   },
 )
 
-test('the list of an app’s uploaded container image archives reaches the agents without a rollout, and survives a settings change', async () => {
+test('agents receive the list of an app’s uploaded container image archives without a rollout', async () => {
   const world = await running({ count: 4 })
   const add = { sha256: 'a'.repeat(64), size: 1, images: ['shop:1'], architectures: ['amd64'] }
   for (const app of ['shop', 'till', 'shop'])

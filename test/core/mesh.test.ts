@@ -9,7 +9,7 @@ async function order(): Promise<MeshOrder> {
   return defined(meshOrder(world.actor(0).state))
 }
 
-test('when a member’s daemon restarts, another member updates its mesh peer entry with the restarted daemon’s new session ID', async () => {
+test('a member updates its mesh configuration when a peer’s daemon restarts', async () => {
   const world = await formed({ count: 3 })
   const [a, b] = [world.actor(0), world.actor(1)]
   const sessionOfB = () => meshOrder(a.state)?.peers.find(({ id }) => id === b.id)?.session

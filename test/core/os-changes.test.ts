@@ -32,7 +32,7 @@ async function setUp(policy: Partial<RolloutPolicy> = {}) {
 }
 
 describe('in an OS rollout,', () => {
-  test('the recorded pre-upgrade Kubernetes version stays unchanged if an unfinished upgrade is started again with the same image', async () => {
+  test('restarting an unfinished upgrade with the same image keeps the record of which Kubernetes version ran before the upgrade', async () => {
     const { plan } = await setUp()
     const begin = (on: Plan, digest: string, before: string): Plan => ({
       ...on,
@@ -105,7 +105,7 @@ describe('in an OS rollout,', () => {
     expect(giveBack({}, second)).toBeNull()
   })
 
-  test('a newly joined machine can upgrade without an operator’s resume if all other machines have already upgraded as canaries', async () => {
+  test('a machine that joins after all other machines have upgraded as canaries may upgrade without waiting for an operator', async () => {
     const { plan, begun, apply, agent, leader } = await setUp({ canary: 4 })
     const others = plan.members.filter(({ id }) => id !== agent.id)
     let next: Plan = { ...begun, members: others }
@@ -116,7 +116,7 @@ describe('in an OS rollout,', () => {
     ).not.toBeNull()
   })
 
-  test('if one canary is configured, a server can start its upgrade only if no agent is already upgrading as the canary', async () => {
+  test('a server cannot start upgrading while an agent is upgrading as the only canary', async () => {
     const { begun, apply, first, agent } = await setUp({ canary: 1 })
     expect(apply(begun, { kind: 'reboot', node: first.id })).not.toBeNull()
     const turned = defined(apply(begun, { kind: 'os-turn', node: agent.id }))
@@ -198,7 +198,7 @@ describe('in an OS rollout,', () => {
     expect(apply(turned, { ...failed, attempt: turned.acts + 1 })).toBeNull()
   })
 
-  test('a new upgrade is refused while a machine is still upgrading, or if it lists two images with the same digest', async () => {
+  test('a second upgrade command is refused while a machine is still upgrading', async () => {
     const { begun, apply, first, given, plan } = await setUp()
     expect(upgradeError(plan, given)).toBeNull()
     expect(upgradeError(defined(apply(begun, { kind: 'reboot', node: first.id })), given)).toMatch(

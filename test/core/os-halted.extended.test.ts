@@ -72,7 +72,7 @@ describe('a machine that falls back while the OS rollout is paused', () => {
 })
 
 describe.for(['pause', 'abort'] as const)(
-  'an agent that goes down while it upgrades its OS, after `muster rollout %s`,',
+  'after `muster rollout %s`, an agent that went down during its OS upgrade',
   (to) => {
     test('is reported on every machine with a hint to run `muster lock break`', async () => {
       const world = await upgrading({ count: 5 }, { canary: 1 })
@@ -122,7 +122,7 @@ async function endedOnTrial(role: 'server' | 'agent') {
 }
 
 describe.for(['server', 'agent'] as const)('a machine (%s) that is unhealthy in a trial boot', (role) => {
-  test('is rolled back with the other machines after an operator has cancelled its upgrade', async () => {
+  test('returns to its previous image if an operator cancels the machine’s upgrade and then starts a rollback', async () => {
     const { world, unhealthy, slot } = await endedOnTrial(role)
     expect(steer(world, 'rollback')).toBe('ok')
     world.workUntil(() => world.boots.length === 2)
@@ -134,7 +134,7 @@ describe.for(['server', 'agent'] as const)('a machine (%s) that is unhealthy in 
 })
 
 describe('a machine that stays unhealthy in a trial boot after an operator cancelled its upgrade', () => {
-  test('falls back to its previous image after the OS rollout is resumed, and the rollout halts with the failed health check as the reason', async () => {
+  test('falls back to its previous image when the OS rollout is resumed', async () => {
     const { world, unhealthy, slot } = await endedOnTrial('server')
     expect(steer(world, 'resume')).toBe('ok')
     world.workUntil(() => slot.facts.booted.digest === OLD)
@@ -158,7 +158,7 @@ describe('a machine that stays unhealthy in a trial boot after an operator cance
 })
 
 describe('an unhealthy server that never booted the new OS image', () => {
-  test('does not block the rollback of agents, and is not shown as blocking it', async () => {
+  test('does not delay the OS rollback of agents', async () => {
     const world = await upgrading({ count: 5 }, { canary: 2 })
     world.workUntil(() => osIn(world)?.state === 'paused')
     const [agent, next] = atLeast(1, world.boots)
@@ -175,8 +175,8 @@ describe('an unhealthy server that never booted the new OS image', () => {
   })
 })
 
-describe('a server that falls back to its previous OS image, where a health check was already failing,', () => {
-  test('halts the rollout promptly with the new image’s failure, not the failing health check, as the reason', async () => {
+describe('an OS rollout in which a server falls back to its previous image', () => {
+  test('halts with the new image’s boot failure as the reason, not a health check that was failing before the rollout', async () => {
     const world = await slotted({ count: 5 })
     for (const [actor, slot] of world.slots) {
       slot.facts = { ...slot.facts, failedCheck: 'a check fails' }
@@ -197,7 +197,7 @@ describe('a server that falls back to its previous OS image, where a health chec
 describe.for(['server', 'agent'] as const)(
   'a machine (%s) that always falls back from the new OS image',
   (role) => {
-    test('is retried last after a resume, so that the other machines of its role are upgraded', async () => {
+    test('is retried only after the other machines of its role when an operator resumes the halted rollout', async () => {
       const world = await slotted({ count: 9, cluster: { servers: 5 } })
       const { members } = planIn(leaderOf(world)).plan
       const kind = members.filter((member) => member.role === role && member.id !== leaderOf(world).id)
@@ -226,8 +226,8 @@ describe('a canary machine that goes down, halts the OS rollout and then returns
   })
 })
 
-describe('the last machine to upgrade in an OS rollout that halted because it went down', () => {
-  test('completes the rollout by coming back healthy, without an operator having to resume the rollout', async () => {
+describe('an OS rollout that halted because the last machine to upgrade went down', () => {
+  test('completes automatically when that machine comes back healthy', async () => {
     const world = await upgrading({ count: 5 })
     world.workUntil(() => world.boots.length === 5)
     const last = actorOf(world, osIn(world)?.under[0]?.node)
@@ -266,7 +266,7 @@ describe('in an OS rollout, a server without A/B slots', () => {
     ])
   })
 
-  test('is not shown as delaying an agent’s upgrade', async () => {
+  test('is not listed in the status among the machines that an agent’s upgrade waits for', async () => {
     const world = await slotted({ count: 5 })
     const without = defined(followersOf(world)[0])
     world.tell(without, { kind: 'os', facts: null })
@@ -279,8 +279,8 @@ describe('in an OS rollout, a server without A/B slots', () => {
   })
 })
 
-describe('agents that upgrade in parallel', () => {
-  test('do not keep a server’s guarded command waiting until the whole OS rollout has finished', async () => {
+describe('an OS rollout that upgrades agents in parallel', () => {
+  test('lets a server start a guarded command before all agents have upgraded', async () => {
     const world = await upgrading({ count: 9, cluster: { servers: 3 } }, { maxUnavailable: 2 })
     world.workUntil(() => osIn(world)?.under.length === 2)
     const server = defined(followersOf(world)[0])
@@ -289,7 +289,7 @@ describe('agents that upgrade in parallel', () => {
     expect(osIn(world)?.moved.length).toBeLessThan(9)
   })
 
-  test('are shown on every machine as waiting for a queued guarded command', async () => {
+  test('is shown in the status as waiting while a server’s guarded command is queued', async () => {
     const world = await upgrading({ count: 9, cluster: { servers: 3 } }, { maxUnavailable: 2 })
     world.workUntil(() => osIn(world)?.under.length === 2)
     const [server] = atLeast(1, followersOf(world))
@@ -324,7 +324,7 @@ describe('an agent whose OS upgrade takes a long time', () => {
 describe.for(['server', 'agent'] as const)(
   'a machine (%s) that goes down while an OS rollout upgrades it',
   (role) => {
-    test('gets the full time to return again when the rollout resumes, however long the rollout was halted', async () => {
+    test('gets another 30 minutes to come back when an operator resumes the halted rollout', async () => {
       const world = await upgrading({ count: 5 })
       const turn = () => (role === 'server' ? planIn(leaderOf(world)).plan.act : osIn(world)?.under[0])
       world.workUntil(() => turn() != null)

@@ -74,7 +74,7 @@ describe.for(['server', 'agent'] as const)(
       expect(world.boots).toHaveLength(boots)
     })
 
-    test('cancels an already requested reboot only if the machine is still up after a timeout', async () => {
+    test('cancels an already requested reboot if the machine has not rebooted within a timeout', async () => {
       const { world, holder } = await inStep(role, 'reboot')
       become(world, false)
       world.pass(5_000)
@@ -89,7 +89,7 @@ describe.for(['server', 'agent'] as const)(
       expect(holderOf(world, role)).toBeUndefined()
     })
 
-    test('has no effect if the rollout is not restricted to a window', async () => {
+    test('does not stop the machine’s reboot if the rollout ignores maintenance windows', async () => {
       const { world, holder } = await inStep(role, 'reboot', null)
       become(world, false)
       world.pass(1_000)

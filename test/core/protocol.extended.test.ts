@@ -61,7 +61,7 @@ describe('decoding a peer message', () => {
     )
   })
 
-  test('throws only ProtocolError for arbitrary well-formed values', () => {
+  test('throws no error other than ProtocolError for a known message type with random fields', () => {
     const anything = fc.anything({
       withNullPrototype: false,
       maxDepth: 3,
@@ -146,7 +146,7 @@ describe('the size limits for peer messages', () => {
     expect(RECORDS_PER_MESSAGE * RECORD_BYTES_MAX).toBeLessThan(MESSAGE_BYTES_MAX)
   })
 
-  test('allow the largest gossip inventory of node records', () => {
+  test('allow a gossip message that lists the maximum number of node records', () => {
     const seqs = Array.from({ length: RECORDS_MAX }, (_, i): [ReturnType<typeof idOf>, number] => [
       idOf(i),
       MAX_TERM,

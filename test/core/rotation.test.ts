@@ -127,7 +127,7 @@ describe('a token rotation', () => {
     expect(planIn(world.actor(0)).plan.rollout).toBeNull()
   })
 
-  test('lets the operator allow joining without approval again after a node was revoked', async () => {
+  test('is required after a node is revoked before the cluster can admit nodes without approval again', async () => {
     const world = await running({ count: 5 })
     const gone = first(agentsOf(world))
     expect(give(world, { verb: 'revoke', node: gone.id }).ok).toBe(true)
@@ -144,7 +144,7 @@ describe('a token rotation', () => {
     expect(gone.state.durable.agentSecret?.generation).toBe(0)
   })
 
-  test('does not clear the warning that a revoked server knows cluster secrets, because that server knew more than the tokens', async () => {
+  test('does not clear the warning that a revoked server knows cluster secrets', async () => {
     const world = await running({ count: 5 })
     const reply = () =>
       statusIn(world, world.actor(0)).problems.find(({ code }) => code === 'secrets.exposed')?.message

@@ -37,12 +37,12 @@ describe('the shell commands in the manual', () => {
     ).toEqual([])
   })
 
-  it('include every command that is exempted from the manual’s end-to-end test, so that no exemption is stale', () => {
+  it('include every command on the list of untested commands (test/docs/not-run.ts)', () => {
     const stale = listed.filter((beginning) => !untested.some((each) => begins(each, beginning)))
     expect(stale, 'these are run by a test, or on no page: take them out of test/docs/not-run.ts').toEqual([])
   })
 
-  it('are exempted from the manual’s end-to-end test as "covered elsewhere" only by test files that exist', () => {
+  it('that are listed as covered by another test refer to test files that exist', () => {
     const named = Object.keys(NOT_RUN).flatMap((reason) => reason.match(/\S+\.ts\b/g) ?? [])
     expect(named.filter((path) => !existsSync(join(ROOT, path)))).toEqual([])
   })
@@ -62,7 +62,7 @@ describe('extracting commands from Markdown', () => {
     expect(found(...terminal, '```yaml', 'a: `b`', '```')).toEqual(['block: muster status'])
   })
 
-  it('expands abbreviated subcommands in a table', () => {
+  it('reads "`muster doctor`, `logs`" in a table cell as `muster doctor` and `muster logs`', () => {
     expect(
       found(
         '| `key` | [`muster app apply a.yaml`, `list`](a.md) | `muster doctor`, `logs` |',
@@ -78,7 +78,7 @@ describe('extracting commands from Markdown', () => {
     ])
   })
 
-  it('throws if a requested prefix matches no command or several commands, or if the command lacks a placeholder that the caller wants to fill', () => {
+  it('throws if a lookup by prefix does not match exactly one command', () => {
     expect(() => command('README.md', 'muster gone')).toThrow('README.md has 0 commands that begin with')
     expect(() => command('docs/machines.md', 'muster node')).toThrow(/has [1-9]\d* commands/)
     expect(() => filled('muster logs MACHINE', { NODE: 'rack-1' })).toThrow('there is no NODE in')

@@ -133,7 +133,7 @@ describe('a shared address problem is reported', () => {
     await untilProblem('address.taken', servers, false)
   })
 
-  it('if a host outside the cluster starts to use the address while a server holds it, in which case the server keeps the address', async () => {
+  it('if a host outside the cluster starts to use the address while a server holds it', async () => {
     const holder = await untilAddressHolder(servers)
     const place = [`${ADDRESS}/32`, 'dev', 'eth0']
     await client.exec(['ip', 'address', 'add', ...place])

@@ -22,7 +22,7 @@ all.push(seen('/moved'), seen('/cOS/grubenv'))
 console.log(JSON.stringify(all))
 `
 
-it('a boot loader sees the latest writes and renames even after a power cut', async () => {
+it('muster’s writes and renames of boot files are visible to a boot loader that does not replay the ext4 journal', async () => {
   const directory = testDirectory()
   const image = join(directory, 'disk.img')
   await execa('mke2fs', ['-q', '-t', 'ext4', image, '16M'])

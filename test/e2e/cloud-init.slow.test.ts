@@ -30,7 +30,7 @@ const python = (...args: readonly string[]): string =>
     env: { PYTHONPATH: join(directory, 'usr/lib/python3/dist-packages'), LC_ALL: 'C.UTF-8' },
   })
 
-it('cloud-init validates the example user data, which uses only known keys', () => {
+it('muster’s example user data passes cloud-init’s schema validation', () => {
   expect(python('-m', 'cloudinit.cmd.main', 'schema', '--config-file', EXAMPLE)).toMatch(/^Valid/)
   // Releases newer than Debian 12's reject unknown keys, including `muster`.
   const known = join(directory, 'usr/lib/python3/dist-packages/cloudinit/config/schemas')

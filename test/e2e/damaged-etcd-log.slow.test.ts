@@ -43,7 +43,7 @@ const commandsIn = ({ hint }: { readonly hint: string }): string[][] =>
 const roles = (view: ReadonlyMap<number, StatusDocument>): string[] =>
   [...view.values()].map(({ self }) => self.role ?? '').sort()
 
-it('the commands that the status suggests for a damaged etcd log rebuild that member from the other servers', async () => {
+it('a server with a damaged etcd log is repaired by the demote and promote commands that its status suggests', async () => {
   cluster = await createCluster({ name: 'damaged', hosts: 3, distribution: 'etcd' })
   const { hosts } = cluster.lab
   await startAll(hosts)
@@ -68,7 +68,7 @@ it('the commands that the status suggests for a damaged etcd log rebuild that me
   expect(view.get(2)?.problems.map(({ code }) => code)).toEqual(['datastore.moved-aside'])
 })
 
-it('a spare machine automatically replaces a server with a damaged etcd log, and the damaged data is kept', async () => {
+it('muster automatically replaces a server that has a damaged etcd log with an agent, without deleting the damaged log', async () => {
   const more = { replace_after: '10s', promote: 'any' }
   cluster = await createCluster({ name: 'spared', hosts: 4, distribution: 'etcd', more })
   const { hosts } = cluster.lab

@@ -51,7 +51,7 @@ async function expectToFit(name: string): Promise<void> {
 }
 
 describe('muster dashboard in a browser', () => {
-  it('shows app links and off-site volume backups, and passes a ticked allow-unchecked checkbox to the daemon when a machine is removed', async () => {
+  it('links to the apps, and sends the options ticked in the form for removing a machine to the daemon', async () => {
     const { daemon } = lab()
     daemon.current = shopStatus()
     daemon.history = historyOfThree

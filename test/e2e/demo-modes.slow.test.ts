@@ -10,14 +10,14 @@ import { makeNodes, sha256 } from '../host/downloads/nodes.ts'
 import { directoryOf, MODES, play, start, startWith } from './demo.ts'
 
 it.for(MODES)(
-  'the demo cluster script succeeds and prints the expected result with the options $mode',
+  '`npm run demo` succeeds with the options $mode',
   { timeout: 900_000 },
   async ({ mode, shows }) => {
     expect(await play(...mode)).toContain(shows)
   },
 )
 
-it('the demo downloads and verifies k3s, and explains why it uses the fake k3s if that fails', async ({
+it('`npm run demo` uses a downloaded k3s if its checksum matches, and otherwise falls back to a fake k3s and says why', async ({
   onTestFinished,
 }) => {
   const nodes = makeNodes()
@@ -40,7 +40,7 @@ it('the demo downloads and verifies k3s, and explains why it uses the fake k3s i
   expect(await outputWith('0'.repeat(64))).toMatch(/a fake takes the place of k3s: .* has the SHA-256/)
 })
 
-it('the demo with --keep leaves the machines running until they are cleaned up', async () => {
+it('`npm run demo` with --keep leaves its cluster running after it exits', async () => {
   const demo = start('--json', '--nodes', '1', '--keep')
   const directory = await until('the demo’s lab exists', () => directoryOf(demo.process.pid))
   try {
@@ -55,7 +55,7 @@ it('the demo with --keep leaves the machines running until they are cleaned up',
   }
 })
 
-it('the tests cover every demo flag that the manual mentions', () => {
+it('every flag of `npm run demo` that docs/compose.md lists has a test', () => {
   const page = readFileSync(join(import.meta.dirname, '../../docs/compose.md'), 'utf8')
   const rows = page.split('\n').filter((line) => line.startsWith('| `--'))
   const named = new Set(rows.join('\n').match(/--[a-z][a-z0-9-]*/g))

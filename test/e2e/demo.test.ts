@@ -23,8 +23,8 @@ const Report = z.strictObject({
   notChecked: z.array(z.string()),
 })
 
-describe('the demo on loopback addresses', () => {
-  it('forms a cluster, prints one JSON report, and cleans up', async () => {
+describe('`npm run demo` with --loopback', () => {
+  it('forms a three-node cluster, prints a JSON report, and leaves no files or processes behind', async () => {
     const demo = start('--loopback', '--json')
     const directory = await until('the demo’s lab exists', () => directoryOf(demo.process.pid))
     const code = await demo.ended
@@ -39,7 +39,7 @@ describe('the demo on loopback addresses', () => {
     expect(processesNaming(directory)).toEqual([])
   })
 
-  it('cleans up when it is interrupted', async () => {
+  it('removes its files and stops its processes on SIGINT', async () => {
     const demo = start('--loopback', '--json')
     const directory = await until('the demo’s lab exists', () => directoryOf(demo.process.pid))
     await until('a datastore', () =>
@@ -55,7 +55,7 @@ describe('the demo on loopback addresses', () => {
   })
 })
 
-describe('the command line of the demo', () => {
+describe('`npm run demo`', () => {
   it.each([
     '--nodes 0',
     '--nodes 31',
@@ -68,7 +68,7 @@ describe('the command line of the demo', () => {
     `--k3s-bin ${process.execPath}`,
     '--distribution k3s --k3s-bin /nowhere/k3s',
     '--distribution k3s --loopback',
-  ])('rejects the arguments `%s`', (args) => {
+  ])('rejects the invalid arguments `%s`', (args) => {
     expect(() => parseOptions(args.split(' '))).toThrow(UsageError)
   })
 
@@ -77,17 +77,17 @@ describe('the command line of the demo', () => {
     [['--rollout', '--rollout-bad']],
     [['--rollout-bad', '--loopback']],
     [['--rollout', '--distribution', 'k3s']],
-  ])('rejects the invalid rollout options %j', (args) => {
+  ])('rejects the incompatible options %j', (args) => {
     expect(() => parseOptions(args)).toThrow(UsageError)
   })
 
-  it('accepts --rollout and --rollout-bad', () => {
+  it('selects a working OS upgrade with --rollout, and a failing OS upgrade with --rollout-bad', () => {
     expect(parseOptions([]).rollout).toBeNull()
     expect(parseOptions(['--rollout']).rollout).toBe('good')
     expect(parseOptions(['--rollout-bad', '--nodes', '5']).rollout).toBe('bad')
   })
 
-  it('selects etcd by default, the fake k3s with `--distribution k3s`, and a real k3s if --k3s-bin is added', () => {
+  it('selects etcd by default, a fake k3s with `--distribution k3s`, and a real k3s if --k3s-bin is added', () => {
     expect(parseOptions([]).k3s).toBeNull()
     expect(parseOptions(['--distribution', 'k3s']).k3s).toEqual({ binary: null, hasKubelets: false })
     const binary = process.execPath
@@ -97,7 +97,7 @@ describe('the command line of the demo', () => {
     })
   })
 
-  it('prints the usage and exits with 2 if an option has an invalid value', async () => {
+  it('prints its usage and exits with code 2 if an option has an invalid value', async () => {
     const demo = start('--nodes', '0', '--json')
     expect(await demo.ended).toBe(2)
     expect(await demo.stdout).toBe('')

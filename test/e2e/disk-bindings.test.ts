@@ -95,7 +95,7 @@ it('an encrypted disk still unlocks after a power cut at any step of binding or 
   await openByRecoveryKey(places.device, KEY, null)
 })
 
-it('an encrypted disk bound to two Tang servers unlocks while one hangs, and stays bound to both if no list of unlock servers is given', async () => {
+it('an encrypted disk that is bound to two Tang servers unlocks even if one Tang server hangs', async () => {
   const [first, second] = [await startTang(), await startTang()]
   await binderFor([first, second]).reconcile()
   expect((await binderFor(null).reconcile()).keepers).toHaveLength(2)
@@ -103,7 +103,7 @@ it('an encrypted disk bound to two Tang servers unlocks while one hangs, and sta
   expect(await opens()).toBe(true)
 })
 
-it('an encrypted disk binds only to a Tang server with the configured thumbprint, and still unlocks after a Tang key rotation, unlike an earlier copy of the disk', async () => {
+it('after a Tang key rotation, an encrypted disk is rebound and still unlocks, but a copy made before the rotation does not', async () => {
   const server = await startTang()
   expect(await binderFor([{ ...server, thumbprint: 'A'.repeat(43) }]).reconcile()).toMatchObject({
     hasClearKey: true,
@@ -148,7 +148,7 @@ it('if the LUKS key slot of the recovery key is damaged, muster reports a proble
   expect(await opens()).toBe(true)
 })
 
-it('a LUKS header written by the first release with disk encryption unlocks with its recovery key, and wrong keys get specific errors', async () => {
+it('a LUKS header written by an earlier muster release still unlocks with its recovery key', async () => {
   const fixture = join(import.meta.dirname, '../fixtures/encrypted-disk')
   cpSync(join(fixture, 'header.gz'), `${places.device}.gz`)
   await execa('gunzip', ['--force', `${places.device}.gz`])

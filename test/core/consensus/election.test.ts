@@ -133,7 +133,7 @@ describe('in Raft leader elections, a node', () => {
     expect(voter.disk?.voting).toMatchObject({ term: inTerm + TERM_JUMP_MAX, vote: null })
   })
 
-  test('catches up with a leader whose term is ahead by several times the largest allowed single increase', async () => {
+  test('follows a new leader after a partition even if that leader’s term is very far ahead of its own', async () => {
     const world = await formed({ count: 3 })
     const sleeper = defined(followersOf(world)[0])
     const { term: before } = sleeper.state.durable.voting
@@ -167,7 +167,7 @@ describe('in Raft leader elections, a node', () => {
     expect(isGranted(voter)).toBe(false)
   })
 
-  test('answers vote requests even as an agent, since it may have missed its own promotion to server, but not while it is a known clone or is checking whether its disk is an old copy', async () => {
+  test('answers vote requests even as an agent, unless it is blocked or is still checking whether its disk is an old copy', async () => {
     const world = await formed({ count: 4 })
     const { voters } = planIn(world.actor(0)).plan
     const agent = defined(world.actors.find(({ id }) => !voters.includes(id)))
@@ -186,7 +186,7 @@ describe('in Raft leader elections, a node', () => {
     expect(doesAnswer()).toBe(false)
   })
 
-  test('stands for election unless it is being removed from the cluster', async () => {
+  test('does not become a candidate while it is being demoted from server to agent', async () => {
     for (const isLeaving of [true, false]) {
       const { world, voter } = await orphans()
       const act = { kind: 'remove', node: voter.id, attempt: 1, why: 'demoted', successor: null } as const
@@ -230,7 +230,7 @@ describe('in Raft leader elections, a node', () => {
     expect(logged(voter, 'message.refused').at(-1)?.fields.why).toBe('not a voter')
   })
 
-  test('adopts its leader’s higher term in steps of bounded size', async () => {
+  test('raises its term by at most a fixed limit per heartbeat from a leader with a higher term', async () => {
     const { world, voter, other } = await orphans()
     const { term: before } = voter.state.durable.voting
     world.hear(voter, other.id, lead(voter, before + 1))
@@ -266,7 +266,7 @@ describe('in Raft leader elections, a node', () => {
     expect(voter.state.replication.electionAt).toBe(soon)
   })
 
-  test('that learns of a later term from the plan follows the new leader at its first message', async () => {
+  test('that receives a plan from a later term follows the leader of that term at the first heartbeat reply', async () => {
     const world = await formed({ count: 4 })
     const agent = world.actors.find(({ id, state }) => !state.durable.certified?.plan.voters.includes(id))
     const former = leaderOf(world)

@@ -43,7 +43,7 @@ test('a voter that restarts under the same leader receives the state of all node
   expect(statusIn(world, voter).nodes.map(({ stage: at }) => at)).toEqual(Array(5).fill('ready'))
 })
 
-test('leader heartbeats include only the nodes whose state changed', async () => {
+test('the leader’s heartbeats carry the health of only those nodes whose health has changed', async () => {
   const world = await formed({ count: 5, cluster: { servers: 3 } })
   world.pass(30_000)
   const [gone, ...others] = atLeast(
@@ -60,7 +60,7 @@ test('leader heartbeats include only the nodes whose state changed', async () =>
   for (const nodes of views) expect(nodes.map(({ id }) => id)).toEqual([gone.id])
 })
 
-test('the health that a node last reported is neither used by the leader nor shown in the status once a fatal problem stops that node', async () => {
+test('the leader discards a node’s last health report once that node is blocked', async () => {
   const world = await formed({ count: 3 })
   world.pass(30_000)
   const [leader, [blocked, other]] = [leaderOf(world), followersOf(world)]
@@ -166,7 +166,7 @@ test('an idle agent sends a heartbeat every four seconds, and is unreachable aft
   expect(world.now - lost).toBeLessThanOrEqual(CONNECTED_TIMEOUT_MS)
 })
 
-test('a new leader sends out the members’ health immediately, even while incoming messages are still queued', async () => {
+test('a newly elected leader includes the members’ health in its first heartbeats, even if it has unread incoming messages', async () => {
   const world = await formed({ count: 3 })
   const leader = leaderOf(world)
   const { keys, state } = leader
@@ -195,7 +195,7 @@ test('an agent is not marked unreachable by a brief disconnection', async () => 
   expect(isAlive()).toBe(false)
 })
 
-test('an agent that loses power is still shown as unreachable after its connection closes, with the start-up stage that it last reported', async () => {
+test('the status keeps showing a powered-off agent as unreachable after the agent’s connection to the leader closes', async () => {
   const world = await formed({ count: 4, cluster: { servers: 3 } })
   world.pass(30_000)
   const leader = leaderOf(world)

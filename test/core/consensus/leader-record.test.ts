@@ -72,7 +72,7 @@ describe('the DHT record that announces the elected leader', () => {
     expect(finder.state.replication.leaderTerm).toBe(record.term)
   })
 
-  test('stays valid after the set of servers changes, and does not make the leader connect to itself', async () => {
+  test('can still be verified against the genesis after servers were added', async () => {
     const cluster = { servers: 3, promote: 'any' } as const
     const world = await formed({ count: 3, expect: 1, cluster, off: (i) => i > 0 })
     const first = leaderOf(world)
@@ -93,7 +93,7 @@ describe('the DHT record that announces the elected leader', () => {
     expect(dials()).toBe(before)
   })
 
-  test('survives encoding and decoding, while invalid bytes decode to null', async () => {
+  test('is unchanged by encoding and decoding', async () => {
     const { record } = await published()
     expect(decodeLeaderRecord(encodeLeaderRecord(record))).toEqual(record)
     expect(decodeLeaderRecord(new Uint8Array([1, 2, 3]))).toBeNull()
@@ -107,7 +107,7 @@ describe('the DHT record that announces the elected leader', () => {
     expect(newestLeaderRecord([new Uint8Array([7])])).toBe(0)
   })
 
-  test('is accepted only under its own cluster’s DHT key, and has its votes verified by nodes that know that cluster', async () => {
+  test('is rejected if it is stored under another cluster’s DHT key or has invalid votes', async () => {
     const { record, leader, genesis, id } = await published()
     const { crypto } = leader.keys
     const error = (known: boolean, key: string, value: Uint8Array) =>

@@ -71,7 +71,7 @@ describe('a majority-signed plan that a node receives', () => {
     expect(logged(agent, 'message.refused').at(-1)?.fields.what).toBe('plan')
   })
 
-  test('that promotes an agent makes the agent check that its disk is not an old copy before it votes', async () => {
+  test('makes the node check that its disk is not an old copy before voting, if the plan promotes the node to server', async () => {
     const { world, agent, server } = await agentBeside()
     world.drop = () => true
     const base = planIn(agent)
@@ -138,8 +138,8 @@ describe('a majority-signed plan that a node receives', () => {
   })
 })
 
-describe('a signed Raft log entry', () => {
-  test('that contradicts a newer majority-signed plan stops the node with the problem plan.conflict', async () => {
+describe('a server that has signed a Raft log entry', () => {
+  test('is blocked with the problem plan.conflict if it receives a majority-signed plan that contradicts that entry', async () => {
     const { world, agent, server } = await agentBeside()
     const base = planIn(server)
     const cause: Cause = { what: { kind: 'lead' }, by: server.id, term: base.term, index: 1, at: 0 }

@@ -65,7 +65,7 @@ describe('a server whose disk was restored from an old copy', () => {
     expect(sent(voter, 'poll.answer')).toHaveLength(votes)
   })
 
-  test('can learn from its peers what it last signed, because they keep its newest signature and never replace it with an older one', async () => {
+  test('stays detectable because a peer never overwrites that server’s newest Raft signature with an older signature', async () => {
     const { world, voter } = await backup()
     const [other] = atLeast(1, followersOf(world))
     const known = defined(other?.state.recall.entries.get(voter.id))
@@ -76,7 +76,7 @@ describe('a server whose disk was restored from an old copy', () => {
     expect(other.state.recall.entries.has(other.id)).toBe(false)
   })
 
-  test('still reports to its peers what they last signed, so that they can detect their own stale disks', async () => {
+  test('still answers a peer that asks which Raft log entry that peer last signed', async () => {
     const { world, voter, copy } = await backup()
     const newest = planIn(voter)
     const other = defined(newest.signatures.find(({ node }) => node !== voter.id)?.node)
@@ -111,7 +111,7 @@ describe('a server whose disk was restored from an old copy', () => {
     expect(voter.order).toMatchObject({ kind: 'etcd', action: 'stop' })
   })
 
-  test('reports the problem state.restored when the leader’s proof of election contains a vote of its own that its disk lacks', async () => {
+  test('is blocked with state.restored if the leader’s DHT record contains a vote that the server cast after the copy was made', async () => {
     const world = await formed({ count: 3 })
     const voter = defined(followersOf(world)[0])
     const copy = voter.disk
@@ -156,7 +156,7 @@ describe('a starting server’s check that its disk is not an old copy', () => {
     expect(voter.order).not.toBeNull()
   })
 
-  test('prevents signing a deposed leader’s entry before the peers have responded', async () => {
+  test('prevents the server from signing a Raft log entry while the check is still waiting for peers to respond', async () => {
     const world = await formed({ count: 4, expect: 3, off: (i) => i === 3 })
     world.pass(5_000)
     const former = leaderOf(world)
@@ -191,7 +191,7 @@ describe('a starting server’s check that its disk is not an old copy', () => {
     expect(voter.state.replication.role).not.toBe('idle')
   })
 
-  test('fails if the leader holds that server’s signature on an uncommitted Raft entry that the disk lacks', async () => {
+  test('fails if the leader shows that the server signed an uncommitted Raft log entry that is missing from the disk', async () => {
     const world = await formed({ count: 6, expect: 5, off: (i) => i >= 5, cluster: { servers: 5 } })
     world.pass(2_000)
     const leader = leaderOf(world)
@@ -224,7 +224,7 @@ describe('a starting server’s check that its disk is not an old copy', () => {
     expect(elector.state.blocked?.code).toBe('state.restored')
   })
 
-  test('fails if a peer shows a vote of the current Raft term that the disk lacks, and passes if the vote is on the disk', async () => {
+  test('fails if a peer shows that the server cast a vote in the current Raft term that is missing from the disk', async () => {
     const world = await formed({ count: 3 })
     const [voter, other] = atLeast(2, followersOf(world))
     const { era } = planIn(voter).plan
@@ -243,7 +243,7 @@ describe('a starting server’s check that its disk is not an old copy', () => {
     expect(voter.state.blocked?.code).toBe('state.restored')
   })
 
-  test('uses a peer’s record of the server’s latest Raft vote, which a late vote from a lower term does not overwrite', async () => {
+  test('relies on peers that keep the server’s vote with the highest Raft term, even if an older vote arrives later', async () => {
     const world = await formed({ count: 3 })
     const [voter, other] = atLeast(2, followersOf(world))
     const signature = new Uint8Array(1)
@@ -280,7 +280,7 @@ describe('a server with an up-to-date disk', () => {
     }
   })
 
-  test('does not mistake the disk for an old copy when a peer shows its signature on the last Raft entry that it accepted', async () => {
+  test('is not blocked when it receives a newer plan that it has signed but did not know to be committed', async () => {
     const world = await formed({ count: 5, expect: 3, off: (i) => i >= 3 })
     world.pass(2_000)
     const [voter, other] = atLeast(2, followersOf(world))
@@ -297,7 +297,7 @@ describe('a server with an up-to-date disk', () => {
     expect(voter.state.blocked).toBeNull()
   })
 
-  test('does not report a stale disk for a plan or vote with a forged signature in its name', async () => {
+  test('is not blocked by a plan or Raft vote that carries a forgery of its signature', async () => {
     const { world, voter, copy } = await backup()
     const other = defined(world.actors.find((actor) => actor !== voter))
     world.switchOff(voter)

@@ -111,7 +111,7 @@ describe('a Raft log entry', () => {
     expect(voter.disk?.voting.accepted).toMatchObject({ term: offer.term, index: offer.index })
   })
 
-  test('is signed by a server only if applying its changes to the previous plan gives the plan that the entry names', async () => {
+  test('is not signed by a server if the entry’s list of changes does not produce the plan that the entry proposes', async () => {
     const { world, leader, voter, other, offer } = await intercepted()
     const count = sent(voter, 'signed').length
     world.hear(voter, leader.id, { ...offer, causes: [] })
@@ -237,7 +237,7 @@ describe('a Raft log entry', () => {
     expect(planIn(voter).index).toBe(index)
   })
 
-  test('is not committed by late signatures for an earlier index, term or cluster generation, and the leader logs no error for them', async () => {
+  test('is not committed by signatures for a different index, term or cluster generation', async () => {
     const { world, leader, voter, other, offer } = await intercepted()
     world.hear(voter, leader.id, offer)
     const signed = defined(sent(voter, 'signed').at(-1))
@@ -286,7 +286,7 @@ describe('a Raft log entry', () => {
   })
 })
 
-describe('a change of the Raft voter set', () => {
+describe('changing the set of Raft voters', () => {
   const five = async () => {
     const world = await formed({ count: 5, cluster: { distribution: 'none', servers: 5 } })
     world.pass(2_000)
@@ -307,7 +307,7 @@ describe('a change of the Raft voter set', () => {
     expect(sent(voter, 'signed')).toHaveLength(count + 1)
   })
 
-  test('is committed for each of two server removals that are requested at the same time', async () => {
+  test('succeeds for both servers if the removal of two servers is requested at the same time', async () => {
     const { world, leader, changes } = await five()
     for (const what of changes.flat()) ask(world, leader, what)
     world.pass(5_000)
@@ -394,7 +394,7 @@ describe('a new Raft leader', () => {
     expect(planIn(leader).index).toBe(planIn(voter).index)
   })
 
-  test('that learns of a newer committed plan immediately proposes its remaining changes again', async () => {
+  test('that missed the previous leader’s last commit catches up and commits an entry in its own term within a second', async () => {
     const { world, leader, voter, other } = await three()
     // `voter` signed the entry, and becomes leader without knowing that it is certified.
     world.drop = (_from, to, message) =>

@@ -82,7 +82,7 @@ describe('the datastore', () => {
     }
   })
 
-  test('has a secret that muster gives to servers but not to agents', async () => {
+  test('is configured with the cluster’s server secret on servers, and with no secret on agents', async () => {
     const { world } = await begun(5)
     completeAll(world)
     for (const actor of world.actors) {
@@ -110,7 +110,7 @@ describe('the server that initialises the datastore', () => {
     if (next !== undefined) expect(planIn(next).plan.datastore.epoch).toBeGreaterThan(1)
   })
 
-  test('is told to stop its datastore if it reconnects after the initialisation has timed out and passed to another server', async () => {
+  test('stops its datastore after a network partition if another server has taken over the initialisation in the meantime', async () => {
     const { world, first } = await begun()
     world.isolate(first)
     works(world, first, 'ds-late')
@@ -166,7 +166,7 @@ describe('the server that initialises the datastore', () => {
 })
 
 describe('the etcd configuration that muster computes for a server', () => {
-  test('omits an etcd member that is being removed, and tells the server to join etcd only while the server holds the disruption lock', async () => {
+  test('omits an etcd member that is being removed from the cluster', async () => {
     const { world } = await begun()
     completeAll(world)
     const [server, other, third] = atLeast(3, world.actors)
@@ -234,7 +234,7 @@ describe('a server that joins the datastore', () => {
     expect(joiner.order?.kind === 'etcd' ? joiner.order.members.map(({ id }) => id) : []).toEqual([first.id])
   })
 
-  test('reports a successful join only if the datastore has the expected cluster ID, and reports again after a settings change', async () => {
+  test('reports success only if the datastore has the cluster ID that is recorded in the plan', async () => {
     const { world, joiner } = await joining()
     world.drop = () => true
     const doneCount = (): number => logged(joiner, 'act.done').length
@@ -250,7 +250,7 @@ describe('a server that joins the datastore', () => {
     expect(doneCount()).toBe(2)
   })
 
-  test('does not lose the disruption lock because of an expired timer that the leader kept from an earlier lock', async () => {
+  test('keeps the disruption lock even if the timeout of an earlier lock holder has expired', async () => {
     const { world, joiner } = await joining()
     const leader = leaderOf(world)
     const at = millis(world.now - 10 * JOIN_DEADLINE_MS)
@@ -304,7 +304,7 @@ describe('a server that joins the datastore', () => {
     return order?.kind === 'etcd' ? order.evict : []
   }
 
-  test('is removed as an etcd learner if it leaves the cluster mid-join, unless another machine now has its name', async () => {
+  test('has its etcd learner removed if the server leaves the cluster after an aborted join, unless another machine has taken its name', async () => {
     const { world, first, joiner } = await joining()
     world.until(() => planIn(first).plan.datastore.aborted.includes(joiner.id))
     const { plan } = planIn(first)
@@ -323,7 +323,7 @@ describe('a server that joins the datastore', () => {
     expect(evicted(left.name)).toEqual([])
   })
 
-  test('is evicted as an etcd learner after an aborted join if another server joins next, but not if it retries the join itself', async () => {
+  test('has its etcd learner removed if its join was aborted and a different server joins next', async () => {
     const { world, first, joiner } = await joining()
     world.until(() => planIn(first).plan.datastore.aborted.includes(joiner.id))
     const { plan } = planIn(first)

@@ -71,7 +71,7 @@ describe('with high latency between servers, the etcd heartbeat interval', () =>
     expect(planIn(world.actor(0)).plan.settings.k3s?.server.env).toEqual(env)
   })
 
-  test('of k3s stays unchanged at 400 ms of latency', async () => {
+  test('stays unchanged in a k3s cluster if the latency is only 400 ms', async () => {
     const world = await formed({ count: 3, cluster: { distribution: 'k3s', k3s: plainKubernetes() } })
     apart(world, world.actor(2), 400)
     workUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 3)
@@ -104,7 +104,7 @@ test('high latency between machines is reported before bootstrap', async () => {
   expect(statusIn(world, world.actor(0)).problems.map(({ code }) => code)).not.toContain('founding.far')
 })
 
-test('a machine delays its bootstrap vote while it measures latency to its peers, and asks not to be a server if the latency is high', async () => {
+test('during bootstrap, a machine that measures high latency to its peers asks not to be a server', async () => {
   const world = await createWorld({ count: 3, expect: 5, cluster: K0S })
   const [far, candidate] = [world.actor(2), world.actor(0)]
   const promises = () => {
@@ -129,7 +129,7 @@ test('during bootstrap, a machine with high latency asks not to be a server even
   expect(found.state.claim.serverPreference).toBe('neutral')
 })
 
-test('a machine that takes longer to measure peer latency than the machine that leads bootstrap still becomes an initial member', async () => {
+test('a machine that is slow to measure the latency to its peers during bootstrap is still included in the genesis', async () => {
   const world = await createWorld({ count: 4, expect: 4, cluster: K0S })
   const slow = world.actor(3)
   const others = world.actors.filter((actor) => actor !== slow)

@@ -108,7 +108,7 @@ describe('a server’s lease to apply Kubernetes manifests', async () => {
     },
   )
 
-  test('covers a newly added manifest only after a delay, and keeps covering the existing manifest during that delay', () => {
+  test('covers a newly added manifest only after a delay', () => {
     const own = server()
     own.plan([shop('1'), { ...shop('1'), name: 'till' }])
     own.state.heartbeats.indexes.clear()
@@ -189,7 +189,7 @@ describe('a new version of a Kubernetes manifest', () => {
     untilAllHave(world, '2')
   })
 
-  test('is held back until the leases of a deposed leader and its follower to apply the old version have expired', async () => {
+  test('is not applied while servers in a minority partition still hold a lease to apply the old version', async () => {
     const world = await withShop(5)
     const deposed = leaderOf(world)
     const minority = [deposed, follower(world)]
@@ -221,7 +221,7 @@ describe('a server that missed a manifest update', () => {
     untilAllHave(world, '2')
   })
 
-  test('does not apply the old version while it receives heartbeats but lacks the leader’s plan', async () => {
+  test('stops applying the old manifest even if it still receives the leader’s heartbeats', async () => {
     const world = await withShop(3)
     const late = follower(world)
     world.drop = (_from, to, { kind }) => to === late && kind !== 'lead'
@@ -230,7 +230,7 @@ describe('a server that missed a manifest update', () => {
     expect(planIn(late).index).toBeLessThan(planIn(leaderOf(world)).index)
   })
 
-  test('does not renew its permission to apply manifests from delayed heartbeats', async () => {
+  test('does not resume applying the old manifest when delayed heartbeats from the leader arrive', async () => {
     const world = await withShop(3)
     const [leader, late] = [leaderOf(world), follower(world)]
     const old = sent(leader, 'lead').slice(-4)

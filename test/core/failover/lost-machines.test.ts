@@ -77,7 +77,7 @@ test('the leader checks for failed machines only every four seconds while all ar
 })
 
 describe('an unreachable machine', () => {
-  test('is marked as failed once unreachable for `failover_after`, and the leader then requests pod failover twice a second until the machine returns', () => {
+  test('is failed over by the leader once it has been unreachable for `failover_after`', () => {
     const own = without(agent)
     own.after(19_900)
     expect(own.effects).toEqual([])
@@ -89,13 +89,13 @@ describe('an unreachable machine', () => {
     expect(own.effects.filter(({ kind }) => kind === 'log')).toMatchObject([{ event: 'failover.begun' }])
   })
 
-  test('makes the leader ask the other servers every three seconds, and the agents once, to probe that machine', () => {
+  test('is probed, at the leader’s request, every three seconds by the servers and once by the agents', () => {
     const own = without(agent)
     own.after(27_000)
     expect([own.rounds.length, own.sentTo(agents[1].id).length]).toEqual([3, 1])
   })
 
-  test('is not marked as failed while the leader has unread messages or still expects the machine to reconnect', () => {
+  test('is not failed over while the leader has unread incoming messages, or during the machine’s grace period for reconnecting', () => {
     expect(without(agent).after(30_000, true)).toBe(0)
     const own = without(agent)
     own.state.heartbeats.backBy.set(agent.id, millis(own.step().now + 30_000))
@@ -151,7 +151,7 @@ describe('servers’ reports that a machine is unreachable', () => {
     expect(own.after(500)).toBe(0)
   })
 
-  test('stop counting towards failover after two further rounds of probes, or once the reporting server reaches the machine', () => {
+  test('stop counting towards failover when they expire, or when the reporting server reaches the machine again', () => {
     const own = asking()
     own.answer(second)
     expect([own.after(500), own.after(PROBE_VALID_MS)]).toEqual([1, 0])
@@ -161,7 +161,7 @@ describe('servers’ reports that a machine is unreachable', () => {
     expect(own.after(100)).toBe(0)
   })
 
-  test('do not count towards failover if the machine’s heartbeats stopped only after the leader requested those reports', () => {
+  test('do not count towards failover if the leader requested them before it lost contact with that machine', () => {
     const own = without(agent)
     own.after(1_000)
     own.unanswered.add(agents[1].id)
@@ -171,18 +171,18 @@ describe('servers’ reports that a machine is unreachable', () => {
   })
 })
 
-describe('the rule that pods are failed over only while at least half of the machines are reachable', () => {
-  test('counts the leader as reachable', () => {
+describe('pod failover, which requires at least half of the machines to be reachable,', () => {
+  test('counts the leader among the reachable machines', () => {
     expect([without(...agents.slice(1)).after(21_000), without(...agents).after(21_000)]).toEqual([3, 0])
   })
 
-  test('ignores machines that have been down for a long time', () => {
+  test('leaves machines that have been down for ten minutes out of the count', () => {
     const own = without(...agents)
     own.failingRequests(agent, FAILOVER_FORGET_MS)
     expect(own.after(21_000)).toBe(3)
   })
 
-  test('also prevents the failover of a machine that was failed over before, returned, and then went down together with most other machines', () => {
+  test('does not start for a previously failed-over machine that goes down again together with most other machines', () => {
     const own = without(agent)
     expect(own.after(21_000)).toBe(1)
     own.unanswered.clear()
@@ -212,15 +212,12 @@ test.each<[string, (actor: Actor) => unknown]>([
   ['has failover disabled', (actor) => amend(actor, { settings: { ...plan.settings, failoverAfterMs: 0 } })],
   ['runs no Kubernetes', (actor) => amend(actor, { settings: { ...plan.settings, k3s: null } })],
   ['has no plan', ({ state }) => Object.assign(state.durable, { certified: null })],
-])(
-  'a leader that %s stops moving pods off an unreachable machine, and stops checking for failed machines',
-  (_, change) => {
-    const own = without(agent)
-    expect([own.after(21_000), failoverDeadlines(own.state).length]).toEqual([1, 1])
-    change(own.actor)
-    expect([own.after(100), failoverDeadlines(own.state).length]).toEqual([0, 0])
-  },
-)
+])('a leader that %s stops the failover of an unreachable machine', (_, change) => {
+  const own = without(agent)
+  expect([own.after(21_000), failoverDeadlines(own.state).length]).toEqual([1, 1])
+  change(own.actor)
+  expect([own.after(100), failoverDeadlines(own.state).length]).toEqual([0, 0])
+})
 
 test('in a large cluster, the leader asks only some agents to probe unreachable machines, and lists a bounded number of machines in each request', () => {
   const own = without()
@@ -234,7 +231,7 @@ test.each([
   ['released if an agent', agent, third.claim.name],
   ['kept if another server', second, null],
 ])(
-  'the Kubernetes Leases held under a failed server’s host name are %s has the same host name',
+  'in a failover, the Kubernetes Leases under the failed server’s host name are %s has the same host name',
   (_, twin, hostName) => {
     const own = without(third)
     const { record } = own.state.gossip.records.get(twin.id)?.signed ?? expect.fail('no record')

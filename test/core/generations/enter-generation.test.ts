@@ -30,8 +30,8 @@ function show(world: TestWorld, to: Actor, from: NodeId, era: Digest | null): vo
 
 const wait = (world: TestWorld, ms: number): void => world.pass(ms + 1_000)
 
-describe('a different cluster generation that another member advertises', () => {
-  test('is reported as era.conflict until shortly after that member disconnects', async () => {
+describe('when a peer advertises a different cluster generation, a node', () => {
+  test('reports the problem era.conflict until shortly after that peer disconnects', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     const isTold = (): boolean => problemsIn(world, left).includes('era.conflict')
@@ -49,7 +49,7 @@ describe('a different cluster generation that another member advertises', () => 
     expect(isTold()).toBe(false)
   })
 
-  test('makes the receiving node request the signatures that authorise that generation repeatedly until the signatures arrive', async () => {
+  test('keeps requesting that generation’s signatures from the peer until they arrive', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     const start = startOf(left, { survivors: [left.id, other.id].sort() })
@@ -66,7 +66,7 @@ describe('a different cluster generation that another member advertises', () => 
     expect(asked()).toBe(2)
   })
 
-  test('is reported as a conflict only after a grace period if the receiving node has just left that generation', async () => {
+  test('that has just left that generation reports a conflict only after a grace period', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     expect(recover(world, left, proposed(survey(world, left)).id)).toBe(true)
@@ -79,7 +79,7 @@ describe('a different cluster generation that another member advertises', () => 
 })
 
 describe('the signed record that authorises a new cluster generation', () => {
-  test('is sent on request only to a node of the preceding generation, and causes no error on a node that already has the record', async () => {
+  test('is sent to a requesting node only if that node is in the preceding generation', async () => {
     const { world, left } = await lostQuorum()
     const before = left.state.genesisId
     expect(recover(world, left, proposed(survey(world, left)).id)).toBe(true)
@@ -140,7 +140,7 @@ async function leaving() {
 }
 
 describe('a server that has confirmed a quorum recovery', () => {
-  test('enters the new cluster generation only when the last survivor confirms', async () => {
+  test('enters the new cluster generation only when all other surviving servers have also confirmed', async () => {
     const { world, left, gone, id, confirm } = await leaving()
     const [other, third] = gone
     const waits = (): string | undefined =>
@@ -169,7 +169,7 @@ describe('a server that has confirmed a quorum recovery', () => {
     expect(told()).toEqual(before)
   })
 
-  test('stays out of service during and after the recovery if its disk was moved to another machine', async () => {
+  test('stays blocked in the new cluster generation if its disk was moved to another machine', async () => {
     const { world, left, gone, id, confirm } = await leaving()
     const [other, third] = gone
     world.switchOff(left)
@@ -183,8 +183,8 @@ describe('a server that has confirmed a quorum recovery', () => {
   })
 })
 
-describe('a new cluster generation', () => {
-  test('makes a node discard its Kubernetes join secret for agents only if the secret comes from a token rotation that the recovered plan lacks', async () => {
+describe('a node that enters a new cluster generation', () => {
+  test('discards its Kubernetes join secret if the secret is newer than the last token rotation in the recovered plan', async () => {
     for (const generation of [0, 1]) {
       const { world, left } = await lostQuorum()
       const { era } = planIn(left).plan
@@ -197,7 +197,7 @@ describe('a new cluster generation', () => {
 })
 
 describe('a cluster generation signed by an operator', () => {
-  test('is not adopted by a machine with a fatal problem until that problem is resolved', async () => {
+  test('is adopted by a blocked machine only once the machine is no longer blocked', async () => {
     const { id: operator } = (await createWorld({ count: 2, off: () => true })).actor(1)
     const { world, left, gone } = await lostQuorum({ cluster: { operators: [operator] } })
     const [other] = gone

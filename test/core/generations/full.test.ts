@@ -113,7 +113,7 @@ test('once a cluster has reached its limit of server additions and removals, con
   world.until(() => planIn(leaderOf(world)).chain.length > 0)
 })
 
-test('once a cluster has reached its limit of server additions and removals, an operator-signed recovery on the leader moves all machines to a new cluster generation', async () => {
+test('an operator-signed `muster recover` starts a new cluster generation on all machines if the cluster has reached its limit of server additions and removals', async () => {
   const operator = (await createWorld({ count: 1, off: () => true })).actor(0)
   const world = await full([operator.id])
   const leader = leaderOf(world)

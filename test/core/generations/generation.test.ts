@@ -51,7 +51,7 @@ describe('the first plan after a quorum recovery', () => {
     expect(first.plan.history.at(-1)).toMatchObject({ cause: 'recovered', by: { who: 'ann' } })
   })
 
-  test('marks a running OS rollback as aborted if the rollback had not yet begun to restore the datastore', async () => {
+  test('aborts an OS rollback whose datastore restore has not started yet', async () => {
     const { left } = await lostQuorum()
     const base = planIn(left)
     const os: OsRollout = {
@@ -63,7 +63,7 @@ describe('the first plan after a quorum recovery', () => {
     expect(first.plan.os).toMatchObject({ state: 'aborted', restore: null })
   })
 
-  test('never allocates a mesh address that the lost servers may already have assigned', async () => {
+  test('skips a range of mesh addresses, because the lost servers may have assigned them', async () => {
     const { left } = await lostQuorum()
     const { plan } = planIn(left)
     const seen = plan.nextAddress + 7
@@ -113,7 +113,7 @@ describe('the first plan after a quorum recovery', () => {
     expect(goesOnWith({ act })).toBe(false)
   })
 
-  test('keeps all agents as members, and continues an unfinished datastore initialisation only if the initialising server survived', async () => {
+  test('continues an unfinished datastore initialisation only if the initialising server survived', async () => {
     const { left, gone } = await lostQuorum()
     const [agent, lost] = gone
     const base = planIn(left)
@@ -207,7 +207,7 @@ describe('a new cluster generation is valid', () => {
     expect(combined([...swapped, theirs]).confirmations).toEqual([mine, theirs])
   })
 
-  test('with a signature from an operator key of the previous plan, but from no other key', async () => {
+  test('with an operator’s signature only if the previous plan lists that operator’s key', async () => {
     const { world, left, gone } = await lostQuorum()
     const [person] = gone
     const base = planIn(left)
@@ -291,7 +291,7 @@ describe('a proposal to recover from the loss of quorum', () => {
 })
 
 describe('a cluster generation created by a quorum recovery', () => {
-  test('makes the only surviving server the leader, and is still in effect after that server reboots', async () => {
+  test('has the only surviving server as its leader, even after that server reboots', async () => {
     const { world, left } = await lostQuorum()
     const old = generationIn(left)
     expect(recover(world, left, proposed(survey(world, left)).id)).toBe(true)
@@ -307,7 +307,7 @@ describe('a cluster generation created by a quorum recovery', () => {
     expect(left.state.root?.id).toBe(generationIn(left))
   })
 
-  test('needs a confirmation from each of two surviving servers, and a server that has confirmed stops voting in the old generation', async () => {
+  test('does not start if only one of two surviving servers has confirmed the recovery', async () => {
     const world = await settled({ count: 5, cluster: { servers: 5 } })
     const [a, b, ...gone] = atLeast(2, world.actors)
     for (const actor of gone) world.switchOff(actor)
@@ -339,7 +339,7 @@ describe('a cluster generation created by a quorum recovery', () => {
     expect(a.state.durable.consent).not.toBeNull()
   })
 
-  test('is not adopted by a member that merely receives it from a peer without an operator’s signature', async () => {
+  test('is not adopted automatically by other members unless an operator has signed it', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     world.switchOn(other)
@@ -353,7 +353,7 @@ describe('a cluster generation created by a quorum recovery', () => {
     expect(other.state.durable.eras).toEqual([])
   })
 
-  test('that the surviving servers confirmed is adopted by a member that was offline once an operator confirms it on that member', async () => {
+  test('is adopted by a member that was offline only after an operator runs `muster recover` on that member', async () => {
     const { world, left, gone } = await lostQuorum()
     const [back] = gone
     const { id } = proposed(survey(world, left))
@@ -372,7 +372,7 @@ describe('a cluster generation created by a quorum recovery', () => {
     expect(statusIn(world, back).problems.map(({ code }) => code)).toContain('node.removed')
   })
 
-  test('is reported as a conflict, and not adopted, by a returning member that has a newer plan, even if an operator signed the generation', async () => {
+  test('is not adopted by a member whose plan is newer than the recovered plan, even if an operator signed the generation', async () => {
     const key = (await formed({ count: 3 })).actor(2)
     const { world, left, gone } = await lostQuorum({ cluster: { operators: [key.id] } })
     const [ahead, back] = gone

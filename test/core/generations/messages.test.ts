@@ -84,7 +84,7 @@ const WORDS: Readonly<
 }
 
 test.each(Object.entries(WORDS))(
-  'a node that receives %s ignores the message if it is from another cluster generation, and acts on it if it is from the node’s own generation',
+  'a node acts on %s only if the message comes from the node’s own cluster generation',
   async (_kind, wordsOf) => {
     const here = await fixture()
     const isMovedBy = (era: Digest): boolean => {

@@ -47,7 +47,7 @@ function find(world: TestWorld, actor: Actor, changes: Partial<DistributionFacts
   world.tell(actor, { kind: 'distribution', facts: { ...NO_DATASTORE, ...data, ...works, ...changes } })
 }
 
-describe('when `muster recover` queries the members before a quorum recovery, it', () => {
+describe('`muster recover`', () => {
   test('gets replies only from members of the same cluster generation', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
@@ -55,7 +55,7 @@ describe('when `muster recover` queries the members before a quorum recovery, it
     expect(sent(left, 'survey.word').map(({ era }) => era)).toEqual([planIn(left).plan.era])
   })
 
-  test('waits for every connected member, and for any newer plan that a member has', async () => {
+  test('refuses recovery if a connected member has a newer plan that cannot be fetched', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     const { term, index } = planIn(left)
@@ -104,7 +104,7 @@ describe('when `muster recover` queries the members before a quorum recovery, it
     expect(proposed(found({ blocked: 'node.cloned' })).survivors).toEqual(['host-0'])
   })
 
-  test('takes the next free mesh address from the servers’ replies, and ignores the address in a non-member’s reply', async () => {
+  test('ignores a non-member’s claim about which mesh addresses are already allocated', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     const { nextAddress } = planIn(left).plan
@@ -117,7 +117,7 @@ describe('when `muster recover` queries the members before a quorum recovery, it
     expect(nextAfter([{ id: nodeId('stranger') }, { nextAddress: 60_000 }], server)).toBe(nextAddress + 9)
   })
 
-  test('ignores an agent’s or non-member’s unproven claim to have a newer plan, and a non-member’s claim that there is a leader', async () => {
+  test('ignores an agent’s or non-member’s unproven claim to have a newer plan', async () => {
     const { world, left, gone } = await lostQuorum()
     const [agent] = gone
     const { term, index, plan } = planIn(left)
@@ -141,7 +141,7 @@ describe('when `muster recover` queries the members before a quorum recovery, it
     expect(led.refused?.message).toMatch(/nothing to recover.* host-2 is the leader, says host-1$/)
   })
 
-  test('refuses recovery with a reason if no server has datastore data, the limit on recoveries is reached, or the local node has a clone', async () => {
+  test('explains its refusal if no server has datastore data, the cluster was recovered too often, or the local node has a clone', async () => {
     const { world, left, datastore, settings } = await etcdWithoutQuorum()
     const why = (): string | undefined => survey(world, left).refused?.message
     expect(why()).toMatch(/^no server .* datastore data/)
@@ -228,7 +228,7 @@ describe('in a quorum recovery, the datastore', () => {
     expect(sources).toEqual([left.id, third.id, second.id])
   })
 
-  test('is reported as unknown in the preview if the plan has no record of its initialisation, unless it is an external datastore', async () => {
+  test('is shown as unknown by `muster recover` if the plan has no record of its initialisation', async () => {
     const { world, left, datastore, settings } = await etcdWithoutQuorum()
     const unknown = 'no datastore is known'
     datastore({ clusterId: null, made: 0, members: [], initialiser: left.id })
@@ -252,7 +252,7 @@ describe('in a quorum recovery, the datastore', () => {
 })
 
 describe('the preview of a quorum recovery', () => {
-  test('is based on the same member replies for two operators who request it concurrently', async () => {
+  test('lists all responding members even if a second preview is requested concurrently', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other, third] = gone
     for (const { id } of gone) world.tell(left, { kind: 'connected', peer: id })
@@ -269,7 +269,7 @@ describe('the preview of a quorum recovery', () => {
     ])
   })
 
-  test('lists unreachable servers but no agents as being removed, and gives no warning about a plan change that is known to be committed', async () => {
+  test('lists unreachable servers, but not unreachable agents, as machines that will be removed', async () => {
     const { world, left, gone } = await lostQuorum()
     const [agent, lost] = gone
     const { term, index, plan } = planIn(left)

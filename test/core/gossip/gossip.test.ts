@@ -58,7 +58,7 @@ describe('gossiped node records', () => {
     for (const actor of world.actors) expect(actor.state.gossip.records.size).toBe(4)
   })
 
-  test('are not sent again while the digests match', async () => {
+  test('are not sent again while all nodes already have the same records', async () => {
     const world = await formed({ count: 4 })
     world.pass(60_000)
     const before = world.actors.map(
@@ -267,7 +267,7 @@ describe('the detection of two machines with the same node identity', () => {
     expect(statusIn(world, server).problems).toEqual([])
   })
 
-  test('makes a third machine report a clone and notify the cloned node if gossip records from two daemons alternate under one identity', async () => {
+  test('reports a clone on a third machine that receives gossip from two daemons under one node ID', async () => {
     const world = await formed({ count: 3 })
     const [a, b] = [world.actor(0), world.actor(1)]
     const { seq } = recordOf(a.state, a.id) ?? { seq: 0 }

@@ -18,11 +18,11 @@ async function withOne(release: number) {
   return { world, one, others }
 }
 
-describe('a server whose muster release supports', () => {
+describe('a server', () => {
   test.each([
     ['the same format level as', 0],
     ['a format level one higher than', 1],
-  ])('%s the other servers counts towards the quorum', async (_level, step) => {
+  ])('whose muster release supports %s the other servers counts towards the quorum', async (_level, step) => {
     const { world, one, others } = await withOne(LEVEL + step)
     const [a, b] = atLeast(2, others)
     world.switchOff(a)
@@ -35,7 +35,7 @@ describe('a server whose muster release supports', () => {
     ['one lower', -1, 'release.below-level', 'there'],
     ['two higher', 2, 'release.too-new', 'here'],
   ])(
-    'a format level %s than the other servers does not count towards the quorum, and is reported as a problem',
+    'whose supported format level is %s than that of the other servers does not count towards the quorum',
     async (_level, step, code, where) => {
       const { world, one, others } = await withOne(LEVEL + step)
       const [a, b] = atLeast(2, others)

@@ -124,7 +124,7 @@ describe('a guarded command (`muster run`)', () => {
     expect(lockIn(world)).toMatchObject({ kind: 'run', node: a.id })
   })
 
-  test('is recorded on disk as started, in a form that matches the schema of the state file', async () => {
+  test('is recorded in the machine’s state file once it has started', async () => {
     const { a } = await running(true)
     expect(a.disk?.errand).toMatchObject({ began: true, process: '7 7' })
     expect(durableSchema.parse(a.disk)).toEqual(a.disk)
@@ -347,7 +347,7 @@ describe('a guarded command (`muster run`)', () => {
     expect(errorOf(bare.voters)).toBe('a lost server is being replaced')
   })
 
-  test('has its start request answered by the daemon within a timeout even if no server’s permission arrives', async () => {
+  test('gets a reply from the local daemon within a timeout even if the servers’ permission to start never arrives', async () => {
     const { world, a } = await three()
     expect(askFor(world, a).ok).toBe(true)
     world.until(() => planIn(a).plan.act !== null)
@@ -359,7 +359,7 @@ describe('a guarded command (`muster run`)', () => {
 })
 
 describe('the on-disk record that a guarded command has started', () => {
-  test('applies only to the disruption lock under which it was written, and shows the command as finished once the boot ID changes', async () => {
+  test('shows the command as finished once the machine’s boot ID changes', async () => {
     const { a } = await running(true)
     const { plan } = planIn(a)
     const attempt = plan.act?.attempt ?? 0
@@ -392,7 +392,7 @@ describe('a machine that holds the disruption lock', () => {
 })
 
 describe('a reboot that muster did not coordinate', () => {
-  test('is detected by a booting server, unless that server held the disruption lock for a reboot or an upgrade', async () => {
+  test('is detected at boot by a server that does not hold the disruption lock for a reboot or an upgrade', async () => {
     const { world, a, b } = await three()
     const isTold = (kind: 'join' | 'reset' | 'reboot' | 'upgrade', { id: node }: Actor): boolean => {
       world.drop = () => true
@@ -429,7 +429,7 @@ describe('a reboot that muster did not coordinate', () => {
     world.until(() => causes(world).filter((cause) => cause === 'unguarded').length === 2)
   })
 
-  test('is recorded in the cluster history if the machine was the leader, but not if it was an agent', async () => {
+  test('is recorded in the cluster history if the leader rebooted, but not if an agent rebooted', async () => {
     const { world, leader } = await three({ count: 5 })
     world.switchOff(leader)
     world.pass(10_000)

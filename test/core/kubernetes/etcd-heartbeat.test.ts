@@ -52,7 +52,7 @@ describe('the etcd heartbeat interval that muster chooses', () => {
 
 describe('the automatic etcd heartbeat interval', () => {
   test.each(['k3s', 'k0s', 'etcd'] as const)(
-    'for the distribution %s can be written to the cluster settings, read back, and left out of the settings shown to users',
+    'for the distribution %s is read back unchanged from the cluster settings',
     (kind) => {
       const plain = settingsOf(kind)
       const tuned = withHeartbeat(plain, 1_000)

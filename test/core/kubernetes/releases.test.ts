@@ -21,7 +21,7 @@ describe('the table of k3s and k0s features', () => {
     expect(releasesWith(feature, version) === null).toBe(hasIt)
   })
 
-  it('lists the k3s releases that support token rotation when asked about a release that lacks it', () => {
+  it('lists the minimum k3s releases that support token rotation', () => {
     expect(releasesWith('token-rotation', 'v1.21.3+k3s1')).toBe(
       'v1.25.15, v1.26.10, v1.27.7, v1.28.3 and later',
     )

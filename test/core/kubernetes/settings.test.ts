@@ -71,7 +71,7 @@ describe('k3s settings', () => {
     expect(k3sDifferences(null, plainKubernetes())).toEqual([])
   })
 
-  test('are reported as different if only one of the configuration file and the cluster has manifests', () => {
+  test('are reported as differing if the configuration file lists manifests and the cluster has none, or vice versa', () => {
     const withApp = { ...plainKubernetes(), manifests: [{ name: 'shop', url: null, sha256: 'a'.repeat(64) }] }
     expect(k3sDifferences(plainKubernetes(), withApp)).toEqual(['different manifests'])
     expect(k3sDifferences(withApp, plainKubernetes())).toEqual(['different manifests'])

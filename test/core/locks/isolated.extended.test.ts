@@ -53,7 +53,7 @@ async function cutOff(seen: Seen = {}): Promise<{ world: SlotWorld; server: Acto
 const stepOf = (server: Actor) => osOrderOf(server)?.step
 
 describe('a server that is cut off from the cluster during the trial boot of a new OS image', () => {
-  test('reboots into its previous image without the other servers’ permission once it has been unhealthy and cut off for long enough, and gives the reason', async () => {
+  test('reboots into its previous image after 90 seconds, without the other servers’ permission', async () => {
     const { world, server } = await cutOff()
     world.pass(ISOLATED_MS - 10_000)
     expect(stepOf(server)).toEqual({ kind: 'wait' })
@@ -116,7 +116,7 @@ describe('a server that is cut off from the cluster during the trial boot of a n
     expect(stepOf(server)?.kind).toBe('rollback')
   })
 
-  test('restarts its countdown to rebooting into the previous image if its datastore stops responding for a long time, but not for a short time', async () => {
+  test('restarts its countdown to falling back to the previous image if its datastore does not respond for over 30 seconds', async () => {
     const says = (datastore: Partial<DistributionFacts>): Seen => ({ path: 'direct', datastore })
     const leaderless = says({ healthy: false, leaderless: true })
     const unreachable = says({ healthy: false })
@@ -148,7 +148,7 @@ describe('a server that is cut off from the cluster during the trial boot of a n
     expect(stepOf(server)).toEqual({ kind: 'wait' })
   })
 
-  test('denies other servers permission to restart after deciding to reboot into its previous image, until that reboot has timed out', async () => {
+  test('denies other servers permission to restart while its own reboot into the previous image is pending', async () => {
     const { world, server } = await cutOff()
     world.pass(2 * ISOLATED_MS)
     expect(stepOf(server)?.kind).toBe('rollback')

@@ -102,7 +102,7 @@ describe('a server that holds the disruption lock and asks the other servers for
     expect(logged(holder, 'act.permitted')).toEqual([])
   })
 
-  test('sends a new request, and proceeds once permitted, if its lock is replaced by a newly granted lock', async () => {
+  test('asks again if it is granted the lock a second time', async () => {
     const { world, holder, voters } = await asking()
     const [voter] = voters
     const { act } = planIn(holder).plan
@@ -191,7 +191,7 @@ describe('a server that is asked to permit a disruptive operation', () => {
     expect(permitBy(world, voter, holder)).toBeUndefined()
   })
 
-  test('always permits an agent’s reboot, but permits a reboot that would break the quorum only if the operator has accepted downtime', async () => {
+  test('permits a reboot that would break the quorum only if the operator has accepted downtime', async () => {
     const world = await running({ count: 4, cluster: { servers: 3 } })
     const [holder, voter, third] = atLeast(3, serversOf(world))
     const [agent] = atLeast(1, agentsOf(world))

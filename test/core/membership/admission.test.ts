@@ -144,7 +144,7 @@ describe('a reply that redirects a joining node to the leader', () => {
     expect(asked(server, { leader: stranger.id })).toBe(false)
   })
 
-  test('is ignored by a node that is already a member, and by a revoked server that the reply names as the leader', async () => {
+  test('is ignored by a node that is already a member', async () => {
     const world = await formed({ count: 3 })
     const leader = leaderOf(world)
     const [server, other] = atLeast(2, followersOf(world))

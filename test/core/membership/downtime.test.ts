@@ -70,7 +70,7 @@ describe('the timer after which an unreachable server is replaced', () => {
     expect(minutes).toBeLessThan(21)
   })
 
-  test('starts again from zero on a peer that was itself powered off for a long time', async () => {
+  test('starts again from zero if the leader that runs the timer was itself powered off for over ten minutes', async () => {
     const { world, lost } = await withOneLost(3)
     world.pass(15 * MINUTE)
     const leader = leaderOf(world)

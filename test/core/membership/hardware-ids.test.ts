@@ -48,7 +48,7 @@ test.each<[string, Partial<HardwareIds>]>([
   ['mainboard', { board: part('f') }],
   ['NIC', { networks: [] }],
   ['disk', { disks: [] }],
-])('two sets of hardware IDs compare as unequal if only their %s IDs differ', (_, changes) => {
+])('muster detects a change in a machine’s hardware IDs even if only the %s IDs differ', (_, changes) => {
   expect(sameHardwareIds(KNOWN, { ...KNOWN })).toBe(true)
   expect(sameHardwareIds(KNOWN, { ...KNOWN, ...changes })).toBe(false)
 })

@@ -80,7 +80,7 @@ test('a two-server cluster gets a warning unless an agent can be promoted to ser
   expect(told(world, leader, { members: without(true) })).toEqual([])
 })
 
-test('a single-server cluster gets a warning until two agents are available for promotion to server', async () => {
+test('the status warns that a cluster has only one server unless at least two agents can be promoted to server', async () => {
   const world = await formed({ count: 4, cluster: { servers: 3 } })
   world.pass(3_000)
   const leader = leaderOf(world)
@@ -125,7 +125,7 @@ test('in an OS rollout, the status reports an agent’s reboot as overdue only i
   expect(told(world, leader, { history, os })).toEqual(['act.ghost'])
 })
 
-test('the status shows the disruption lock as held since its holder acquired it, ignoring later history entries of other machines', async () => {
+test('the status takes the start time of the disruption lock from the holder’s history entry, not from another machine’s later entry', async () => {
   const world = await formed({ count: 3 })
   const { plan } = planIn(world.actor(0))
   const [node = world.actor(0).id, other = node] = plan.voters

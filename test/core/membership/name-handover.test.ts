@@ -61,7 +61,7 @@ test('a machine that replaces a dead server starts Kubernetes only after taking 
   expect(memberOf(planIn(leader).plan, replacement.id)).toMatchObject({ name, role: 'server' })
 })
 
-test('a machine that joined before the removal of the dead server it replaces keeps running, but is promoted only after taking over that server’s name', async () => {
+test('a running agent that replaces a removed server cannot be promoted until it has taken over that server’s name', async () => {
   const { world, leader, replacement, name, send, leaveDatastore } = await withDeadServer()
   world.switchOn(replacement)
   workUntil(world, () => replacement.state.distribution.ready)
@@ -75,7 +75,7 @@ test('a machine that joined before the removal of the dead server it replaces ke
   })
 })
 
-test('existing members with the same host name as a removed machine keep their node names, and can be promoted to server', async () => {
+test('agents keep their node names when a server with the same host name is removed', async () => {
   const { world, leader, replacement, name, send, leaveDatastore } = await withDeadServer(5)
   const agents = [replacement, world.actor(4)]
   for (const agent of agents) {

@@ -64,7 +64,7 @@ describe('a machine that was removed, reset and joined again', () => {
     }
   })
 
-  test('is not revoked by a command with an unknown node name, which fails and suggests existing names', async () => {
+  test('is not revoked by a mistyped node name, and the error suggests similar names', async () => {
     const world = await rack()
     const answer = give(world, { verb: 'revoke', node: 'host-9' })
     expect(answer).toMatchObject({ ok: false, message: 'no node is called host-9' })
@@ -84,7 +84,7 @@ describe('an agent on which `muster reset` is run', () => {
     expect(historyOf(world.actor(0).state).at(-1)?.text).toContain('muster reset on rack-4')
   })
 
-  test('stays a cluster member if its daemon has only just started, because the agent may be a clone of another member', async () => {
+  test('stays a cluster member if its daemon has just started and has not yet ruled out being a clone', async () => {
     const world = await rack()
     const agent = world.actor(3)
     world.switchOn(agent)

@@ -74,7 +74,7 @@ describe('a server that has gone down', () => {
     expect(back.members.find(({ id }) => id === dead.id)).toMatchObject({ name, address, mayServe: true })
   })
 
-  test('that has failed repeatedly is not promoted to server again when it returns', async () => {
+  test('and been replaced twice is no longer eligible for automatic promotion to server', async () => {
     const world = await threeAndTwo({ promote: 'founders' })
     const lost = world.actors.find((actor) => actor !== leaderOf(world) && roleOf(world, actor) === 'server')
     if (lost === undefined) throw new Error('no server')
@@ -157,8 +157,8 @@ describe('a server that has gone down', () => {
   })
 })
 
-describe('the set of voting servers', () => {
-  test('grows from one server to three in separate steps, and the second server signs the Raft entry that promotes it', async () => {
+describe('a cluster', () => {
+  test('grows from one server to three one server at a time, and the second server signs the Raft entry that promotes it', async () => {
     const world = await formed({
       count: 3,
       expect: 1,
@@ -225,7 +225,7 @@ describe('the set of voting servers', () => {
     expect(leaderOf(world).state.durable.voting.term).toBeGreaterThan(7)
   })
 
-  test('elects a new leader after a leader crash, even if a new voter missed its own promotion', async () => {
+  test('elects a new leader if the leader crashes while promoting an agent that has not yet learnt of the promotion', async () => {
     const world = await formed({ count: 4, cluster: { servers: 3 } })
     settle(world)
     const [promoted] = atLeast(1, agentsOf(world))
@@ -245,7 +245,7 @@ describe('the set of voting servers', () => {
     expect(leaderOf(world)).not.toBe(leader)
   })
 
-  test('keeps its leader if a server that was removed while powered off returns, and that server becomes an agent', async () => {
+  test('keeps its leader when a server that was replaced while powered off comes back', async () => {
     const world = await threeAndTwo()
     const [sleeper, dead] = world.actors.filter(
       (actor) => actor !== leaderOf(world) && roleOf(world, actor) === 'server',
@@ -263,7 +263,7 @@ describe('the set of voting servers', () => {
     expect(roleOf(world, sleeper)).toBe('agent')
   })
 
-  test('gets a new leader if an operator demotes the current leader to agent', async () => {
+  test('elects a new leader if an operator demotes the current leader to agent', async () => {
     const world = await threeAndTwo()
     const leader = leaderOf(world)
     expect(givenTo(world, { verb: 'demote', node: leader.id }).ok).toBe(true)
@@ -273,7 +273,7 @@ describe('the set of voting servers', () => {
     expect(planIn(leaderOf(world)).plan.secrets.map(({ node }) => node)).not.toContain(leader.id)
   })
 
-  test('keeps a server that is being demoted if the quorum needs it because other servers fail, and the status names the failed servers', async () => {
+  test('cancels a server’s demotion if other servers fail and the quorum needs that server', async () => {
     const world = await formed({ count: 5, cluster: { servers: 5 } })
     settle(world)
     const leader = leaderOf(world)
@@ -302,7 +302,7 @@ describe('the set of voting servers', () => {
     world.until(() => roleOf(world, demoted) === 'agent')
   })
 
-  test('keeps a server that is being removed after an aborted etcd join for as long as etcd is unhealthy', async () => {
+  test('waits for etcd to be healthy before it completes the demotion of a server whose etcd join was aborted', async () => {
     const world = await running({ count: 3, cluster: { servers: 3 } })
     world.until(() => leaderOf(world).state.heartbeats.view.datastore !== null)
     const { state, step } = copyOf(leaderOf(world), world.now)
@@ -325,7 +325,7 @@ describe('the set of voting servers', () => {
     expect(losesVote(true)).toBe(true)
   })
 
-  test('cannot be reduced by a demotion just after an election if only one of the two remaining servers responds', async () => {
+  test('refuses to demote a server just after an election if only one of the two remaining servers responds', async () => {
     const world = await formed({ count: 3, cluster: { servers: 3 } })
     settle(world)
     const before = leaderOf(world)
@@ -340,7 +340,7 @@ describe('the set of voting servers', () => {
     expect(answer.message).toContain('only 1 of 2 servers answer')
   })
 
-  test('keeps a server if its current demotion is cancelled, but not if the cancellation targets a revocation or another disruption lock', async () => {
+  test('can cancel a server’s demotion, but not a server’s revocation', async () => {
     const world = await formed({ count: 3, cluster: { servers: 3 } })
     const { plan } = planIn(leaderOf(world))
     const node = defined(plan.voters[0])
@@ -355,7 +355,7 @@ describe('the set of voting servers', () => {
     expect(keepServer(act('demoted'), node, 2, next)).toBeNull()
   })
 
-  test('stays unchanged when the plan records that a server has unexpectedly disappeared from etcd’s member list', async () => {
+  test('keeps a server as a voter if that server unexpectedly disappears from etcd’s member list', async () => {
     const world = await formed({ count: 3, cluster: { servers: 3 } })
     const { plan } = planIn(leaderOf(world))
     const [node, other] = atLeast(2, plan.voters)
@@ -372,7 +372,7 @@ describe('the set of voting servers', () => {
     expect(leaveDatastore({ ...dropped, act }, node, 4, next)).toBeNull()
   })
 
-  test('loses a revoked server without the plan forgetting that server’s rollout progress before the server has left the datastore', async () => {
+  test('keeps a revoked server’s rollout progress in the plan until that server has left the datastore', async () => {
     const world = await formed({ count: 3, cluster: { servers: 3 } })
     const { plan } = planIn(leaderOf(world))
     const member = defined(plan.members[0])

@@ -63,7 +63,7 @@ describe('a server', () => {
     expect(error({}, { voters: [server.id] })).toBe('it is the only server')
   })
 
-  test('is due for replacement after being unreachable for `replace_after`, unless etcd sees it as healthy or replacement is off', async () => {
+  test('is selected for replacement after being unreachable for `replace_after`, unless etcd reports it as healthy', async () => {
     const { world, state, server, plan, view } = await setUp()
     const dead = (replaceAfterMs: number): readonly NodeId[] => {
       const settings = { ...plan.settings, replaceAfterMs }
@@ -77,7 +77,7 @@ describe('a server', () => {
     expect(dead(0)).toEqual([])
   })
 
-  test('is due for replacement once it has reported damaged datastore data for the time set in `replace_after`', async () => {
+  test('is selected for replacement once its datastore has been damaged for `replace_after`', async () => {
     const { world, state, server, plan, look, view } = await setUp()
     const damaged = { version: null, healthy: false, members: [], damaged: true as const }
     look(damaged)
@@ -92,7 +92,7 @@ describe('a server', () => {
     expect(state.membership.damagedSince.size).toBe(0)
   })
 
-  test('is added only up to a total of seven, and only if the larger voter set would have a quorum', async () => {
+  test('cannot be added if the cluster already has seven servers, or if too few servers respond', async () => {
     const { world, state, server, plan } = await setUp()
     const error = (changes: Partial<Plan>): string | null =>
       promotionError(state, { ...plan, ...changes }, world.now)
@@ -104,7 +104,7 @@ describe('a server', () => {
     expect(error({})).toBe('only 2 of 3 servers answer')
   })
 
-  test('is chosen as the leader’s successor only if it passes the caller’s eligibility check', async () => {
+  test('is not chosen to take over leadership if it is marked as ineligible', async () => {
     const { world, state, server, plan } = await setUp()
     const next = (suits: (id: NodeId) => boolean) => successorOf(state, plan, world.now, suits)
     expect(next((id) => id === server.id)).toBe(server.id)
@@ -112,8 +112,8 @@ describe('a server', () => {
   })
 })
 
-describe('the leader’s next membership change', () => {
-  test('makes a server rejoin etcd if it has disappeared from etcd’s member list', async () => {
+describe('the leader', () => {
+  test('plans to rejoin a server to etcd if that server has disappeared from etcd’s member list', async () => {
     const { world, leader, state, server, plan, nameOf } = await setUp()
     const step = { now: world.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     state.membership.droppedSince.set(server.id, millis(world.now - 2 * FACTS_REPEAT_MS))
@@ -123,7 +123,7 @@ describe('the leader’s next membership change', () => {
     expect(serversChange(step, known)).toBe('the servers to be complete again')
   })
 
-  test('gives a removed machine’s name to its replacement if the replacement is an agent, but not if the replacement is a server', async () => {
+  test('gives a removed machine’s name to the replacement machine only while the replacement is an agent', async () => {
     const { world, leader, state, server, plan, nameOf } = await setUp()
     const step = { now: world.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     const settings = { ...plan.settings, distribution: 'none' as const }
@@ -169,7 +169,7 @@ describe('when it decides which servers to add or remove, the leader', () => {
     expect(serversChange(step, { ...plan, settings })).toBeNull()
   })
 
-  test('does not give a removed machine’s name to its replacement while the removed machine is still registered under that name', async () => {
+  test('does not reuse a removed machine’s name while etcd or Kubernetes still lists that name', async () => {
     const { world, leader, state, server, plan, members, view } = await setUp()
     const step = { now: world.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     const agents = plan.members.map((member) =>
@@ -202,7 +202,7 @@ describe('when it decides which servers to add or remove, the leader', () => {
     expect(isGiven({})).toBe(false)
   })
 
-  test('concludes that etcd has removed a server only if the server is reachable and etcd returns a non-empty member list without that server', async () => {
+  test('treats a reachable server as dropped from etcd only if a non-empty etcd member list lacks that server', async () => {
     const { world, leader, state, server, plan, members, nameOf, view } = await setUp()
     amend(leader, { datastore: plan.datastore, settings: plan.settings })
     const facts = defined(state.heartbeats.facts.get(server.id))
@@ -244,7 +244,7 @@ describe('a leader', () => {
     expect(stays({})).toBe(true)
   })
 
-  test('that is not an etcd member transfers leadership to an etcd member if etcd still lists a former server after a quorum recovery', async () => {
+  test('that is not an etcd member hands leadership to an etcd member if a stale etcd member must be removed after a quorum recovery', async () => {
     const hands = async ({
       isNewEra = true,
       isListed = true,
@@ -275,7 +275,7 @@ describe('a leader', () => {
     expect(sent(leader, 'resign').at(-1)?.successor).toBe(other.id)
   })
 
-  test('records a server that is being removed as having left etcd only after seeing it first present in, then absent from, etcd’s member list', async () => {
+  test('records a demoted server as having left etcd only after seeing the server disappear from etcd’s member list', async () => {
     const { world, leader, state, server, plan, members, nameOf, view, look } = await setUp()
     const act = { kind: 'remove', node: server.id, attempt: 1, why: 'demoted', successor: null } as const
     amend(leader, { acts: 1, act, datastore: plan.datastore })

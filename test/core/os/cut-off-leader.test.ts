@@ -6,7 +6,7 @@ import { osPhase } from '../../../src/core/os/os-phase.ts'
 import { planIn } from '../harness.ts'
 import { upgrading } from '../os-harness.ts'
 
-test('a machine in a trial boot keeps its new OS image only after hearing from a leader that has reached a quorum since that boot', async () => {
+test('a machine’s trial boot succeeds only after the machine hears from a leader that still has a quorum', async () => {
   const world = await upgrading({ count: 3 })
   const onTrial = () =>
     world.actors.find(({ state }) => state.os.facts?.trial != null && state.os.wellSince !== null)

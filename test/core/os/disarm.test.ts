@@ -53,7 +53,7 @@ test('after `muster lock break` interrupts its OS upgrade, a machine cancels its
   expect(isWanted()).toBe(true)
 })
 
-test('a machine that boots the image of an aborted OS rollout because of a power cut returns to its previous image, and reboots only while it holds the disruption lock', async () => {
+test('a server that unexpectedly boots the image of an aborted OS rollout reboots into its previous image only while it holds the disruption lock', async () => {
   const { world, server } = await armed()
   const { os, act } = planIn(server).plan
   if (os === null) throw new Error('no rollout')
@@ -74,7 +74,7 @@ test('a machine that boots the image of an aborted OS rollout because of a power
   expect(stepIn({ act: null })).toBe('disown')
 })
 
-test('a machine that still runs an OS image that it has rejected falls back when the next rollout reaches it, even if it is healthy', async () => {
+test('a healthy server that is waiting to fall back from an unplanned trial boot does so when the next OS rollout gives it the disruption lock', async () => {
   const world = await slotted({ count: 3 })
   const server = defined(world.actors.find((actor) => actor !== leaderOf(world)))
   const booted = { slot: 'active', digest: 'stray', version: 'stray' }

@@ -7,7 +7,7 @@ import { osOrderOf, reportSlots, type SlotWorld, slotted, upgrading } from '../o
 
 const stepOf = (server: Actor) => osOrderOf(server)?.step
 
-describe('a server that is out of service because its new OS image changed the machine ID', () => {
+describe('a server that is blocked because its new OS image changed the machine ID', () => {
   async function blocked(): Promise<{ world: SlotWorld; server: Actor }> {
     const world = await upgrading({ count: 3 })
     world.workUntil(() => world.boots.length === 1)
@@ -28,7 +28,7 @@ describe('a server that is out of service because its new OS image changed the m
     })
   })
 
-  test('does not fall back to its previous image while its datastore runs, or if another problem is what keeps it out of service', async () => {
+  test('does not fall back to its previous image while its datastore is still running', async () => {
     const { world, server } = await blocked()
     const { distribution } = server.state
     world.tell(server, { kind: 'distribution', facts: { ...distribution, running: true } })

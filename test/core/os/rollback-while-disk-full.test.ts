@@ -43,7 +43,7 @@ function orderedAfter(
 }
 
 describe('a server whose disk rejects writes after an OS upgrade', () => {
-  test('falls back to its previous image once the trial boot has timed out and a further waiting period has passed', async () => {
+  test('falls back to its previous image within 90 seconds after the trial boot times out', async () => {
     const fixture = await onTrial()
     expect(orderedAfter(fixture, ISOLATED_MS - 1_000)).toBeNull()
     expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS)).toMatchObject({
@@ -53,7 +53,7 @@ describe('a server whose disk rejects writes after an OS upgrade', () => {
     expect(fixture.server.state.os.selfRollbackAt).not.toBeNull()
   })
 
-  test('does not fall back to its previous image before the trial boot times out, or if it is not in a trial boot', async () => {
+  test('does not fall back to its previous image before the trial boot times out', async () => {
     const fixture = await onTrial()
     fixture.server.state.os.trialSince = (fixture.world.now + ISOLATED_MS) as typeof fixture.world.now
     expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS - 1_000)).toBeNull()
@@ -71,7 +71,7 @@ describe('a server whose disk rejects writes after an OS upgrade', () => {
     expect(orderedAfter(fixture, late)?.kind).toBe('rollback')
   })
 
-  test('falls back to its previous image once its datastore has been without a leader for long enough', async () => {
+  test('falls back to its previous image once its datastore has had no leader for 90 seconds', async () => {
     const fixture = await onTrial()
     const orders = Array.from({ length: 20 }, (_, i) =>
       orderedAfter(fixture, DEADLINE_MS + i * 10_000, { healthy: false, leaderless: true }),
@@ -89,7 +89,7 @@ describe('a server whose disk rejects writes after an OS upgrade', () => {
     expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS, { healthy: false })?.kind).toBe('rollback')
   })
 
-  test('clears its record of the last OS upgrade step when it falls back to its previous image, so that a repeat of that step is not skipped as a duplicate', async () => {
+  test('clears its cached last OS upgrade step when it falls back, so that the step can run again', async () => {
     const fixture = await onTrial()
     fixture.server.state.lastOrders.os = 'the order of before'
     expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS)?.kind).toBe('rollback')

@@ -109,7 +109,7 @@ describe('a restore of the datastore from a backup', () => {
     expect(datastoreIn(world).members).toHaveLength(2)
   })
 
-  test('is abandoned if an operator breaks the disruption lock, and another server then rebuilds the datastore from that server’s own data', async () => {
+  test('is abandoned if an operator breaks the disruption lock, and the datastore is then rebuilt from another server’s data', async () => {
     const world = await running({ count: 3 })
     const before = datastoreIn(world)
     const holder = defined(world.actors.find(({ id }) => id === before.members[0]))
@@ -155,7 +155,7 @@ describe('a restore of the datastore from a backup', () => {
     expect(restore(world, server)).toBe('ok')
   })
 
-  test('is refused if the node that is to perform the restore is unknown or is not a datastore member', async () => {
+  test('is refused if the command names an unknown node or an agent to perform the restore', async () => {
     const world = await running({ count: 4 })
     const agent = world.actors.find(({ id }) => !planIn(leaderOf(world)).plan.voters.includes(id))
     const server = leaderOf(world)
@@ -206,7 +206,7 @@ describe('the Kubernetes manifests in a backup that is restored', () => {
     expect(manifestsIn(leaderOf(world))).toEqual([])
   })
 
-  test('are kept after an abandoned restore if the cluster already had the same manifests', async () => {
+  test('stay in the plan when an operator abandons the restore, if the cluster had the same manifests before', async () => {
     const world = await withOne()
     expect(takeOver(world, hangs, ONE)).toBe('ok')
     expect(giveUp(world)).toBe('ok')

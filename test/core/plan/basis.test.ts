@@ -55,7 +55,7 @@ test('a change to one app makes a concurrent command for the same app fail as ou
   expect(answers).toEqual(['ok', 'ok', 'outdated'])
 })
 
-test('a command is refused as outdated if, since it was prepared, the node name in it has passed to another machine or another OS rollout has started', async () => {
+test('an operator’s command is refused as outdated if the machine or OS rollout that it refers to is no longer the current one', async () => {
   const world = await cluster()
   const { name = '', id = '' } = planIn(leaderOf(world)).plan.members[0] ?? {}
   const bases = [{ member: { name, id: 'former' } }, { osRollout: 1 }, { member: { name, id }, osRollout: 0 }]
@@ -66,6 +66,6 @@ test('a command is refused as outdated if, since it was prepared, the node name 
   ])
 })
 
-test('commands from older clients are accepted without the check for concurrent changes', async () => {
+test('two concurrent settings changes both succeed if the clients do not state which settings version they read', async () => {
   expect(atOnce(await cluster(), [setKey('anna')], [setKey('ben')])).toEqual(['ok', 'ok'])
 })

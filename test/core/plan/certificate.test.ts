@@ -55,7 +55,7 @@ describe('the set of server signatures on a plan', () => {
     expect(holds(it, { ...certified, plan: { ...certified.plan, era: certified.base } })).toBe(false)
   })
 
-  test('fails verification if the set is empty and a plan other than the genesis claims Raft index 0', async () => {
+  test('cannot be empty for a plan other than the genesis, even if that plan claims Raft index 0', async () => {
     const world = await formed({ count: 3 })
     const actor = world.actor(0)
     const it = { actor, era: genesisIn(actor) }
@@ -63,7 +63,7 @@ describe('the set of server signatures on a plan', () => {
     expect(holds(it, { ...planIn(actor), index: 0, signatures: [], plan })).toBe(false)
   })
 
-  test('that adds or removes a server needs majorities of both the old and the new servers', async () => {
+  test('must include majorities of both the old and the new servers if the plan changes the set of servers', async () => {
     const world = await formed({ count: 5, cluster: { servers: 5 } })
     const ids = world.actors.map(({ id }) => id).sort()
     const [a, b, c, d, e] = atLeast(5, ids)

@@ -59,7 +59,7 @@ async function setUp() {
 }
 
 describe('replacing', () => {
-  test('a server with an agent makes the agent eligible as a server', async () => {
+  test('a server with an agent makes that agent eligible for promotion to server', async () => {
     const { plan, agent, server, causeOf, executed } = await setUp()
     const members = plan.members.map((member) =>
       member.id === agent.id ? { ...member, mayServe: false } : member,
@@ -72,7 +72,7 @@ describe('replacing', () => {
     expect(next.act).toMatchObject({ kind: 'remove', node: server.id, why: 'replaced', successor: agent.id })
   })
 
-  test('a server with a machine that awaits approval admits that machine with a new mesh address', async () => {
+  test('a server with a not yet approved machine admits that machine to the cluster with a new mesh address', async () => {
     const { plan, server, record, causeOf, executed } = await setUp()
     const { id } = record.record
     const next = executed(
@@ -83,7 +83,7 @@ describe('replacing', () => {
     expect(next.nextAddress).toBe(plan.nextAddress + 1)
   })
 
-  test('an agent with a machine that awaits approval does not make that machine eligible as a server', async () => {
+  test('an agent that may not become a server passes that restriction on to the new machine', async () => {
     const { plan, agent, record, causeOf, executed } = await setUp()
     const members = plan.members.map((member) =>
       member.id === agent.id ? { ...member, mayServe: false } : member,
@@ -112,7 +112,7 @@ describe('replacing', () => {
 })
 
 describe('an operator’s command to change the cluster', () => {
-  test('is refused if the leader applies it to a node other than the one that the command names', async () => {
+  test('is refused if the leader resolves the node name in the command to the wrong node', async () => {
     const { plan, agent, server, causeOf, result } = await setUp()
     for (const word of [agent.name, agent.id.slice(0, 6)]) {
       expect(result(plan, causeOf({ verb: 'remove', node: word }, [agent.id]))).toHaveProperty('departed')
@@ -120,7 +120,7 @@ describe('an operator’s command to change the cluster', () => {
     }
   })
 
-  test('is accepted only within a limited number of plan changes after it was issued', async () => {
+  test('expires 64 plan changes after it was issued', async () => {
     const { plan, agent, causeOf, result } = await setUp()
     const remove = (index: number) => causeOf({ verb: 'remove', node: agent.id }, [agent.id], [], index)
     expect(result(plan, remove(INDEX))).toHaveProperty('departed')
@@ -160,7 +160,7 @@ describe('an operator’s command to change the cluster', () => {
 })
 
 describe('revoking', () => {
-  test('a node switches the cluster to requiring approval for new nodes, and changes no other setting', async () => {
+  test('a node makes the cluster require an operator’s approval for new nodes', async () => {
     const { plan, agent, causeOf, executed } = await setUp()
     const open: Plan = { ...plan, settings: { ...plan.settings, admission: 'open', maxNodes: 7 } }
     const next = executed(open, causeOf({ verb: 'revoke', node: agent.id }, [agent.id]))
@@ -173,7 +173,7 @@ describe('revoking', () => {
     ])
   })
 
-  test('a server that is already being removed lets the removal continue, and records the server as revoked', async () => {
+  test('a server that is already being removed marks the server as revoked without restarting the removal', async () => {
     const { plan, server, causeOf, executed } = await setUp()
     const leaving = executed(plan, causeOf({ verb: 'remove', node: server.id }, [server.id]))
     const next = executed(leaving, causeOf({ verb: 'revoke', node: server.id }, [server.id]))
@@ -183,7 +183,7 @@ describe('revoking', () => {
     expect(next.departed).toMatchObject([{ id: server.id, why: 'revoked', server: true }])
   })
 
-  test('a former member marks its existing record as revoked, and keeps its recorded name, address and replacement', async () => {
+  test('a former member marks it as revoked in the plan without changing its other recorded details', async () => {
     const { plan, agent, server, causeOf, executed } = await setUp()
     const successor = nodeId('successor')
     const gone = {

@@ -130,7 +130,7 @@ describe('an operator’s command to change the cluster', () => {
     expect(line?.by).toMatchObject({ who: `operator …${keys.id.slice(-8)}`, where: agent.id })
   })
 
-  test('runs only once if it is sent to two servers with the same idempotency key, and is refused once that key has expired', async () => {
+  test('runs only once if it is sent to two servers with the same idempotency key', async () => {
     const world = await four()
     const [one, two] = atLeast(2, followersOf(world))
     const { index } = planIn(leaderOf(world))
@@ -184,7 +184,7 @@ describe('approving a machine that is waiting to join', () => {
 })
 
 describe('revoking or removing a node', () => {
-  test('by revocation prevents that node from being approved again, and makes all new nodes wait for an operator’s approval', async () => {
+  test('prevents the node from being approved again if it was revoked', async () => {
     const world = await formed({ count: 5, expect: 4, cluster: { servers: 3 }, off: (index) => index === 4 })
     world.pass(5_000)
     const agent = agentOf(world)
@@ -266,8 +266,8 @@ describe('replacing a node', () => {
   })
 })
 
-describe('immutable cluster settings', () => {
-  test('such as vpnCidr make a command that changes them fail with an error that names the setting', async () => {
+describe('a command that changes an immutable cluster setting', () => {
+  test('fails with an error that names the setting', async () => {
     const world = await four()
     const command: Command = { verb: 'config', settings: { vpnCidr: '10.99.0.0/16' }, acceptDowntime: false }
     expect(give(world, leaderOf(world), command).message).toMatch(/vpnCidr cannot change/)

@@ -80,7 +80,7 @@ describe('the command that sets or removes one Kubernetes manifest', () => {
     expect(manifestsIn(world)).toEqual([NEW_SHOP, BLOG])
   })
 
-  test('is refused on an agent, when it removes an unknown manifest, and when it would exceed the limit on manifests', async () => {
+  test('is refused if it is sent unsigned from an agent, removes an unknown manifest, or exceeds the limit of 32 manifests', async () => {
     const manifests = Array.from({ length: MANIFESTS_MAX }, (_, at) => manifest(`app-${at}`, '4'))
     const world = await running({ count: 4 }, { ...WITH_SHOP, manifests })
     expect(give(world, set(BLOG), agentsOf(world)[0])).toMatchObject({

@@ -56,7 +56,7 @@ describe('an OS upgrade of five machines', () => {
     expect(world.boots).not.toContain(agent)
   })
 
-  test('does not have to be running for the status to report that a machine cannot read its OS slots', async () => {
+  test('need not be in progress for a machine’s disk error to be reported as os.not-staged', async () => {
     const world = await slotted({ count: 5 })
     const actor = world.actor(0)
     const slot = defined(world.slots.get(actor))
@@ -215,7 +215,7 @@ describe('an OS upgrade of five machines', () => {
     expect(world.boots).toHaveLength(5)
   })
 
-  test('never reboots a server that has given its disruption lock back, even after a daemon restart', async () => {
+  test('does not reboot a server that has asked to release the disruption lock, even after that server’s daemon restarts', async () => {
     const world = await slotted({ count: 5 })
     const isTold = ({ id }: Actor): boolean => planIn(leaderOf(world)).plan.act?.node === id
     world.drop = (from, _to, message) =>
@@ -390,7 +390,7 @@ describe('a dry run of an operator’s command on the leader', () => {
     expect([ok, message]).toEqual([false, change(2).message])
   })
 
-  test('refuses an OS upgrade that needs unaccepted downtime, requests an unsupported snapshot or overlaps a running upgrade', async () => {
+  test('refuses an OS upgrade that cannot start, such as one that overlaps a running upgrade', async () => {
     const one = await slotted({ count: 1 })
     expect(ask(one)).toMatchObject({ ok: false, message: expect.stringMatching(/accept the downtime/) })
     expect(ask(one, { acceptDowntime: true }).ok).toBe(true)
@@ -441,7 +441,7 @@ describe('the datastore snapshot before an OS upgrade', () => {
     expect(halted?.hint).toMatch(/the snapshot muster-os-1-\S+ on host-\d has the datastore from before/)
   })
 
-  test('is not needed for a rollback while a server still runs the older Kubernetes version', async () => {
+  test('need not be restored in a rollback if at least one server still runs the pre-upgrade Kubernetes version', async () => {
     const world = await slottedK3s(3, null)
     upgrade(world, leaderOf(world), 'good-1')
     const versions = (actor: Actor) => ({

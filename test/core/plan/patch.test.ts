@@ -59,7 +59,7 @@ describe('a diff between two plans', () => {
     expect(made).toBeGreaterThan(20)
   })
 
-  test('can always be created if the new plan extends the old plan’s history', () => {
+  test('contains only the cluster history entries that the newer plan added', () => {
     fc.assert(
       fc.property(plans, plans, fc.integer({ min: 1, max: 2 * HISTORY_MAX }), (base, other, count) => {
         const lines = Array.from({ length: count }, (_, i) => ({

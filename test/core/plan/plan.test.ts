@@ -158,7 +158,7 @@ describe('admitting a node to the plan', () => {
 })
 
 describe('the disruption lock for initialising or joining the datastore', () => {
-  test('is granted for initialisation only to servers, and each grant gets a new sequence number', async () => {
+  test('is granted for initialisation to a server, but not to an agent', async () => {
     const { plan, apply, must, server, second, agent } = await setUp()
     expect(apply(plan, { kind: 'initialise', node: agent.id })).toBeNull()
     const first = must(plan, { kind: 'initialise', node: server.id })
@@ -181,7 +181,7 @@ describe('the disruption lock for initialising or joining the datastore', () => 
     expect(apply(done, { kind: 'join', node: server.id })).toBeNull()
   })
 
-  test('is released only by a result that its holder signed for the current attempt', async () => {
+  test('is not released by a success report that is forged, outdated or from a server other than the lock holder', async () => {
     const { plan, apply, must, server, second } = await setUp()
     const first = must(plan, { kind: 'initialise', node: server.id })
     expect(apply(first, outcomeOf(server, first))).not.toBeNull()
@@ -215,7 +215,7 @@ describe('the disruption lock for initialising or joining the datastore', () => 
     expect(must(joining, outcomeOf(second, joining)).datastore.members).toEqual([server.id, second.id])
   })
 
-  test('is released if a join is aborted, and the plan lists the server’s join as aborted until a retry succeeds', async () => {
+  test('is released when the lock holder’s join is aborted', async () => {
     const { plan, apply, must, server, second } = await setUp()
     const first = must(plan, { kind: 'initialise', node: server.id })
     const abort = (node: NodeId, attempt: number): Cause['what'] => ({ kind: 'abort', node, attempt })

@@ -20,7 +20,7 @@ describe('a majority of the servers', () => {
     expect(isMajority(ids, new Set(ids.slice(0, least - 1)))).toBe(false)
   })
 
-  test('does not exist in an empty voter set', () => {
+  test('is never reached if there are no servers', () => {
     expect(isMajority([], new Set())).toBe(false)
   })
 })

@@ -52,7 +52,7 @@ describe('an OS rollback with a datastore restore', () => {
     ['', OLD],
     [', even if the previous image’s digest is unknown', null],
   ])(
-    'rebuilds the datastore from the snapshot, and never runs the newer Kubernetes on it%s',
+    'restores the pre-upgrade snapshot and runs only the pre-upgrade Kubernetes version on the restored data%s',
     async (_, first) => {
       const { world, holder } = await upgraded(first)
       expect(back(world, {})).toMatch(/may not be able to read the datastore/)
@@ -85,7 +85,7 @@ describe('an OS rollback with a datastore restore', () => {
     },
   )
 
-  test('lets `muster run` take the disruption lock while the rollback is paused, and restores only after that lock is released', async () => {
+  test('does not start the restore while a guarded command holds the disruption lock', async () => {
     const { world, holder } = await upgraded()
     const plan = () => planIn(leaderOf(world)).plan
     const run = { verb: 'act-run', node: holder.id, acceptDowntime: true } as const
@@ -158,7 +158,7 @@ describe('an OS rollback with a datastore restore', () => {
     expect(osIn(world)).toMatchObject({ state: 'aborted', restore: null })
   })
 
-  test('retries a failing restore on the server that has the snapshot if an operator breaks the disruption lock', async () => {
+  test('retries a stuck restore on the same server after an operator breaks the disruption lock', async () => {
     const { world, holder } = await upgraded()
     expect(back(world)).toBe('ok')
     const act = () => planIn(leaderOf(world)).plan.act
@@ -172,7 +172,7 @@ describe('an OS rollback with a datastore restore', () => {
     go(world, () => isOver(world), told(world))
   })
 
-  test('keeps each server out of the restored datastore until it has rolled back, and cannot be aborted while such servers remain', async () => {
+  test('cannot be aborted once the restore has begun and some servers still run the newer OS image', async () => {
     const { world, holder } = await upgraded()
     expect(back(world)).toBe('ok')
     go(
@@ -197,7 +197,7 @@ describe('an OS rollback with a datastore restore', () => {
     for (const actor of world.actors) expect(bootedBy(world, actor)).toBe(OLD)
   })
 
-  test('treats a server that has not rolled back yet as not ready in the status, and as unhealthy for holding the shared address', async () => {
+  test('shows a server as not ready if that server still runs the newer OS image after the restore', async () => {
     const { world, holder } = await upgraded(OLD, { address: '192.0.2.9' })
     expect(back(world)).toBe('ok')
     go(

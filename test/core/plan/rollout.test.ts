@@ -45,13 +45,13 @@ beforeAll(async () => {
 const rolloutIn = (kind: Rollout['kind']): Rollout => defined(rolloutOf(plans[kind], kind))
 
 describe.for([...ROLLOUT_KINDS])('a rollout of the kind "%s"', (kind) => {
-  test('is unchanged after it is read from the plan and stored again', () => {
+  test('is unchanged by a round trip through its stored form in the plan', () => {
     const plan = plans[kind]
     expect({ ...plan, ...storeRollout(plan, rolloutIn(kind)) }).toEqual(plan)
     expect(rolloutOf(here.plan, kind)).toBeNull()
   })
 
-  test('can be paused and resumed, but refuses a pause if already paused and a resume if already running', () => {
+  test('can be paused only while running, and cannot be resumed while running', () => {
     const running = resumed(rolloutIn(kind))
     expect(running).toMatchObject({ state: 'running', reason: null, failed: [] })
     expect(running && resumed(running)).toBeNull()
@@ -60,7 +60,7 @@ describe.for([...ROLLOUT_KINDS])('a rollout of the kind "%s"', (kind) => {
     expect(held && paused(held)).toBeNull()
   })
 
-  test('stops counting a machine as in progress once it succeeds or fails, and halts if it fails', () => {
+  test('keeps running when a machine’s update succeeds, and halts when a machine’s update fails', () => {
     const running = resumed(rolloutIn(kind)) ?? rolloutIn(kind)
     const { agent: node } = here
     const hasStep = ({ holder, under }: Rollout) =>

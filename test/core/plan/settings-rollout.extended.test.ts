@@ -120,7 +120,7 @@ describe('new k3s settings', () => {
     }
   })
 
-  test('that skip a minor version get no reply from a newly elected leader until it learns the machines’ k3s versions, and are then refused', async () => {
+  test('that skip a minor version are refused even by a newly elected leader that must first learn the machines’ k3s versions', async () => {
     const world = await running({ count: 3 }, { version: null })
     world.switchOff(leaderOf(world))
     world.drop = (_from, _to, message) => 'facts' in message && message.facts !== null
@@ -154,7 +154,7 @@ describe('new k3s settings', () => {
     expect(revisionFor(next, first.id)).toMatchObject({ revision: 1 })
   })
 
-  test('supersede a rollout in progress, while the server being updated keeps the disruption lock and no machine reverts to older settings', async () => {
+  test('replace a rollout in progress without reverting the machines that were already updated', async () => {
     const { plan, changed, must, done, first, second, leader, agent } = await setUp()
     const one = must(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
     const two = must(must(one, done(one, first)), { kind: 'upgrade', node: second.id })
@@ -174,7 +174,7 @@ describe('new k3s settings', () => {
 })
 
 describe('in a rollout of k3s settings, the update of a server', () => {
-  test('that is the leader comes after those of all other servers', async () => {
+  test('waits until all other servers are updated if that server is the leader', async () => {
     const { plan, changed, apply, must, done, first, second, leader } = await setUp()
     let next = changed(plan, { version: NEW })
     expect(apply(next, { kind: 'upgrade', node: leader.id })).toBeNull()
@@ -199,7 +199,7 @@ describe('in a rollout of k3s settings, the update of a server', () => {
     expect(revisionFor(next, first.id)).toMatchObject({ revision: 1 })
   })
 
-  test('leaves the new settings assigned to that server if an operator interrupts the update by breaking the disruption lock', async () => {
+  test('is not reverted if an operator interrupts it by breaking the disruption lock', async () => {
     const { plan, changed, must, first, second } = await setUp()
     const held = must(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
     const { rollout = null } = haltedWithoutLock(held, 'a person')
@@ -212,7 +212,7 @@ describe('in a rollout of k3s settings, the update of a server', () => {
     expect(withoutNode(broken, second.id).rollout).toEqual(rollout)
   })
 
-  test('must finish before any agent is updated, and at most maxUnavailable agents are then updated at once', async () => {
+  test('must finish before any agent is updated', async () => {
     const { plan, changed, apply, must, done, first, second, leader, agent, other } = await setUp()
     let next = changed(plan, { version: NEW })
     for (const server of [first, second, leader]) {
@@ -280,7 +280,7 @@ describe('when a rollout of k3s settings reaches a server, that server', () => {
     workUntil(world, () => orderOf(holder).revision === 1)
   })
 
-  test('keeps using the settings on its disk after a daemon restart, until the other servers permit the update again', async () => {
+  test('does not revert to the old settings if its daemon restarts in the middle of the update', async () => {
     const world = await running({ count: 3 })
     configure(world, { version: NEW })
     workUntil(

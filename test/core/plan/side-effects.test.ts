@@ -47,7 +47,7 @@ describe('removing a machine from the plan', () => {
     expect(removeMember(full, member, 'revoked', null)).toBeNull()
   })
 
-  test('can be completed or cancelled only by a plan change that names the same machine as the removal’s disruption lock', () => {
+  test('cannot be advanced or cancelled by a plan change that names a different machine', () => {
     const { plan, server, other } = here
     const held = holding(plan, { kind: 'remove', node: other, attempt: 5, why: 'dead', successor: null })
     for (const kind of ['datastore-left', 'stay'] as const) {
@@ -72,7 +72,7 @@ describe('the update of one machine in a rollout', () => {
     expect(applied([changing, { kind: 'turned', node: agent, number: 3 }]).rollout?.under).toEqual([spare])
   })
 
-  test('resumes a halted rollout if the update succeeds, no other machine is left to update, and no other machine has failed', () => {
+  test('resumes a halted rollout when it succeeds, if all other machines have already been updated without failure', () => {
     const { image, plan, agent: node } = here
     const moved = plan.members.flatMap(({ id }) => (id === node ? [] : [id]))
     const stateAfter = (failed: NonNullable<Plan['os']>['failed']) =>
@@ -82,7 +82,7 @@ describe('the update of one machine in a rollout', () => {
   })
 })
 
-test('`muster rollout` is refused if it would change nothing, or if it would restore a snapshot that no current server has', () => {
+test('`muster rollout` refuses to resume a running rollout, abort an aborted rollout, or restore a snapshot from a former server', () => {
   const { image, server: node, agent } = here
   const after = (changes: Parameters<PlanFixture['image']>[0], to: Parameters<typeof steered>[1]) =>
     steered(image(changes), to)

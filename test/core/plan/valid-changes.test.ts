@@ -323,7 +323,7 @@ describe('every voting server', () => {
   })
 
   test.each(Object.entries(CASES))(
-    'accepts the leader’s proposal to %s, but rejects it if any one precondition is not met',
+    'accepts the leader’s proposal to %s only if the proposal is valid for the current plan',
     (_kind, caseOf) => {
       const [valid, others] = caseOf(here)
       expect(here.apply(valid)).not.toBeNull()

@@ -73,7 +73,7 @@ const outOf = (plan: Plan, id: NodeId): Plan => ({
 })
 
 describe('servers accept an administrative command', () => {
-  test('only from a server, or with an operator’s signature over that exact command and log index', () => {
+  test('from an agent only if an operator has signed that exact command', () => {
     const { plan: bare, agent: origin, keys, other } = here
     const plan: Plan = { ...bare, settings: { ...bare.settings, operators: [keys.id] } }
     expect(execute(plan, asked(CLOSE, [], { ordered: { origin } }))).toMatch('is unsigned')
@@ -94,7 +94,7 @@ describe('servers accept an administrative command', () => {
     expect(new Set(wrong)).toEqual(new Set(['no operator of this cluster signed the command']))
   })
 
-  test('only once, only before it expires, and only while the list of recently run commands has room', () => {
+  test('only if it is not a replay, has not expired, and does not exceed the limit on recent commands', () => {
     const { plan } = here
     const beside = (commands: Plan['commands']): Plan | string => execute({ ...plan, commands }, asked(CLOSE))
     expect(beside([{ id: NUMBER, index: AT - 1 }])).toBe('this command was already carried out')
@@ -120,7 +120,7 @@ describe('servers accept an administrative command', () => {
 })
 
 describe('servers’ validation of membership commands', () => {
-  test('allows revoking a known node only once, and refuses to revoke a server while another server is being removed', () => {
+  test('refuses to revoke a node that is unknown or already revoked', () => {
     const { plan, agent: node, server, other, recordOf } = here
     const revoke = asked({ verb: 'revoke', node }, [node])
     const stranger = outOf(plan, node)
@@ -146,7 +146,7 @@ describe('servers’ validation of membership commands', () => {
     expect(execute(leaving, asked({ verb: 'revoke', node: other }, [other]))).toContain('lock 5 is held')
   })
 
-  test('allows demoting only servers, and lets an agent be removed while another node holds the disruption lock', () => {
+  test('refuses to demote an agent, or to demote a server while the disruption lock is held', () => {
     const { plan, agent, server } = here
     const busy = holding(plan, { kind: 'join', node: server, attempt: 5 })
     const demote = (on: Plan, node: NodeId) => execute(on, asked({ verb: 'demote', node }, [node]))
@@ -179,7 +179,7 @@ describe('servers’ validation of membership commands', () => {
     )
   })
 
-  test('allows a promotion to server only if it includes the server secret encrypted for that node, and only up to seven servers', () => {
+  test('refuses to promote a node that is already a server, or to add an eighth server', () => {
     const { plan, agent: node, spare, server } = here
     const promote = (on: Plan, id = node, sealedTo = id): Plan | string =>
       execute(
@@ -222,7 +222,7 @@ describe('breaking the disruption lock', () => {
     expect(ended(from(node))).toMatchObject({ datastore: { remains: { nodes: [node] } } })
   })
 
-  test('abandons a datastore restore in progress on k3s, but leaves the restore pending on k0s, which cannot rebuild its datastore without the backup', () => {
+  test('abandons a running datastore restore on k3s, but leaves the restore pending on k0s', () => {
     const { datastore, server: node, other } = here
     const remains = { clusterId: 'ds-1', nodes: [node, other] }
     const plan = holding(datastore({ clusterId: null, members: [], remains, backup: OTHER as Digest }), {
@@ -257,7 +257,7 @@ describe('servers’ validation of settings and rollout commands', () => {
     })
   })
 
-  test('accepts only the rollout subcommands that apply to the kind of rollout in progress', () => {
+  test('accepts `muster rollout pause` during a settings rollout, but refuses `muster rollout rollback`', () => {
     const { plan, settings } = here
     const steered = (on: Plan, to: 'pause' | 'resume' | 'rollback' | 'limit', limits = {}) =>
       execute(on, asked({ verb: 'rollout', to, limits }))

@@ -82,7 +82,7 @@ describe('a rollout', () => {
     workUntil(world, isDone(world))
   })
 
-  test('waits for a storage volume that was already rebuilding its replicas, even while Kubernetes does not respond', async () => {
+  test('updates no machine while a storage volume is rebuilding its replicas, even if Kubernetes stops responding', async () => {
     const world = await running({ count: 3 })
     world.rebuilding = ['the volume default/till (rebuilding on rack-1)']
     configure(world, { version: 'v1.30.4+k3s1' })

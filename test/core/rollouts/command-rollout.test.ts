@@ -136,7 +136,7 @@ describe('a command rollout (`muster run --all`)', () => {
     expect(events.map(({ event }) => event)).toEqual(['rollout.done'])
   })
 
-  test('that has finished is shown as done in the status, beside an OS upgrade that was aborted earlier', async () => {
+  test('that has finished is shown in the status together with an earlier, aborted OS upgrade', async () => {
     const world = await slotted({ count: 3 })
     const leader = leaderOf(world)
     upgrade(world, leader, 'good-1')
@@ -149,7 +149,7 @@ describe('a command rollout (`muster run --all`)', () => {
     })
   })
 
-  test('that has finished is shown in the status beside a halted OS upgrade, until that upgrade is resumed', async () => {
+  test('that has finished is shown in the status together with a halted OS upgrade until an operator resumes that upgrade', async () => {
     const world = await slotted({ count: 3 })
     const shown = () => statusIn(world, leaderOf(world))
     world.bad.set('panics-1', 'it died')
@@ -241,7 +241,7 @@ describe('a command rollout (`muster run --all`)', () => {
     expect(guardedCommandIn(world)).toMatchObject({ state: 'halted', moved: [began[0]?.id] })
   })
 
-  test('shows in the status that a machine still has to reboot if the command was declared to reboot but did not, even after the rollout is aborted', async () => {
+  test('halts and tells the operator to reboot a machine if the command was expected to reboot that machine but did not', async () => {
     const world = await ready()
     give(world, leaderOf(world), { ...RUN_ALL, reboots: true, timeoutMs: 60_000 })
     const { began, until } = hosts(world)
@@ -265,7 +265,7 @@ describe('a command rollout (`muster run --all`)', () => {
     world.until(() => planIn(leaderOf(world)).plan.act === null)
   })
 
-  test('is shown as "aborted" in the status if the operator aborts after a failure, but cannot be aborted after finishing on all machines', async () => {
+  test('is shown as "aborted" in the status if an operator aborts it after the command has failed on a machine', async () => {
     const world = await ready()
     const abort = { verb: 'rollout', to: 'abort' } as const
     let fault: string | null = null

@@ -6,7 +6,7 @@ import { defined } from '../../defined.ts'
 import { type Actor, amend, leaderOf, planIn } from '../harness.ts'
 import { OLD, osOrderOf, reportSlots, slotted, upgrade, upgrading } from '../os-harness.ts'
 
-test('an unhealthy server keeps the disruption lock while it waits for permission to reboot, because the OS upgrade may repair it', async () => {
+test('in an OS rollout, an unhealthy server keeps the disruption lock even if the other servers’ permission to reboot is overdue', async () => {
   const world = await slotted({ count: 3 })
   world.drop = (_from, _to, { kind }) => kind === 'permit'
   upgrade(world, leaderOf(world), 'good-1')
@@ -20,7 +20,7 @@ test('an unhealthy server keeps the disruption lock while it waits for permissio
   world.until(() => holder.disk?.declined !== null)
 })
 
-test('an agent that has withdrawn from an attempt to upgrade its OS does not drain for that attempt, but ignores a withdrawal recorded in another cluster generation', async () => {
+test('an agent that has postponed its OS upgrade in the current cluster generation does not drain its pods', async () => {
   const world = await slotted({ count: 5 })
   const { voters } = planIn(leaderOf(world)).plan
   upgrade(world, leaderOf(world), 'good-1')
@@ -46,7 +46,7 @@ test('an agent that has withdrawn from an attempt to upgrade its OS does not dra
   expect(stepAfter(base)).toBeUndefined()
 })
 
-test('a server that unexpectedly boots a new OS image and is unhealthy falls back to its previous image, even if it had declined its turn to upgrade', async () => {
+test('a server that is unhealthy in a trial boot falls back to its previous OS image, even if it had asked to postpone its upgrade', async () => {
   const world = await slotted({ count: 3 })
   const healthDeadlineMs = 600_000
   upgrade(world, leaderOf(world), 'good-1', { healthDeadlineMs })
@@ -71,7 +71,7 @@ test('a machine that fails its health check in a trial boot falls back to the pr
   expect(osOrderOf(server)?.step.kind).toBe('rollback')
 })
 
-test('during an OS rollback, a machine that still runs the image being rolled back does not mark it as good, even if the plan lists the machine as done', async () => {
+test('a machine that the plan lists as rolled back does not make a trial boot of the withdrawn OS image permanent', async () => {
   const world = await upgrading({ count: 3 })
   world.workUntil(() => planIn(leaderOf(world)).plan.os?.moved.length === 3)
   const server = world.actor(0)

@@ -55,7 +55,7 @@ describe('the k3s downgrade check', () => {
     expect(ask(world, { version: NEW })).toMatchObject({ ok: true })
   })
 
-  test('refuses a return to an older minor version even with --allow-downgrade, whether the settings name that version or revert to the preinstalled binary', async () => {
+  test('refuses an older minor version even with --allow-downgrade', async () => {
     const world = await cluster(UNNAMED)
     ask(world, { version: NEXT_MINOR })
     const first = serversOf(world).find((server) => server !== leaderOf(world))
@@ -75,7 +75,7 @@ test.each([
   ['no downgrade', 'v1.30.4+k3s1', 'v1.30.4-rc1+k3s1', false],
   ['no downgrade', 'v1.30.10+k3s1', 'v1.30.9+k3s1', false],
   ['no downgrade', 'v1.31.0+k0s.0', 'v1.30.9+k0s.1', false],
-])('the version check sees %s in installing %s over %s', (_, version, before, isOne) => {
+])('the Kubernetes version check reports %s if %s replaces %s', (_, version, before, isOne) => {
   expect(downgradeIn({ ...UNNAMED, version: before }, { ...UNNAMED, version }, [before]) !== null).toBe(isOne)
 })
 

@@ -84,7 +84,7 @@ describe('a k3s flag that is fixed at cluster creation', () => {
     expect(ask(world, withArgs(...same, '--disable=traefik'))).toMatchObject({ ok: true })
   })
 
-  test('may be reset to its default if an older muster release allowed changing the flag and the servers are no longer ready', async () => {
+  test('may be reset to its default if an earlier change of that flag has left the servers not ready', async () => {
     const world = await running({ count: 5 })
     const changed = withArgs('--cluster-cidr=10.52.0.0/16')
     // An earlier release accepted this change, and it reached all nodes.

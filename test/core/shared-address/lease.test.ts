@@ -143,7 +143,7 @@ describe('the shared address', () => {
     }
   })
 
-  it('is requested from its current holder at most once a second by a healthier server', async () => {
+  it('is requested at most once a second by a server that tries to take it over from an unhealthy server', async () => {
     const { world, holder } = await held()
     world.pass(3_000)
     const other = world.actors.find((actor) => actor !== holder)

@@ -259,7 +259,7 @@ describe('cluster events', () => {
     expect(watcher.look()).toMatchObject([{ event: 'problem.gone', message: 'rack-2 has left the cluster' }])
   })
 
-  it('report the problem of an unreachable server as resolved once an operator removes that server, and then report its replacement', () => {
+  it('include problem.gone when an operator removes an unreachable server, and server.replaced when an agent is promoted in its place', () => {
     const watcher = watching()
     watcher.enter('promote', 'rack-3 is a server now')
     expect(watcher.events()).toEqual([])
@@ -340,7 +340,7 @@ it('a status problem still produces a cluster event if its message and hint are 
   expect(watcher.events(QUORUM_PATIENCE_MS)).toEqual(['quorum.lost'])
 })
 
-it('no event is missed when a new cluster generation starts at an earlier plan index', () => {
+it('cluster events are still emitted after a quorum recovery has rewound the cluster history', () => {
   const watcher = new Watcher()
   for (let n = 0; n < 5; n++) watcher.enter('lead', 'rack-1 leads')
   watcher.look()
@@ -367,7 +367,7 @@ it('every member gives a cluster-wide event the same ID', () => {
   expect(new Set(all).size).toBe(3)
 })
 
-it('a cluster-wide problem produces one event, even if members notice it at slightly different times', () => {
+it('two members’ events for the same cluster-wide problem are recognised as duplicates even if they are a few seconds apart', () => {
   const codes = ['datastore-lost', 'genesis.conflict', 'era.conflict', 'node.cloned.rack-3']
   const [one, two] = [new Watcher(), new Watcher()]
   two.change({ self: { ...two.status.self, id: 'other', name: 'rack-2' } })
@@ -389,7 +389,7 @@ it('a cluster-wide problem produces one event, even if members notice it at slig
   expect(idsOfSame(over[0]?.id ?? '')).toContain(`${second[0]?.id}:over`)
 })
 
-it('each outdated copy of a volume that muster moved aside produces exactly one cluster event', () => {
+it('each volume.set-aside problem, which reports an outdated copy of a volume, produces exactly one cluster event', () => {
   const watcher = watching()
   watcher.change({
     problems: ['1', '2'].map((time) => problem({ code: `volume.set-aside.${time}`, severity: 'info' })),

@@ -35,8 +35,8 @@ function follow(world: TestWorld, hint: string): unknown {
 
 const NONE = { distribution: 'none' } as const
 
-describe('following the fix that the status suggests', () => {
-  test('admits a node that awaits approval, and that node reports no error while it waits', async () => {
+describe('the hint in the status', () => {
+  test('about a node that awaits approval gives a command that admits the node', async () => {
     const cluster = { ...NONE, admission: 'approve' } as const
     const world = await formed({ count: 4, expect: 3, off: (i) => i === 3, cluster })
     const [server, newcomer] = [world.actor(0), world.actor(3)]
@@ -51,7 +51,7 @@ describe('following the fix that the status suggests', () => {
     expect(found(world, server, 'node.pending')).toBeUndefined()
   })
 
-  test('resolves the lack of an agent to promote to server, by approving an existing or new machine', async () => {
+  test('about a failed server with no eligible replacement gives a command that makes an agent eligible', async () => {
     const cluster = { ...NONE, promote: 'founders' } as const
     const world = await formed({ count: 4, expect: 3, off: (i) => i === 3, cluster })
     const lost = defined(followersOf(world)[0])
@@ -67,7 +67,7 @@ describe('following the fix that the status suggests', () => {
     world.until(() => hint() === undefined)
   })
 
-  test('downgrades the warning that a revoked server knows cluster secrets to a note', async () => {
+  test('about secrets known to a revoked server gives a command that lowers the problem’s severity from warning to info', async () => {
     const world = await formed({ count: 4, cluster: NONE })
     const server = world.actors.find(
       (actor) => actor !== leaderOf(world) && planIn(actor).plan.voters.includes(actor.id),
@@ -83,7 +83,7 @@ describe('following the fix that the status suggests', () => {
     expect(found(world, leaderOf(world), 'secrets.exposed')?.severity).toBe('info')
   })
 
-  test('requires `muster token pin` and then `muster reset` if the machine was removed from the cluster', async () => {
+  test('of a removed machine suggests `muster token pin` and then `muster reset`', async () => {
     const world = await formed({ count: 4, expect: 3, cluster: NONE })
     const agent = defined(world.actors.find(({ id }) => !planIn(world.actor(0)).plan.voters.includes(id)))
     follow(world, 'first `muster token rotate`')
@@ -97,7 +97,7 @@ describe('following the fix that the status suggests', () => {
     expect(problems[0]?.hint).toMatch(/`muster token pin` prints on a server .* `muster reset`/)
   })
 
-  test('resolves a disagreement about the expected cluster size', async () => {
+  test('suggests setting the same `muster.expect` everywhere if machines expect different cluster sizes', async () => {
     const world = await createWorld({ count: 3, settings: (i) => (i === 2 ? { expect: 5 } : {}) })
     world.pass(10_000)
     const wrong = world.actor(2)
@@ -110,7 +110,7 @@ describe('following the fix that the status suggests', () => {
     for (const actor of world.actors) expect(statusIn(world, actor).problems).toEqual([])
   })
 
-  test('lets bootstrap proceed after leftover datastore data had blocked it', async () => {
+  test('suggests `muster reset` if leftover datastore data prevents bootstrap', async () => {
     let data = { ...NO_DATASTORE, dataPresent: true, dataEpoch: 1 }
     const world = await createWorld({
       count: 3,
@@ -131,7 +131,7 @@ describe('following the fix that the status suggests', () => {
     for (const actor of world.actors) expect(statusIn(world, actor).problems).toEqual([])
   })
 
-  test('resolves a quorum loss caused by powered-off servers', async () => {
+  test('suggests powering on the unreachable servers if the cluster has lost its quorum', async () => {
     const world = await formed({ count: 3, cluster: NONE })
     const [left, ...off] = atLeast(1, world.actors)
     for (const actor of off) world.switchOff(actor)
@@ -142,7 +142,7 @@ describe('following the fix that the status suggests', () => {
     expect(statusIn(world, left).problems).toEqual([])
   })
 
-  test('(`muster adopt`) clears all problems after a member’s disk was moved to other hardware', async () => {
+  test('suggests `muster adopt` if a member’s disk was moved to other hardware', async () => {
     const world = await formed({ count: 3, cluster: NONE })
     const moved = world.actor(1)
     world.switchOff(moved)

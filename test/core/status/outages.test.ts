@@ -100,12 +100,12 @@ it('six apps that go down at the same time cause a single app.down event, which 
   expect(leader.sees(300, ...apps)).toEqual([expect.stringMatching(/^app.up: .* are up again$/)])
 })
 
-it('a new leader counts an app’s downtime from before the election towards the outage alert delay, but alerts only after it has seen the app down twice', () => {
+it('a new leader counts an app’s downtime from before the election when it decides whether to emit app.down', () => {
   expect(new Leader().sees(30, { ...TILL_DOWN, downMs: 40_000 })).toHaveLength(1)
   expect(new Leader().sees(10, { ...TILL_DOWN, downMs: 3_600_000 })).toEqual([])
 })
 
-it('an app that keeps depending on a single machine causes one warning event with a hint, which is not repeated after an outage, and one more event when that risk ends', () => {
+it('an app that depends on a single machine for over an hour causes exactly one warning event', () => {
   const leader = new Leader()
   const alone = { ...TILL, risk: { machine: 'rack-1', hint: 'give it a second one' } }
   expect(leader.sees(600, alone)).toEqual([])

@@ -31,7 +31,7 @@ describe('the status field that says what a node is waiting for', () => {
     [3, 5, '2 more machines: 3 of 5 are here'],
     [4, 5, 'late machines: 4 of 5 are here, enough to form a cluster soon'],
   ])(
-    'says that bootstrap waits for more machines with %i of %i expected machines present',
+    'shows that bootstrap is waiting for more machines if %i of %i expected machines are present',
     async (count, expected, text) => {
       const world = await createWorld({ count, expect: expected })
       world.pass(1_500)
@@ -129,7 +129,7 @@ describe('the problem list in the status', () => {
     )
   })
 
-  test('suggests powering on more machines if too few for bootstrap are discovered within 30 seconds of start-up, and is empty once the others start', async () => {
+  test('suggests powering on more machines if too few for bootstrap are discovered within 30 seconds', async () => {
     const world = await createWorld({ count: 3, expect: 3, off: (i) => i > 0 })
     const [a, b, c] = atLeast(3, world.actors)
     world.pass(DISCOVERY_MS - 1_000)
@@ -171,7 +171,7 @@ describe('the problem list in the status', () => {
     expect(codes(world, late)).not.toContain('genesis.not-given')
   })
 
-  test('reports that the cluster to which the network token is restricted cannot be found', async () => {
+  test('reports that the cluster named by a pinned token cannot be found', async () => {
     const pin = digest('ab'.repeat(32))
     const world = await createWorld({ count: 1, expect: 1, settings: () => ({ pin }) })
     world.pass(DISCOVERY_MS + 2_000)

@@ -8,7 +8,7 @@ const LATER = millis(100)
 const see = (clock: SinceClock, observer: 'core' | 'host', at: number, ...keys: string[]) =>
   noteSeen(clock, observer, new Set(keys), () => millis(at))
 
-it('a problem in the status keeps its original start time if a second daemon component reports the same problem and the first component stops', () => {
+it('a problem in the status keeps its start time as long as at least one daemon component still reports the problem', () => {
   const clock: SinceClock = new Map()
   see(clock, 'host', 1, CODE)
   expect(see(clock, 'core', 2)).toEqual({ appeared: [], gone: [] })
