@@ -2,10 +2,10 @@
  * `muster sites apply` on eight one-machine clusters behind NATs. shop-1 runs the real k3s if it can run pods, and shop-2
  * runs the previous muster release. Each test builds on those before it.
  */
-import { cpSync, rmSync } from 'node:fs'
+import { cpSync, readFileSync, rmSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { stringify } from 'yaml'
+import { parse, stringify } from 'yaml'
 import { installK3s } from '../../lab/k3s/install.ts'
 import { supplyAddOns, WITH_ADD_ONS } from '../../lab/k3s/with-add-ons.ts'
 import { configuration, newToken } from '../../lab/machines/configuration.ts'
@@ -18,6 +18,7 @@ import { createSites } from '../../lab/machines/sites.ts'
 import { SLOTS_SETTINGS, type SlotMachines, slotMachines } from '../../lab/slots/slot-machines.ts'
 import { makeSystem } from '../../lab/slots/system-image.ts'
 import { cachedProgram, TIMEOUT_MS, untilSeen } from '../e2e/cluster.ts'
+import { leaveOut } from '../left-out.ts'
 import { PROGRAM } from './clusters.ts'
 import { FIRST_VERSION } from './machines.ts'
 import { itNeeds, testedK3s } from './tested-program.ts'
@@ -26,8 +27,12 @@ const NAMES = Array.from({ length: 8 }, (_, index) => `shop-${index + 1}`)
 const REAL = testedK3s.has.includes('containerd') && testedK3s.images !== null ? testedK3s.binary : null
 const REAL_SETTINGS = { args: [...WITH_ADD_ONS, '--disable=traefik,servicelb,local-storage'] }
 const HELM = REAL && process.env.HELM_BIN
+const EXAMPLE = join(import.meta.dirname, '../../config/examples/fleet')
 const APPLY = `sites apply ${SHARED_PATH} --yes --accept-downtime --timeout 5m`
-const env = { MUSTER_KEY_FILE: OFFICE_KEY, PATH: `/usr/bin:/bin:${dirname(HELM || '/')}` }
+const env = {
+  MUSTER_KEY_FILE: OFFICE_KEY,
+  PATH: `/usr/bin:/bin:${dirname(HELM || '/')}:${dirname(REAL ?? '/')}`,
+}
 
 let lab: Lab
 let machines: SlotMachines
@@ -45,7 +50,7 @@ async function muster(line: string, code = 0) {
 }
 async function changedBy(line: string, code = 0): Promise<string[]> {
   const { sites } = JSON.parse((await muster(`${line} --json`, code)).stdout)
-  return NAMES.filter((_, index) => sites[index].changed)
+  return NAMES.filter((_, index) => sites[index]?.changed)
 }
 
 /** The app's container exits after `seconds`. The fake k3s runs no containers, so its sites get only a ConfigMap. */
@@ -61,7 +66,7 @@ function writeRelease(image: string, seconds = 86_400): void {
   )
   const sign = { source: 'example/charts/sign', namespace: 'shop', values: 'example/values/shop-3.yaml' }
   const real = {
-    settings: lab.share('real.yaml', stringify({ muster: { distribution: REAL_SETTINGS } })),
+    settings: 'real.yaml',
     apps: { till: { source: 'pods.json' }, ...(HELM && { sign }) },
   }
   const fleet = {
@@ -91,9 +96,8 @@ beforeAll(async () => {
   const ownDirectories = ['/etc', '/var/lib', '/var/log']
   lab = await createLab({ name: 'fleet', hosts: 8, config: '', program, topology, ownDirectories })
   const shared = join(lab.directory, 'shared')
-  cpSync(join(import.meta.dirname, '../../config/examples/fleet'), join(shared, 'example'), {
-    recursive: true,
-  })
+  cpSync(EXAMPLE, join(shared, 'example'), { recursive: true })
+  lab.share('real.yaml', stringify({ muster: { distribution: REAL_SETTINGS } }))
   await installK3s(join(shared, 'k3s'), { version: FIRST_VERSION, timeScale: 0.5 })
   if (REAL) await supplyAddOns({ ...lab, hosts: [shop(1)] }, testedK3s.images ?? '')
   const previous = await release(RELEASE_BEFORE)
@@ -131,7 +135,7 @@ afterAll(async () => {
   await lab?.destroy()
 })
 
-it('after `fleet apply` is killed, two concurrent runs finish deploying a working version, with one reboot per online site', async () => {
+it('after `sites apply` is killed, two concurrent runs finish deploying a working version, with one reboot per online site', async () => {
   await machines.cutPower(shop(8))
   writeRelease('v2.img')
   await muster(`${APPLY} --dry-run`, 4)
@@ -152,7 +156,7 @@ it('after `fleet apply` is killed, two concurrent runs finish deploying a workin
   expect(reboots.splice(0).sort()).toEqual(NAMES.slice(0, 7))
 })
 
-it('`fleet apply` updates a site that was offline during the previous run, and changes nothing when run again', async () => {
+it('`sites apply` updates a site that was offline during the previous run, and changes nothing when run again', async () => {
   await machines.restorePower(shop(8))
   await shop(8).untilStatus('it is ready', ({ self }) => self.stage === 'ready', TIMEOUT_MS)
   expect(await changedBy(APPLY)).toEqual(['shop-8'])
@@ -174,7 +178,7 @@ it('`fleet apply` updates a site that was offline during the previous run, and c
 
 itNeeds(
   ['containerd', 'images'],
-  '`fleet apply` halts at the first group of sites if the new app crashes every 25 s',
+  '`sites apply` halts at the first wave if the new app crashes every 25 s',
   async () => {
     writeRelease('v2.img', 25)
     expect((await muster(APPLY, 1)).stderr).toMatch(/shop-1: the soak was interrupted twice: the app till/)
@@ -183,7 +187,7 @@ itNeeds(
   },
 )
 
-it('`fleet apply` halts at the first group of sites if the OS image does not boot, does not retry that image, and recovers once the fleet file is reverted', async () => {
+it('`sites apply` halts at the first wave if the OS image does not boot, does not retry that image, and recovers once the fleet file is reverted', async () => {
   writeRelease('broken.img')
   expect((await muster(APPLY, 1)).stderr).toMatch(/shop-1: the rollout of broken.* is halted.*no driver/)
   expect((await muster(APPLY, 1)).stderr).toContain('add --retry')
@@ -201,3 +205,28 @@ it('`config apply --wait` returns when k3s has restarted, and `muster upgrade` c
   expect(await run(`config apply ${file}`)).toMatchObject({ changed: false })
   expect(await run(`upgrade ${SHARED_PATH}/v2.img`)).toMatchObject({ changed: false })
 })
+
+if (!HELM) leaveOut('the example fleet', 'the real k3s and HELM_BIN')
+else
+  it('`sites apply` deploys the example’s chart and kustomize overlay, changes nothing when run again, and reports a broken template with its line', async () => {
+    // Only shop-1 can run Helm, so it takes the place of the example's shop-3.
+    const example = parse(readFileSync(join(EXAMPLE, 'fleet.yaml'), 'utf8'))
+    const site = example.sites['shop-3']
+    const version = (await shop(1).status())?.distribution.version
+    const settings = [
+      site.settings,
+      '../real.yaml',
+      lab.share('version.yaml', stringify({ muster: { distribution: { version } } })),
+    ]
+    const waves = [{ name: 'all', sites: 'shop-1', soak: '5s' }]
+    lab.share(
+      'example/fleet.yaml',
+      stringify({ ...example, waves, sites: { 'shop-1': { ...site, settings } } }),
+    )
+    const apply = APPLY.replace(SHARED_PATH, '$&/example')
+    expect([await changedBy(apply), await changedBy(apply)]).toEqual([['shop-1'], []])
+    const objects = shop(1).exec(`${REAL} kubectl -n shop get configmaps,pods -o yaml`.split(' '))
+    expect(await outputOf(objects)).toMatch(/weekdays: 5 to 22.*the airport shop/s)
+    lab.share('example/charts/sign/templates/bad.yaml', '{{ .Values.no.such }}')
+    expect((await muster(apply, 2)).stderr).toMatch(/fleet.yaml:\d+: sites.shop-1.apps.sign: .*bad.yaml:1/)
+  })

@@ -8,6 +8,8 @@ import { osReleaseSchema, policySchema } from '../plan/os-schema.ts'
 import type { StatusRollout } from '../status/status.ts'
 
 export const FAILED_IMAGES_MAX = 64
+/** Ends the hint of each CLI error about an image that has already failed. */
+export const RETRY_HINT = 'add --retry'
 
 export const failedImageSchema = z.object({ digest: z.string().max(256), reason: z.string().max(512) })
 export type FailedImage = z.infer<typeof failedImageSchema>
@@ -65,7 +67,7 @@ export function answerToRepeat(
         )
       : null
   }
-  return isRetry ? null : failedImageError(failed, target, 'add --retry')
+  return isRetry ? null : failedImageError(failed, target, RETRY_HINT)
 }
 
 /** Refuses an image that has failed before. `howToRetry` completes the hint. */

@@ -60,7 +60,7 @@ const exits = (code: number, text = '') => ({
 })
 const verbs = ({ commands }: FakeSite): string => commands.map(({ verb }) => verb).join()
 
-it('`fleet apply` previews how each site differs from the fleet file, applies the changes in order, and changes nothing when run again', async () => {
+it('`sites apply` previews how each site differs from the fleet file, applies the changes in order, and changes nothing when run again', async () => {
   const { a, b, write, apply } = await setUp()
   write(
     'fleet.yaml',
@@ -75,6 +75,7 @@ it('`fleet apply` previews how each site differs from the fleet file, applies th
   expect(await apply('--json')).toEqual(exits(2, 'add --yes'))
   expect(verbs(a)).toBe('')
   expect(await apply('--yes', new Screen(true))).toEqual(exits(0, '\x1b[Kwave 2 of 2 (rest): 1 passed'))
+  write('till.yaml', `\uFEFF${APP}data: {}\n`.replaceAll('\n', '\r\n'))
   expect(documentOf(await apply('--json'))).toMatchObject({ changed: false })
   expect([verbs(a), verbs(b)]).toEqual(['upgrade,manifest', 'config,upgrade,manifest'])
   write('fleet.yaml', FLEET.replace(V1, V2))
@@ -82,7 +83,7 @@ it('`fleet apply` previews how each site differs from the fleet file, applies th
   expect([b.settings.replaceAfterMs, b.commands.length]).toEqual([a.settings.replaceAfterMs, 4])
 })
 
-it('`fleet apply` does not proceed to later sites while an app keeps restarting, even in a second run that finds the app already applied', async () => {
+it('`sites apply` does not proceed to later sites while an app keeps restarting, even in a second run that finds the app already applied', async () => {
   const { a, b, write, apply } = await setUp()
   let restarts = 0
   a.readiness = () => ({ restarts: restarts++, steadyMs: 0 })
@@ -92,7 +93,7 @@ it('`fleet apply` does not proceed to later sites while an app keeps restarting,
   expect([verbs(a), verbs(b)]).toEqual(['manifest', ''])
 })
 
-it('`fleet apply` halts if another run replaces the deployed version while it waits for a site’s apps to stay ready', async () => {
+it('`sites apply` halts if another run replaces the deployed version while it waits for a site’s apps to stay ready', async () => {
   const { a, b, write, apply } = await setUp()
   write('till.yaml', `${APP}data: {}\n`)
   a.readiness = () => {
@@ -102,7 +103,7 @@ it('`fleet apply` halts if another run replaces the deployed version while it wa
   expect([await apply(), verbs(b)]).toEqual([exits(1, 'a: no longer matches the folder'), ''])
 })
 
-it('`fleet apply` does not deploy a version to later sites if the first group of sites has meanwhile been reverted', async () => {
+it('`sites apply` does not deploy a version to later sites if the first wave has meanwhile been reverted', async () => {
   const { a, b, c, write, apply } = await setUp()
   write('fleet.yaml', FLEET.replace('soak:', '  - {name: last, sites: [c]}\nsoak:'))
   write('till.yaml', `${APP}data: {}\n`)
@@ -128,7 +129,7 @@ it.for<[string, object, number, string]>([
   )
 })
 
-it('`fleet apply` replaces the stuck pod of a StatefulSet whose revert to an earlier version was interrupted', async () => {
+it('`sites apply` replaces the stuck pod of a StatefulSet whose revert to an earlier version was interrupted', async () => {
   const { a, apply } = await setUp()
   a.readiness = () => ({
     blockers: a.unblocked.length > 0 ? [] : [{ reason: 'StatefulSet shop/db: it crashes' }],
@@ -137,7 +138,7 @@ it('`fleet apply` replaces the stuck pod of a StatefulSet whose revert to an ear
   expect(a.unblocked).toEqual([{ name: 'db', keepCurrent: true }])
 })
 
-it('if an OS rollout has halted at a site, `fleet apply` retries the same image only with --retry, but rolls out the old image if the fleet file is reverted', async () => {
+it('if an OS rollout has halted at a site, `sites apply` retries the same image only with --retry, but rolls out the old image if the fleet file is reverted', async () => {
   const { a, b, write, apply } = await setUp()
   a.nextRollout = { state: 'halted', reason: 'no disk' }
   write('fleet.yaml', FLEET.replace(V1, V2))
@@ -149,7 +150,7 @@ it('if an OS rollout has halted at a site, `fleet apply` retries the same image 
   expect([await apply(), a.rollout?.state, verbs(b)]).toEqual([exits(0), 'done', ''])
 })
 
-it('`fleet apply` does not time out while a site’s rollout waits for its maintenance window', async () => {
+it('`sites apply` does not time out while a site’s rollout waits for its maintenance window', async () => {
   const { a, write, apply } = await setUp()
   const detail = 'waits for its maintenance window, 02:00-03:00'
   a.nextRollout = { state: 'running', nodes: [{ name: 'till', role: 'server', state: 'waiting', detail }] }
@@ -162,7 +163,7 @@ it('`fleet apply` does not time out while a site’s rollout waits for its maint
   expect(await running).toEqual(exits(0, detail))
 })
 
-it('`fleet apply` skips an offline site and updates it in a later run, but halts if the whole first group of sites is offline', async () => {
+it('`sites apply` skips an offline site and updates it in a later run, but halts if the whole first wave is offline', async () => {
   const { a, b, write, apply } = await setUp()
   write('till.yaml', `${APP}data: {}\n`)
   await b.api.close()
@@ -177,7 +178,7 @@ it('`fleet apply` skips an offline site and updates it in a later run, but halts
   expect([await running, verbs(b)]).toEqual([exits(0), 'manifest'])
 })
 
-it('`fleet apply` fails if a site has an unexpected network ID, or if a change would delete a volume or the caller’s operator key without the flag that allows this', async () => {
+it('`sites apply` fails if a site has an unexpected network name, or if a change would delete a volume or the caller’s operator key without the flag that allows this', async () => {
   const { a, b, write, apply } = await setUp()
   a.setApp('till', APP.replace('ConfigMap', 'PersistentVolumeClaim'))
   expect([await apply(), verbs(a)]).toEqual([exits(1, 'add --delete-volumes'), ''])
@@ -192,6 +193,22 @@ it('`fleet apply` fails if a site has an unexpected network ID, or if a change w
     '',
   ])
   expect(a.settings.operators).toEqual([b.id])
+})
+
+it('`sites apply` changes the other sites of a wave in which one site refuses, unless the image has failed there, and halts later waves', async () => {
+  const { a, b, c, write, apply } = await setUp()
+  const fleet = FLEET.replace('[a]', '[a, c]')
+  write('fleet.yaml', fleet)
+  write('till.yaml', `${APP}data: {}\n`)
+  a.network = b.network = 'other'
+  expect(await apply('--dry-run')).toEqual(exits(1, 'set sites.b.network'))
+  b.network = 'b'
+  expect([await apply(), ...[a, b, c].map(verbs)]).toEqual([exits(1, 'a: the context a'), '', '', 'manifest'])
+  Object.assign(a, { network: 'a', nextRollout: { state: 'halted' } })
+  write('fleet.yaml', FLEET.replace(V1, V2))
+  await apply()
+  write('fleet.yaml', fleet.replace(V1, V2))
+  expect([await apply(), verbs(c)]).toEqual([exits(1, 'add --retry'), 'manifest'])
 })
 
 it.for([
@@ -215,7 +232,7 @@ it.for([
     ':7: sites.b.apps.til: has no source',
   ],
 ] as const)(
-  '`fleet apply` exits with 2 before it contacts any site if the fleet file has %s',
+  '`sites apply` exits with 2 before it contacts any site if the fleet file has %s',
   async ([, right, wrong, message]) => {
     const { a, write, apply } = await setUp()
     write('fleet.yaml', FLEET.replace(right, wrong))

@@ -65,7 +65,7 @@ it.for<[string, Observation[], string, boolean?]>([
     false,
   ],
 ])(
-  'the check in `fleet apply` that a site’s apps stay ready for the soak time %s',
+  'the check in `sites apply` that a site’s apps stay ready for the soak time %s',
   ([, observations, verdict, hasChanges = true]) => {
     const last = observations.reduce(
       (soak, each) => soakAfter(soak, each, 1, { ...RULES, hasChanges }),
@@ -75,7 +75,7 @@ it.for<[string, Observation[], string, boolean?]>([
   },
 )
 
-it('`fleet apply` never accepts a site before its apps have stayed ready for the whole soak time, despite random app crashes, lost replies and killed runs (rule 26)', () => {
+it('`sites apply` never accepts a site before its apps have stayed ready for the whole soak time, despite random app crashes, lost replies and killed runs (rule 26)', () => {
   const events = fc.array(
     fc.constantFrom('tick', 'tick', 'crash', 'unseen crash', 'down', 'lost', 'killed'),
     { size: 'medium' },

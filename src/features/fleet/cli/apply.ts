@@ -20,6 +20,7 @@ import {
 } from '../../../cli/sites/remote-cluster.ts'
 import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
+import { ConfigError, REPORTED_KEYS_MAX } from '../../../config/config-error.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import { NoDaemonError } from '../../../host/api/errors.ts'
 import { shown } from '../../apps/cli/change-app.ts'
@@ -106,18 +107,19 @@ async function apply(folder: string, options: FleetOptions, context: Context): P
     printNote,
     io.env,
   )
+  if (runner.mistakes.size > 0)
+    throw new ConfigError([...runner.mistakes.values()].slice(0, REPORTED_KEYS_MAX))
   const preview = options.json ? io.stderr : io.stdout
   preview.write(`${waves.flatMap(previewLines).map(shown).join('\n')}\n`)
 
   const hasDrift = inState(all, 'differs').length > 0
-  // Values that Helm cannot render are a mistake in the folder. Any other refusal concerns one site, and must not keep a
-  // revert from the waves before it.
-  const refused = waves.find((wave) =>
-    inState(wave.sites, 'failed').some(
-      ({ report }) => options.dryRun || report.reason?.startsWith('helm template failed'),
-    ),
-  )
-  if (refused) throw haltError(refused, all)
+  if (options.dryRun && inState(all, 'failed').length > 0)
+    throw new CliError(
+      'MUSTER_E_REFUSED',
+      ['the folder cannot be applied to these sites', ...failureLines(all)].join('\n'),
+      'correct the folder, the flags or the sites; nothing was changed',
+      { sites },
+    )
   if (hasDrift && !options.dryRun && !options.yes) {
     requireTerminalOrYes(io)
     await confirm('The folder is applied wave by wave, also to offline sites that return in time.', io)
@@ -155,10 +157,11 @@ const previewLines = ({ name, sites }: Wave<SiteRun>): string[] => [
   ),
 ]
 
+const failureLines = (sites: readonly SiteRun[]): string[] =>
+  inState(sites, 'failed').map(({ report }) => `${report.name}: ${report.reason} (${report.hint})`)
+
 function haltError({ name, sites }: Wave<SiteRun>, all: readonly SiteRun[]): Error {
-  const failures = inState(sites, 'failed').map(
-    ({ report }) => `${report.name}: ${report.reason} (${report.hint})`,
-  )
+  const failures = failureLines(sites)
   const data = { sites: all.map(({ report }) => report) }
   return failures.length === 0
     ? new NoDaemonError(
@@ -168,7 +171,7 @@ function haltError({ name, sites }: Wave<SiteRun>, all: readonly SiteRun[]): Err
     : new CliError(
         'MUSTER_E_REFUSED',
         [`the wave ${name} does not pass, so the run halts`, ...failures].join('\n'),
-        'to go back, revert the folder and run `muster sites apply` again. A site that keeps failing blocks its wave: fix it, or move it to a last wave of its own',
+        'to go back, revert the folder and run `muster sites apply` again. A site that keeps failing halts all later waves: fix it, or move it to a last wave of its own',
         data,
       )
 }

@@ -20,7 +20,9 @@ import {
   untilUpgraded,
 } from '../../../cli/rollout/upgrade.ts'
 import { untilRolledOut, type WaitOptions } from '../../../cli/rollout/wait.ts'
+import { ConfigError } from '../../../config/config-error.ts'
 import { chartManifest } from '../../../config/manifest/chart-manifest.ts'
+import { RETRY_HINT } from '../../../core/os/repeated-upgrade.ts'
 import { DEFAULT_POLICY } from '../../../core/plan/os.ts'
 import { rolloutOutcome } from '../../../core/status/rollout-outcome.ts'
 import { hasKubernetes, osRolloutOf, type StatusDocument } from '../../../core/status/status.ts'
@@ -29,6 +31,7 @@ import { APP_ROUTES } from '../../apps/api.ts'
 import { ALL_APPS, type AppReport } from '../../apps/app-report.ts'
 import { carryOut } from '../../apps/cli/carry-out.ts'
 import { presentApps, requireManifestAccepted } from '../../apps/cli/change-app.ts'
+import { HelmError } from '../../apps/cli/charts/chart-source.ts'
 import { objectsText, straysOf } from '../../apps/cli/deletions.ts'
 import { readChange, resultText } from '../../apps/cli/deploy.ts'
 import { backupLines, claimsToBackUp } from '../../volumes/cli/claim-deletion.ts'
@@ -91,7 +94,7 @@ export const compareImage: Comparison = async ({ image, window, options, context
   const { release: target, files } = image
   const { text } = rolloutOutcome(status, 'os')
   if (state === 'failed' && !options.retry)
-    throw new CliError('MUSTER_E_REFUSED', text, 'if the folder’s image was not the cause, add --retry')
+    throw new CliError('MUSTER_E_REFUSED', text, `if the folder’s image was not the cause, ${RETRY_HINT}`)
   const policy = { ...DEFAULT_POLICY, window, acceptDowntime: options.acceptDowntime === true }
   const planned: PlannedUpgrade = {
     target,
@@ -134,12 +137,19 @@ export async function appsToCompare({ apps, context }: Site, status: StatusDocum
 }
 
 export const compareApp =
-  ({ name, namespace, source }: WantedApp): Comparison =>
+  ({ name, namespace, source, location }: WantedApp): Comparison =>
   async ({ context, ...site }) => {
     // A longer timeout would become part of a chart's manifest, and so count as a difference.
     const options = { ...site.options, namespace, timeout: '5m' }
     const apps = await presentApps(options, context)
-    const change = await readChange({ name, source, apps }, { ...options, dryRun: true }, context)
+    const change = await readChange({ name, source, apps }, { ...options, dryRun: true }, context).catch(
+      (error: unknown) => {
+        // Rendering needs the site's Kubernetes version and APIs, so reading the folder cannot find this mistake.
+        throw error instanceof HelmError
+          ? new ConfigError([{ ...location, message: error.message, hint: error.hint }])
+          : error
+      },
+    )
     if (change.isSameManifest && change.missing.length === 0) return null
     const owners = change.atRisk.filter(mayOwnVolume)
     if (owners.length > 0 && !options.deleteVolumes)

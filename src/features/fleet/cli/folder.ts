@@ -1,11 +1,12 @@
 /** Reads and checks everything that fleet.yaml refers to, before any site is contacted. */
 import { existsSync } from 'node:fs'
 import { basename, dirname, isAbsolute, join, relative } from 'node:path'
+import { warningAdvice } from '../../../cli/config/change-settings.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { ARCHITECTURE, type FileToSend, filesToSend, readSignatures } from '../../../cli/rollout/upgrade.ts'
 import type { ClusterContext, ClusterContexts } from '../../../cli/sites/contexts-file.ts'
-import { ConfigError } from '../../../config/config-error.ts'
+import { ConfigError, type ConfigLocation } from '../../../config/config-error.ts'
 import { chartError } from '../../../config/manifest/chart-manifest.ts'
 import { type ClusterFiles, readClusterFiles } from '../../../config.ts'
 import { HintedError } from '../../../core/base/hinted-error.ts'
@@ -21,6 +22,8 @@ import { type AppEntry, type FleetFile, readFleetFile } from './fleet-file.ts'
 export interface WantedApp {
   readonly name: string
   readonly namespace: string | undefined
+  /** The app's entry in fleet.yaml: the site's own, if it has one. */
+  readonly location: ConfigLocation
   /** A manifest already has the namespace in `placedText`, as far as that can be told without a cluster. */
   readonly source: GivenChart | (GivenManifest & { readonly placedText: string })
 }
@@ -75,6 +78,8 @@ export class FleetFolder {
       }
       waves.push({ name: wave.name, soakMs: wave.soak ?? fleet.soak, sites })
     }
+    const advice = waves.flatMap(({ sites }) => sites.flatMap(({ settings }) => settings?.advice ?? []))
+    warningAdvice([...new Map(advice.map((each) => [each.message, each])).values()], this.#context)
     return waves
   }
 
@@ -127,7 +132,8 @@ export class FleetFolder {
       const chart = await chartFrom([path], options, this.#context)
       if (chart !== null) return chart
       const manifest = await manifestFrom([path], options, this.#context)
-      return { ...manifest, placedText: (namespace ? inNamespace(manifest.text, namespace) : manifest).text }
+      const text = withLineFeeds(manifest.text)
+      return { ...manifest, text, placedText: namespace ? inNamespace(text, namespace).text : text }
     })
     const values: string[] = []
     for (const [entry, above] of [
@@ -155,6 +161,7 @@ export class FleetFolder {
     return {
       name,
       namespace,
+      location: this.#file.document.place([...(Object.keys(own).length > 0 ? under : []), 'apps', name]),
       source: 'text' in source ? source : { ...source, values: values.length > 0 ? values : ['{}'] },
     }
   }
@@ -220,6 +227,9 @@ export class FleetFolder {
   }
 }
 
+/** Git may check the folder out with CRLF on one computer only, which must not count as a difference. */
+const withLineFeeds = (yaml: string): string => yaml.replaceAll('\r\n', '\n')
+
 const unknownDigest = (): UsageError =>
   new UsageError(
     'the digest of this image is unknown, so it cannot be compared with what a site runs',
@@ -236,7 +246,7 @@ function settingsFrom(files: readonly string[]): ClusterFiles {
 }
 
 async function checkedValues(file: string, { source }: GivenChart, context: Context): Promise<string> {
-  const text = await valuesFrom(file, context)
+  const text = withLineFeeds(await valuesFrom(file, context))
   const error = chartError({ source, values: [text] })
   if (error === null) return text
   throw new UsageError(

@@ -3,6 +3,8 @@ import { setMaxListeners } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { failureOf } from '../../../cli/framework/failure.ts'
+import { ConfigError, type ConfigIssue } from '../../../config/config-error.ts'
+import { RETRY_HINT } from '../../../core/os/repeated-upgrade.ts'
 import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
 import { NEW_SOAK, type Soak, type SoakRules, soakAfter } from '../core/soak.ts'
 import type { Site } from './differences.ts'
@@ -25,6 +27,8 @@ export const inState = (sites: readonly SiteRun[], ...states: SiteReport['state'
   sites.filter(({ report }) => states.includes(report.state))
 
 export class WaveRunner {
+  /** The distinct mistakes in the folder that have failed a site. */
+  readonly mistakes = new Map<string, ConfigIssue>()
   readonly #waves: readonly Wave<SiteRun>[]
   readonly #progress: Progress
   readonly #timeoutMs: number
@@ -92,16 +96,19 @@ export class WaveRunner {
     this.#progress.end()
   }
 
-  /** Takes the surveyed sites of a wave to `passed`, unless one of them fails. */
+  /**
+   * Takes the surveyed sites of a wave to `passed`, unless one of them fails meanwhile. A site that has refused the folder
+   * must not keep a revert from the others. Only an image that has already failed in this wave spreads no further.
+   */
   async #pass(all: readonly SiteRun[], rules: SoakRules): Promise<void> {
-    if (inState(all, 'differs', 'current').length === 0) return
+    if (inState(all, 'differs', 'current').length === 0 || all.some(needsRetry)) return
     const sites = inState(all, 'differs', 'current', 'passed')
     const steps = [
       () => this.#change(inState(sites, 'differs'), rules),
       () => this.#soak(sites, rules),
       () => this.#each(rules.hasChanges ? sites : [], requireCurrent),
     ]
-    for (const step of steps) if (inState(all, 'failed').length === 0) await step()
+    for (const step of steps) if (inState(sites, 'failed').length === 0) await step()
   }
 
   async #change(sites: readonly SiteRun[], rules: SoakRules): Promise<void> {
@@ -166,11 +173,15 @@ export class WaveRunner {
   #fail({ report, options }: SiteRun, error: unknown): void {
     const failure = failureOf(error)
     if (failure === null) throw error
+    if (error instanceof ConfigError)
+      for (const issue of error.faults) this.mistakes.set(issue.message, issue)
     const isKeyGone = options.removeOwnKey && failure.code === 'MUSTER_E_API_KEY'
     const hint = isKeyGone ? 'continue with a key that the folder lists' : failure.hint
-    this.#progress.set(report, 'failed', failure.message, hint)
+    this.#progress.set(report, 'failed', failure.explanations[0]?.message ?? failure.message, hint)
   }
 }
+
+const needsRetry = ({ report }: SiteRun): boolean => report.hint?.endsWith(RETRY_HINT) === true
 
 const pollMsFor = (sites: readonly SiteRun[], { soakMs }: SoakRules): number =>
   Math.max(Math.min(POLL_MS, soakMs / 4 || POLL_MS), sites.length * POLL_MS_PER_SITE)

@@ -10,6 +10,7 @@ const HELM_FILE =
   /^(charts\/[^/]+\/)*((templates|crds)\/.*|charts\/[^/]+\.tgz|(Chart|requirements)\.(yaml|lock)|values\.(yaml|schema\.json))$/
 const NAMED_LIKE_VALUES = /values|secret/i
 const DATA_FILE = /\.(ya?ml|json|env)\b/i
+const GZIP_OS = { offset: 9, unix: 3 }
 
 /** Returns the archive's files, with their paths below the chart's folder. */
 export async function chartFiles(archive: Uint8Array) {
@@ -50,11 +51,17 @@ export function unreadValues(files: readonly ChartFile[], values: readonly strin
   })
 }
 
-/** Resets the timestamps, so that packaging an unchanged folder gives the same checksum and causes no upgrade. */
-export const packChart = async (files: readonly ChartFile[]): Promise<Buffer> =>
-  gzipSync(
+/**
+ * Resets the timestamps and the operating system in the gzip header, so that packaging an unchanged folder gives the same
+ * checksum and causes no upgrade.
+ */
+export async function packChart(files: readonly ChartFile[]): Promise<Buffer> {
+  const archive = gzipSync(
     await packTar(files.map(({ header, body }) => ({ header: { ...header, mtime: new Date(0) }, body }))),
   )
+  archive[GZIP_OS.offset] = GZIP_OS.unix
+  return archive
+}
 
 /** Returns values that change nothing. They repeat one of the chart's defaults, because its schema may allow no other key. */
 export async function neutralValues(source: Chart['source']): Promise<string> {

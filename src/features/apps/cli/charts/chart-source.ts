@@ -181,13 +181,20 @@ const referenceArguments = ({ chart, repo = '', version, plainHTTP }: ChartRefer
   ...[`--repo=${repo}`, `--version=${version}`, '--', chart],
 ]
 
+/** The local Helm has failed. */
+export class HelmError extends CliError {}
+
 /** Returns Helm's output, or null if Helm is not installed. */
 async function helm(args: readonly string[], hint: string, context: Context): Promise<string | null> {
   const env = downloaderEnvironment(context)
   const { ok, errno, stdout, why } = await runProgram('helm', args, { env, timeoutMs: HELM_MS })
   if (errno === 'ENOENT') return null
   if (ok) return stdout
-  throw new CliError('MUSTER_E_REFUSED', `helm ${args[0]} failed: ${why.replace(/^Error: /m, '')}`, hint)
+  throw new HelmError(
+    'MUSTER_E_REFUSED',
+    `helm ${args[0]} failed: ${why.replace(/^Error: |\s*Use --debug flag.*/gm, '')}`,
+    hint,
+  )
 }
 
 async function helmArchive(
