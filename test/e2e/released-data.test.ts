@@ -1,4 +1,4 @@
-/** Opens the volume repository and the LUKS2 header of 0.3.0 with the real restic, cryptsetup, clevis and tang. */
+/** Opens released volume repositories and a LUKS2 header with the real restic, cryptsetup, clevis and tang. */
 import { cpSync, readdirSync, readFileSync, readlinkSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
@@ -51,6 +51,18 @@ it('every volume backup of release 0.3.0 can be listed, verified and restored', 
     expect(readlinkSync(join(volume, 'latest'))).toBe('books')
     expect(readFileSync(join(volume, 'receipts/käse'), 'utf8')).toBe('4.20\n')
   }
+})
+
+it('a volume backup of release 0.4.0 keeps its serial number and sizes, and can be restored', async () => {
+  cpSync(join(FIXTURE, '../067b2902/node-1'), root, { recursive: true })
+  const pace = { signal, isUrgent: true }
+  const key = readFileSync(join(root, 'volumes/key'), 'utf8')
+  const store = directoryStore('server', root, () => 'node-1')
+  const repository = (await store.find(key, 'default/till')) ?? expect.fail('the repository was not found')
+  const snapshots = await listSnapshots(repository, pace)
+  expect(snapshots).toMatchObject([{ serial: 1_798_759_356_000, bytes: 4_103, diskBytes: 8_192 }])
+  await restoreSnapshot(repository, snapshots[0]?.id ?? '', join(root, 'out'), pace)
+  expect(readFileSync(join(root, 'out/pvc-1_default_till/books'), 'utf8')).toBe('monday\n')
 })
 
 it('a disk encrypted by muster 0.3.0 can still be unlocked with its recovery key or through an unlock server', async () => {

@@ -1,26 +1,35 @@
 import { hash } from 'node:crypto'
-import { cpSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { chmodSync, cpSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { gunzipSync } from 'node:zlib'
 import { beforeEach, describe, expect, it } from 'vitest'
+import { readContexts } from '../../../src/cli/sites/contexts-file.ts'
+import { chartOfManifest } from '../../../src/config/manifest/chart-manifest.ts'
 import { decode } from '../../../src/core/base/codec.ts'
 import { digest, millis } from '../../../src/core/base/ids.ts'
 import { parseToken } from '../../../src/core/base/token.ts'
 import { start } from '../../../src/core/node.ts'
 import { settingsOf } from '../../../src/core/old-formats/plan.ts'
 import { genesisRoot, verifyCertifiedPlan } from '../../../src/core/plan/plan.ts'
+import { baselineSchema } from '../../../src/core/serving/verdict.ts'
 import { openClusterEventOutbox } from '../../../src/features/alerts/outbox.ts'
+import { readHistory, readVersion } from '../../../src/features/apps/history/store.ts'
 import { openBackup } from '../../../src/features/backups/backup-file.ts'
 import { DefaultSchedule } from '../../../src/features/backups/default-schedule.ts'
+import { imageName } from '../../../src/features/backups/image-copies.ts'
 import { clusterKey, readRecords, recordName } from '../../../src/features/volumes/kubernetes/records.ts'
+import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
 import { lastStart } from '../../../src/host/distribution/kubernetes/start/last-start.ts'
+import { readMarker } from '../../../src/host/distribution/marker.ts'
 import { readFormerKeys } from '../../../src/host/net/p2p/admission/former-keys.ts'
 import { readRememberedPeers } from '../../../src/host/net/p2p/discovery/remembered-peers.ts'
 import { lastArmed } from '../../../src/host/os/engines/tool-engine.ts'
+import { trackFailedImages } from '../../../src/host/os/failed-images.ts'
 import { readRolloutStep } from '../../../src/host/os/rollout-step/record-file.ts'
 import { trackSlotLevels } from '../../../src/host/os/slot-levels.ts'
 import { KeptImages } from '../../../src/host/os/sources/kept-images.ts'
+import { readBootstrapLevels } from '../../../src/host/state/bootstrap-levels-file.ts'
 import { openEnvelope } from '../../../src/host/state/envelope.ts'
 import { readHardwareIds } from '../../../src/host/state/hardware-ids-file.ts'
 import { createCrypto } from '../../../src/host/state/identity/crypto.ts'
@@ -31,6 +40,7 @@ import { FIRST_START, NODE_SETTINGS } from '../../core/harness.ts'
 import { useEmptyDirectory } from '../../directories.ts'
 
 const FIXTURES = join(import.meta.dirname, '../../fixtures')
+const SERVER = '12D3KooWE3vquLvgz8SecgSxMpgbHxoemw8QczxBBdBFZAr2AMrU'
 
 /** Reads the stored document without applying a schema. */
 function rawState(directory: string): unknown {
@@ -100,6 +110,7 @@ describe.each([
     ...{ release: 'ff7c959e', name: 'node-2', role: 'server', term: 1, index: 4, last: 'configured' },
     id: '12D3KooWKjGAZLSR33KLGonL1nLqQWEz8J97yNCZvJFAc5dAhktn',
   },
+  { release: '067b2902', name: 'node-1', role: 'server', term: 1, index: 11, last: 'manifest', id: SERVER },
 ])('the state that release $release stored on $name', ({ release, name, id, role, term, index, last }) => {
   const written = join(FIXTURES, release, name)
   const directory = useEmptyDirectory()
@@ -257,15 +268,6 @@ describe('the data that release ff7c959e stored', () => {
     expect(String(gunzipSync(Buffer.from(packed ?? '', 'base64')))).toBe(read(`node-2/content/${sha256}`))
   })
 
-  it('includes a volume’s metadata and backup encryption key, which the current release can read', async () => {
-    const configMap = JSON.parse(read('volume-record.json'))
-    expect(recordName('pvc-till')).toBe(configMap.metadata.name)
-    const records = await readRecords({ request: async () => JSON.stringify({ items: [configMap] }) })
-    expect(records).toMatchObject([JSON.parse(configMap.data.record)])
-    const key = await clusterKey({ request: async () => read('volume-secret.json') }, at('key'))
-    expect(key).toBe(read('node-2/volumes/key'))
-  })
-
   it('includes the format level that an installed OS image supports, which the current release can read', async () => {
     const slot = { slot: 'a', digest: 'a'.repeat(64), version: null, state: 'good' } as const
     const booted = { ...slot, slot: 'b', digest: 'b'.repeat(64) }
@@ -273,6 +275,93 @@ describe('the data that release ff7c959e stored', () => {
     expect(await levelsOf({ booted, slots: [slot, booted], reversible: null })).toMatchObject({
       fallback: 16,
     })
+  })
+})
+
+describe('the current release reads the stored data of earlier releases:', () => {
+  const directory = useEmptyDirectory()
+  const at = (path: string): string => join(FIXTURES, path)
+  const read = (path: string): string => readFileSync(at(path), 'utf8')
+  const token = parseToken(read('067b2902/token').trim())
+  const open = (path: string) => openBackup(at(path), [token], join(directory, basename(path)), path)
+  const operators = ['12D3KooWN6v9zdMTfN1kpDehJX1VLfMzcadXrtkXUc143iseuacq']
+  const cluster = 'b7f9d7d87783d29af31165f81676c8c43ecc92124ce5954a6047dfdc278fec16'
+  const volumes = { key: read('067b2902/node-1/volumes/key'), claims: [{ claim: 'default/till', cluster }] }
+
+  it.each(['ff7c959e', '067b2902', '0.5.0'])('every field of a volume record of %s', async (release) => {
+    const configMap = JSON.parse(read(`${release}/volume-record.json`))
+    expect(recordName('pvc-till')).toBe(configMap.metadata.name)
+    const records = await readRecords({ request: async () => JSON.stringify({ items: [configMap] }) })
+    expect(records).toMatchObject([JSON.parse(configMap.data.record)])
+  })
+
+  it.each(['ff7c959e/node-2', '067b2902/node-1'])('the volume backup key of %s', async (node) => {
+    const api = { request: async () => read(`${node}/../volume-secret.json`) }
+    expect(await clusterKey(api, join(directory, 'key'))).toBe(read(`${node}/volumes/key`))
+  })
+
+  it.each([
+    ['067b2902/node-1/backups/shop.backup', /^624e263624ee93f5/, 'monday', undefined],
+    ['0.5.0/node-1/backups/tuesday.backup', /^9be29c16c8b57240/, 'tuesday', volumes],
+  ])('the snapshot, settings, app and off-site image of %s', async (file, checksum, day, volumeIndex) => {
+    const { path, secrets, settings } = await open(file)
+    expect(hash('sha256', readFileSync(path))).toMatch(checksum)
+    expect(secrets['server-password']).toMatch(/^63fbd62f.{56}$/)
+    expect(settings).toMatchObject({ args: ['--disable=traefik'], setup: { settings: { operators } } })
+    expect(settings?.volumes).toEqual(volumeIndex)
+    expect(String(gunzipSync(Buffer.from(settings?.manifests[0]?.packed ?? '', 'base64')))).toContain(day)
+    const { sha256 } = settings?.setup?.archives[0] ?? expect.fail('the backup lists no image')
+    const name = imageName(token, { name: 'shop', sha256 })
+    const image = await open(`067b2902/offsite/images/${cluster.slice(0, 16)}/${name}.backup`)
+    expect(hash('sha256', readFileSync(image.path))).toBe(sha256)
+  })
+
+  it('the state of 067b2902 with its app and operator key, its bootstrap levels and its pod marker', () => {
+    const durable = STATE_FORMAT.parse(rawState(at('067b2902/node-1')))
+    expect(durable).toEqual(rawState(at('067b2902/node-1')))
+    expect(durable.certified?.plan).toMatchObject({ settings: { operators }, archives: [{ app: 'shop' }] })
+    expect(readBootstrapLevels(at('067b2902/node-1'))).toEqual([[SERVER, 16]])
+    expect(readMarker(at('067b2902/node-1/k3s/pods.json'))).toEqual({ genesis: cluster, epoch: 1 })
+  })
+
+  it.each(['067b2902/node-1', '0.5.0/node-1'])('the rollout baseline and last k3s start of %s', (node) => {
+    const baseline = JSON.parse(read(`${node}/serving-baseline.json`))
+    expect(baselineSchema.parse(baseline)).toEqual(baseline)
+    const { started } = lastStart(at(`${node}/k3s`))
+    expect({ version: 1, ...started }).toEqual(JSON.parse(read(`${node}/k3s/started.json`)))
+  })
+
+  it('the contexts file of 067b2902', () => {
+    cpSync(at('067b2902/contexts.yaml'), join(directory, 'contexts'))
+    chmodSync(join(directory, 'contexts'), 0o600)
+    const { current, all } = readContexts(join(directory, 'contexts'))
+    expect(all.get(current ?? '')).toMatchObject({
+      ...{ addresses: ['10.77.0.1:7948'], shared: '10.77.0.100:7948', key: '/run/me.pem', site: SERVER },
+      ...{ rendezvous: ['rendezvous.example:4002'], members: { [SERVER]: { name: 'node-1', server: true } } },
+    })
+  })
+
+  it('the Helm chart and values of an app of 067b2902', () => {
+    const chart = { namespace: 'shop', source: { version: '1.5.0' }, values: ['replicas: 2\n'] }
+    expect(chartOfManifest('till', read('067b2902/chart.yaml'))).toMatchObject(chart)
+  })
+
+  it('the failed OS images of 0.5.0', () => {
+    cpSync(at('0.5.0/node-1'), directory, { recursive: true })
+    const failed = trackFailedImages(directory, { plan: () => null, status: () => expect.fail() }, () => null)
+    failed.stop()
+    expect(failed.known()).toEqual([{ digest: 'a'.repeat(64), reason: 'the trial boot failed' }])
+  })
+
+  it('the app history of 0.5.0, with the manifest of each version', async () => {
+    const objects: { metadata: { name: string } }[] = JSON.parse(read('0.5.0/app-history.json'))
+    const request = async (_method: string, path: string): Promise<string> =>
+      JSON.stringify(objects.find(({ metadata }) => metadata.name === basename(path))) ??
+      Promise.reject(new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', 'not found', 404))
+    const history = await readHistory({ request })
+    expect(history).toEqual(JSON.parse(JSON.parse(await request('GET', 'muster-app-history')).data.history))
+    const texts = history.apps[0]?.versions.map((each) => readVersion({ request }, 'shop', each)) ?? []
+    expect((await Promise.all(texts)).join()).toMatch(/day: monday.*day: tuesday/s)
   })
 })
 
