@@ -65,16 +65,7 @@ export class RolloutStepActions {
     const { state } = this.#record
     switch (step.kind) {
       case 'rest':
-        await this.#withdraw()
-        if (isLeftArmed(await engine.status(), engine.declares))
-          throw new SlotError(
-            'MUSTER_E_SLOT_LATER',
-            'the upgrade was cancelled, but the new image is still set to boot next, because this OS cannot undo an upgrade without rebooting',
-            'to keep the current OS version, reinstall it with `muster upgrade`. Until then, any reboot starts the new image',
-          )
-        this.#keepCarried(status)
-        await this.#recovery.renew()
-        return
+        return await this.#rest(status)
       case 'stage':
         await this.#withdraw()
         this.#keepCarried(status)
@@ -111,6 +102,23 @@ export class RolloutStepActions {
           await this.#rebooter.order(step.attempt, engine.declares.rollbackReboots)
         return
     }
+  }
+
+  /** Ends any unfinished rollout step. This runs at every poll, and each read of the slots may start a program. */
+  async #rest(before: SlotStatus): Promise<void> {
+    const { engine } = this.#options
+    const { state, isEmpty } = this.#record
+    const isUnfinished = isEmpty || before.trial !== null || ['staging', 'ready', 'down'].includes(state.kind)
+    if (isUnfinished) await this.#withdraw()
+    const status = isUnfinished ? await engine.status() : before
+    if (isLeftArmed(status, engine.declares))
+      throw new SlotError(
+        'MUSTER_E_SLOT_LATER',
+        'the upgrade was cancelled, but the new image is still set to boot next, because this OS cannot undo an upgrade without rebooting',
+        'to keep the current OS version, reinstall it with `muster upgrade`. Until then, any reboot starts the new image',
+      )
+    this.#keepCarried(before)
+    await this.#recovery.renew(status)
   }
 
   /** Saves the running image's embedded cloud-config after the image is confirmed as the boot default. */

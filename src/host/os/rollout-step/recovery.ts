@@ -1,7 +1,7 @@
 /** Copies the running image to the recovery slot if the engine supports it, once per image and daemon start. */
 
 import type { WriteLog } from '../../base/log/log.ts'
-import type { SlotEngine } from '../slot-engine.ts'
+import type { SlotEngine, SlotStatus } from '../slot-engine.ts'
 
 export class RecoveryRenewal {
   readonly #engine: SlotEngine
@@ -14,9 +14,8 @@ export class RecoveryRenewal {
   }
 
   /** Updates the recovery slot. A failure is only logged, because the older recovery image remains usable. */
-  async renew(): Promise<void> {
+  async renew({ booted }: SlotStatus): Promise<void> {
     if (this.#engine.renewRecovery === undefined) return
-    const { booted } = await this.#engine.status()
     if (this.#renewedFor === booted.digest) return
     this.#renewedFor = booted.digest
     try {
