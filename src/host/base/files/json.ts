@@ -1,5 +1,5 @@
 /** Parses JSON text and files that may be invalid. */
-import { readFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import type { ZodType } from 'zod'
 
 /** Parses untrusted JSON. Returns null if the text is invalid. */
@@ -13,6 +13,8 @@ export function jsonOrNull(text: string): unknown {
 
 /** Reads and validates a JSON file. Returns null if the file is missing, unreadable or invalid. */
 export function readJsonFile<T>(path: string, schema: ZodType<T>): T | null {
+  // Polls look for several files that are usually missing, and an exception costs more than this check.
+  if (!existsSync(path)) return null
   try {
     return schema.parse(JSON.parse(readFileSync(path, 'utf8')))
   } catch {

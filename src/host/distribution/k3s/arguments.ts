@@ -11,6 +11,7 @@ import { releasesWith } from '../../../core/kubernetes/releases.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 import { environmentOf } from '../../../core/old-formats/settings.ts'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import { memoize } from '../../base/memoize.ts'
 import type { MachineNetwork } from '../kubernetes/machine/machine-network.ts'
 import { isForKubelet, labelsAndTaintsFor } from '../kubernetes/nodes/labels.ts'
 import { serverUrl } from '../kubernetes/paths.ts'
@@ -36,8 +37,9 @@ export type K3sConfig = Readonly<Record<string, Value>>
 
 export const HEADER = fileHeader(K3S)
 
-export const configYaml = (configuration: K3sConfig): string =>
-  `${HEADER}\n${stringify(configuration, { lineWidth: 0 })}`
+export const configYaml = memoize(
+  (configuration: K3sConfig): string => `${HEADER}\n${stringify(configuration, { lineWidth: 0 })}`,
+)
 
 export function k3sConfig(order: KubernetesOrder, input: K3sConfigInput): K3sConfig {
   const { role, self, settings } = order

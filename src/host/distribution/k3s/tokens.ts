@@ -6,6 +6,7 @@ import { X509Certificate } from 'node:crypto'
 import { hkdf } from '@noble/hashes/hkdf.js'
 import { sha256 } from '@noble/hashes/sha2.js'
 import { sha256Hex } from '../../base/files/checksum.ts'
+import { memoize } from '../../base/memoize.ts'
 
 export function serverPassword(secret: Uint8Array, epoch: number): string {
   return derive(secret, `k3s server token ${epoch}`)
@@ -25,7 +26,7 @@ export const passwordOf = (token: string): string => token.trim().split(':').at(
  * Computes the CA hash for a k3s token. For a certificate chain it hashes the root, so that intermediates can be
  * renewed. For a single certificate, or a chain without a root, it hashes the whole file.
  */
-export function caHash(pem: string): string | null {
+export const caHash = memoize((pem: string): string | null => {
   const certificates = [...pem.matchAll(/-----BEGIN CERTIFICATE-----[\s\S]+?-----END CERTIFICATE-----/g)]
   try {
     const [first, ...more] = certificates.map(([text]) => new X509Certificate(text))
@@ -41,7 +42,8 @@ export function caHash(pem: string): string | null {
   } catch {
     return null
   }
-}
+})
 
-const derive = (secret: Uint8Array, purpose: string): string =>
-  Buffer.from(hkdf(sha256, secret, undefined, new TextEncoder().encode(purpose), 32)).toString('hex')
+const derive = memoize((secret: Uint8Array, purpose: string): string =>
+  Buffer.from(hkdf(sha256, secret, undefined, new TextEncoder().encode(purpose), 32)).toString('hex'),
+)

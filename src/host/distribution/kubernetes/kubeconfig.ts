@@ -2,6 +2,7 @@
 import { isIP } from 'node:net'
 import { stringify } from 'yaml'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import { memoize } from '../../base/memoize.ts'
 import type { ClientCredentials } from './api.ts'
 import type { MachineNetwork } from './machine/machine-network.ts'
 import { serverUrl } from './paths.ts'
@@ -46,8 +47,10 @@ export function kubeconfig(
     contexts: [{ name: cluster, context: { cluster, user } }],
     'current-context': cluster,
   }
-  return stringify(entry, { lineWidth: 0 })
+  return toYaml(entry)
 }
+
+const toYaml = memoize((entry: object): string => stringify(entry, { lineWidth: 0 }))
 
 function hostFor(address: string, order: KubernetesOrder, machine: MachineNetwork): string {
   switch (address) {

@@ -7,6 +7,7 @@ import { NEVER } from '../../../core/base/step.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { runProgram } from '../../base/run-program.ts'
 import { toolEnvironment } from '../mesh/network-tools.ts'
+import type { Interfaces } from '../p2p/addresses/interfaces.ts'
 import { keptFile, type PlacedAddress } from './kept-address.ts'
 import { announce, Renewals, removeAddress, setAddress } from './network-interface.ts'
 
@@ -109,8 +110,8 @@ export class HeldAddress {
 }
 
 /** Whether the IP address is assigned to one of this machine's network interfaces whose link is up. */
-export const isOn = (address: string): boolean =>
-  Object.values(networkInterfaces()).some((list) => list?.some((each) => each.address === address))
+export const isOn = (address: string, interfaces: Interfaces = networkInterfaces()): boolean =>
+  Object.values(interfaces).some((list) => list?.some((each) => each.address === address))
 
 const TIMEOUT_MS = 5_000
 

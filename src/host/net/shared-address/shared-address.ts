@@ -13,6 +13,7 @@ import type { AddressFacts, AddressOrder } from '../../../core/plan/orders.ts'
 import { type Controller, ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { pollEvery } from '../../base/shared-timer.ts'
+import type { Interfaces } from '../p2p/addresses/interfaces.ts'
 import { AddressConflicts } from './address-conflicts.ts'
 import { HeldAddress, isOn } from './held-address.ts'
 import { type AddressPlace, isLeased, placeOf } from './network-interface.ts'
@@ -147,11 +148,12 @@ class AddressController implements SharedAddress {
     if (this.#checkedAddress !== address || isStale) await this.#findInterface(address)
     if (wanted === 'no') await this.#remove()
     if (typeof wanted !== 'string') await this.#hold(address, isNew)
-    const fits = this.#place.kind === 'card' && isInNetwork(this.#place.card, address)
+    const interfaces = networkInterfaces()
+    const fits = this.#place.kind === 'card' && isInNetwork(this.#place.card, address, interfaces)
     this.#report({
       address,
       canHold: fits && !this.#conflicts.isKeptFree && !this.#fails,
-      isSet: this.#held.isOn,
+      isSet: this.#held.placed !== null && isOn(this.#held.placed.address, interfaces),
       // The sequence number of the last completed request to release the virtual IP. Lease renewals do not update this
       // number, because each renewal would then trigger a status update.
       done: wanted === 'no' ? number : (this.#reported?.done ?? 0),
@@ -232,8 +234,8 @@ class AddressController implements SharedAddress {
  * Whether the interface `card` has an address of its own besides the virtual IP (`shared`). Without one, as after
  * losing its DHCP lease, the machine has no route to the LAN and cannot answer clients of the virtual IP.
  */
-const isInNetwork = (card: string, shared: string): boolean =>
-  (networkInterfaces()[card] ?? []).some(
+const isInNetwork = (card: string, shared: string, interfaces: Interfaces): boolean =>
+  (interfaces[card] ?? []).some(
     (own) =>
       own.address !== shared &&
       isIPv6(own.address) === isIPv6(shared) &&

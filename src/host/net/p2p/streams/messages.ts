@@ -207,11 +207,11 @@ export async function startMessages({
     const excused = stallGraceMs(late)
     liveness.excuse(excused)
     probes.excuse(excused)
-    const reason = new UnreachablePeerError('the peer does not answer')
-    for (const peer of liveness.dead(now)) closeDead(peer, () => connections.abort(peer, reason))
+    const reason = (): Error => new UnreachablePeerError('the peer does not answer')
+    for (const peer of liveness.dead(now)) closeDead(peer, () => connections.abort(peer, reason()))
     for (const connection of probes.dead(now)) {
       const peer = connection.remotePeer.toString()
-      closeDead(peer, () => connection.abort(reason))
+      closeDead(peer, () => connection.abort(reason()))
       // The peer may be waiting for an acknowledgement that was lost with the dead connection. If we have a second
       // connection to the peer, acknowledge there with an empty frame, or the peer would close that connection too.
       if (connections.to(peer) !== null) send(peer, EMPTY)
