@@ -2,7 +2,7 @@
 
 import type { Command as CliCommand } from 'commander'
 import type { Command } from '../core/plan/commands.ts'
-import { lockWord } from '../core/plan/plan.ts'
+import { lockWord } from '../core/plan/vocabulary.ts'
 import type { StatusDocument, StatusLock } from '../core/status/status.ts'
 import { durationText } from '../host/api/status-text.ts'
 import {

@@ -1,6 +1,6 @@
 /** Runs `muster status`, `version` and `help` without loading the other commands, so that they answer at once. */
 import type { Command } from 'commander'
-import { connectTo } from '../host/api/client.ts'
+import { connectForStatus } from '../host/api/status-client.ts'
 import { isOverview } from './framework/argv.ts'
 import type { CommandLoaders } from './framework/context.ts'
 import { runCli } from './framework/program.ts'
@@ -12,7 +12,7 @@ export function runCommand(argv: readonly string[], version: string): Promise<nu
   const loaders: CommandLoaders = isOverview(argv)
     ? { help: loadOverview }
     : { status: async () => addStatus, version: async () => addVersion }
-  return runCli(loaders, argv, version, processIo(), { connectTo }, [])
+  return runCli(loaders, argv, version, processIo(), { connectForStatus }, [])
 }
 
 /** Loads placeholders for all commands, which have only what the list in the help shows. */

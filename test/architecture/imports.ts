@@ -54,6 +54,8 @@ export const COMPONENTS: Readonly<Record<string, Component>> = {
     from: orHostFiles(/^src\/(core|config|tools|host\/base)(\/|\.ts$)|^src\/host\/.*errors\.ts$/, [
       'api/answer-schemas',
       'api/client',
+      'api/status-client',
+      'api/transport',
       'api/http',
       'api/remote/certificate',
       'api/remote/https-client',

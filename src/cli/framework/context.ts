@@ -4,6 +4,7 @@ import type { Command } from 'commander'
 import type { LocalManifest } from '../../config/cluster/manifests.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
+import type { StatusClient } from '../../host/api/status-client.ts'
 import type { OperatorKey } from '../operator/operator-key.ts'
 import type { RemoteCluster } from '../sites/remote-cluster.ts'
 import type { Io } from '../terminal/io.ts'
@@ -33,6 +34,8 @@ export interface Context {
   useLocalDaemon(options: SocketOption): void
   /** Returns a client for the selected remote cluster, or otherwise for the local daemon. */
   connect(options: SocketOption): DaemonClient
+  /** Like `connect`, but also works in the entry point of `muster status`. */
+  connectForStatus(options: SocketOption): StatusClient
   /** Returns the operator key from --key, or otherwise the key of the selected remote cluster. */
   keyFor(options: KeyOption): OperatorKey | null
   /** Returns the name of the selected remote cluster, or null when the local daemon is used. */
@@ -56,6 +59,7 @@ const DEFAULT_SOCKET = '/run/muster.sock'
 /** Functions that are slow to load. An entry point omits those that its commands do not use. */
 export interface ClusterAccess {
   readonly connectTo?: (socket: string) => DaemonClient
+  readonly connectForStatus?: (socket: string) => StatusClient
   readonly readOperatorKey?: (file: string) => OperatorKey
 }
 
@@ -66,15 +70,15 @@ function notLoaded(): never {
 export function contextOf(
   io: Io,
   build: string,
-  { connectTo = notLoaded, readOperatorKey = notLoaded }: ClusterAccess,
+  { connectTo = notLoaded, connectForStatus = connectTo, readOperatorKey = notLoaded }: ClusterAccess,
   end: Context['end'],
   features: readonly CliFeature[],
 ): Context {
   let chosen: RemoteCluster | null = null
   let local: SocketOption | null = null
   const cluster = (): string | null => chosen?.name ?? null
-  const connect: Context['connect'] = ({ socket }) =>
-    chosen?.client ?? connectTo(socket ?? (io.env.MUSTER_SOCKET || DEFAULT_SOCKET))
+  const socketOf = ({ socket }: SocketOption): string => socket ?? (io.env.MUSTER_SOCKET || DEFAULT_SOCKET)
+  const connect: Context['connect'] = (options) => chosen?.client ?? connectTo(socketOf(options))
   const printData = (text: string): void => void io.stdout.write(`${text}\n`)
   const labelPrompt = async (question: string): Promise<string> => {
     // Some commands, such as `muster reset`, also work while the daemon is stopped.
@@ -107,6 +111,7 @@ export function contextOf(
       local = options
     },
     connect,
+    connectForStatus: (options) => chosen?.client ?? connectForStatus(socketOf(options)),
     keyFor: ({ key }) => (key === undefined ? (chosen?.key ?? null) : readOperatorKey(key)),
     cluster,
   }

@@ -1,7 +1,7 @@
 /** Implements `muster node list`. */
 
 import type { Command as CliCommand } from 'commander'
-import { stageWord } from '../../core/plan/plan.ts'
+import { stageWord } from '../../core/plan/vocabulary.ts'
 import type { StatusNode } from '../../core/status/status.ts'
 import {
   type Context,

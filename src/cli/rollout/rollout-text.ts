@@ -1,7 +1,7 @@
 /** Renders the output of `muster rollout status`. Callers must sanitize the status document first. */
 
 import { joinNames } from '../../core/base/join-names.ts'
-import { lockWord } from '../../core/plan/plan.ts'
+import { lockWord } from '../../core/plan/vocabulary.ts'
 import { CHECKS, failurePrefix, SKIP_ANNOTATION } from '../../core/serving/verdict.ts'
 import { countDone, rolloutKind, type StatusDocument, type StatusRollout } from '../../core/status/status.ts'
 import { durationText } from '../../host/api/status-text.ts'

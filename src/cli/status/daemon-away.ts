@@ -1,7 +1,7 @@
 /** Handles requests to a daemon that may be starting, restarting or busy. */
 import type { StatusDocument } from '../../core/status/status.ts'
-import type { DaemonClient } from '../../host/api/client.ts'
 import { DaemonApiError, NoDaemonError } from '../../host/api/errors.ts'
+import type { StatusClient } from '../../host/api/status-client.ts'
 
 /** The errors after which a request is worth retrying. */
 export type DaemonAway = NoDaemonError | DaemonApiError
@@ -19,7 +19,7 @@ export const isUnknownRoute = (error: unknown): boolean =>
 
 /** Returns the status, the error if the daemon is temporarily unavailable, or null after Ctrl-C. */
 export async function statusOrAway(
-  client: DaemonClient,
+  client: StatusClient,
   leaving: AbortSignal,
 ): Promise<StatusDocument | DaemonAway | null> {
   try {

@@ -1,6 +1,6 @@
 /** Renders the output of `muster status`. Callers must sanitize the status document first. */
 
-import { lockWord } from '../../core/plan/plan.ts'
+import { lockWord } from '../../core/plan/vocabulary.ts'
 import { type ClusterHealth, heavyPodLines, isDown, isUp, overloads } from '../../core/status/health.ts'
 import {
   countDone,

@@ -72,7 +72,7 @@ async function status(options: Options, context: Context): Promise<void> {
   if (watch && json) {
     throw new UsageError('--json cannot be combined with --watch', 'poll `muster status --json` instead')
   }
-  const client = context.connect(options)
+  const client = context.connectForStatus(options)
   if (watch) return watchStatus(client, context)
   const document =
     wait === undefined

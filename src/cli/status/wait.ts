@@ -1,8 +1,8 @@
 /** Implements `muster status --wait`, which also waits for the daemon to start. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { NodeStage, StatusDocument } from '../../core/status/status.ts'
-import type { DaemonClient } from '../../host/api/client.ts'
 import { NoDaemonError } from '../../host/api/errors.ts'
+import type { StatusClient } from '../../host/api/status-client.ts'
 import { durationText, waitingText } from '../../host/api/status-text.ts'
 import { CliError } from '../framework/errors.ts'
 import type { Io } from '../terminal/io.ts'
@@ -26,7 +26,7 @@ const READY = STAGES.indexOf('ready')
 const POLL_MS = 250
 
 export async function waitForStage(
-  client: DaemonClient,
+  client: StatusClient,
   stage: NodeStage,
   timeoutMs: number,
   io: Pick<Io, 'timeout' | 'now'>,

@@ -2,7 +2,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { StatusDocument } from '../../core/status/status.ts'
-import type { DaemonClient } from '../../host/api/client.ts'
+import type { StatusClient } from '../../host/api/status-client.ts'
 import { withClusterOption } from '../framework/cluster-hints.ts'
 import type { Context } from '../framework/context.ts'
 import { plain, plainly } from '../terminal/plain.ts'
@@ -23,13 +23,13 @@ export interface WatchedPart {
 }
 
 /** Displays the full status until Ctrl-C, and keeps polling while the daemon restarts. */
-export async function watchStatus(client: DaemonClient, context: Context): Promise<void> {
+export async function watchStatus(client: StatusClient, context: Context): Promise<void> {
   await watch(client, context, WHOLE)
 }
 
 /** Displays the status until `shown.isOver` is true. Returns the final status, or null after Ctrl-C. */
 export async function watch(
-  client: DaemonClient,
+  client: StatusClient,
   context: Context,
   shown: WatchedPart,
 ): Promise<StatusDocument | null> {

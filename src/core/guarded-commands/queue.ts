@@ -19,8 +19,9 @@ import {
   waitError,
 } from '../plan/changes/guarded-command.ts'
 import type { Command } from '../plan/commands.ts'
-import { type DisruptionLock, isServer, lockWord, nameOf, type Plan } from '../plan/plan.ts'
+import { type DisruptionLock, isServer, nameOf, type Plan } from '../plan/plan.ts'
 import { isRestoreDue } from '../plan/rollback-restore.ts'
+import { lockWord } from '../plan/vocabulary.ts'
 import type { NodeState } from '../state.ts'
 
 type LockRequest = Extract<Command, { verb: 'act-run' }>

@@ -7,13 +7,13 @@ import { presentRecords } from '../gossip/gossip.ts'
 import {
   type DisruptionLock,
   departedOf,
-  lockWord,
   memberOf,
   nameOf,
   type Plan,
   revokedWithSecrets,
 } from '../plan/plan.ts'
 import { serverTarget } from '../plan/server-choice.ts'
+import { lockWord } from '../plan/vocabulary.ts'
 import type { NodeState } from '../state.ts'
 import { replaceDelayMs } from './server-replacement.ts'
 

@@ -29,17 +29,6 @@ export const HISTORY_MAX = 64
 /** The maximum number of recent command IDs stored to detect replays. At this limit, new commands are refused. */
 export const COMMANDS_MAX = 64
 
-export const stageSchema = z.enum([
-  'discovering',
-  'founding',
-  'joining',
-  'meshing',
-  'distributing',
-  'ready',
-  'blocked',
-  'leaving',
-])
-
 /** The operations that need the disruption lock. `upgrade` applies new settings, and `reset` rebuilds etcd. */
 export const ownLockKindSchema = z.enum(['initialise', 'join', 'upgrade', 'reboot', 'run', 'reset'])
 
@@ -75,17 +64,6 @@ const lockSchema = z.discriminatedUnion('kind', [
 ])
 export type DisruptionLock = z.infer<typeof lockSchema>
 export type RemoveLock = Extract<DisruptionLock, { kind: 'remove' }>
-/**
- * Returns the display name for a type of disruption lock. `upgrade` is shown as "reconfigure" and `reset` as "rebuild",
- * to avoid confusion with `muster upgrade` and `muster reset`.
- */
-export const lockWord = (kind: string): string =>
-  kind === 'upgrade' ? 'reconfigure' : kind === 'reset' ? 'rebuild' : kind
-
-/** Returns the display name of a node's lifecycle stage. JSON output and `--wait` use the internal name. */
-export const stageWord = (stage: z.infer<typeof stageSchema>): string =>
-  stage === 'distributing' ? 'starting' : stage
-
 export type OwnLock = Exclude<DisruptionLock, RemoveLock>
 
 /** The maximum number of former members in the plan. Revoked nodes are never dropped from the list. */

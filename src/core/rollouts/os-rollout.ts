@@ -20,9 +20,10 @@ import {
   osRolloutStepOf,
   type RolloutPolicy,
 } from '../plan/os.ts'
-import { isServer, lockWord, nameOf, type Plan } from '../plan/plan.ts'
+import { isServer, nameOf, type Plan } from '../plan/plan.ts'
 import { firstToRollBack, isLeftBehind } from '../plan/rollback-restore.ts'
 import { type Rollout, rolloutOf } from '../plan/rollout.ts'
+import { lockWord } from '../plan/vocabulary.ts'
 import { isAwaited, isReady, type NodeReport, nodeReport, stageText } from './node-reports.ts'
 import { haltForUnprepared, nextOf, type RolloutStrategy } from './rollout-steps.ts'
 

@@ -5,7 +5,8 @@ import { isAlive } from '../consensus/heartbeats.ts'
 import { isLeftover } from '../os/os-phase.ts'
 import { osTargetText } from '../os/os-problems.ts'
 import { bootsWantedImage, type OsRollout, osRolloutStepOf } from '../plan/os.ts'
-import { nameOf, type Plan, stageWord } from '../plan/plan.ts'
+import { nameOf, type Plan } from '../plan/plan.ts'
+import { stageWord } from '../plan/vocabulary.ts'
 import { nodeReport } from '../rollouts/node-reports.ts'
 
 export function imageStepText(view: StateAt, plan: Plan, os: OsRollout, id: NodeId): string {

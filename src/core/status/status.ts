@@ -2,7 +2,7 @@
 import * as z from 'zod'
 import type { Inferred } from '../base/inferred.ts'
 import { slotLevelsSchema } from '../plan/os.ts'
-import { stageSchema } from '../plan/plan.ts'
+import { stageSchema } from '../plan/vocabulary.ts'
 import { servingReportSchema } from '../serving/types.ts'
 
 export type NodeStage = z.infer<typeof stageSchema>

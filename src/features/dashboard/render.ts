@@ -2,7 +2,7 @@
 import { html } from 'hono/html'
 import { compareText } from '../../core/base/ids.ts'
 import { mapTexts, plainText } from '../../core/base/redact.ts'
-import { lockWord, stageWord } from '../../core/plan/plan.ts'
+import { lockWord, stageWord } from '../../core/plan/vocabulary.ts'
 import { guarded, type OnBug, rethrow } from '../../core/status/guard.ts'
 import {
   type AppHealth,

@@ -11,8 +11,3 @@ export const settingsSchema = documentOf({
   settings: clusterSettingsSchema,
   before: kubernetesSettingsSchema.nullable().optional(),
 })
-
-export const errorSchema = z.object({
-  error: z.object({ code: z.string(), message: z.string(), hint: z.string() }),
-})
-export type ErrorDocument = z.infer<typeof errorSchema>

@@ -14,10 +14,9 @@ import {
   SUPPORT_CALL,
 } from '../observe/diagnostic-calls.ts'
 import { METRICS_CONTENT_TYPE } from '../observe/metrics/metrics.ts'
-import type { ErrorDocument } from './answer-schemas.ts'
 import { logStream } from './log-stream.ts'
 import { FILES_OF_MACHINE, type RemoteCaller, whyRemoteDenied } from './remote-access.ts'
-import type { Route } from './route.ts'
+import type { ErrorDocument, Route } from './route.ts'
 import { ORDER_ROUTES, ROUTES } from './routes.ts'
 import {
   bindRoutes,

@@ -69,3 +69,8 @@ export type PartOf<R, Part extends keyof Route, Side extends 'input' | 'output'>
       ? DeepReadonly<z.input<Schema>>
       : z.output<Schema>
     : never
+
+export const errorSchema = z.object({
+  error: z.object({ code: z.string(), message: z.string(), hint: z.string() }),
+})
+export type ErrorDocument = z.infer<typeof errorSchema>

@@ -10,8 +10,7 @@ import { pastUpgradesSchema } from '../../core/os/repeated-upgrade.ts'
 import { type Command, commandAnswerSchema } from '../../core/plan/commands.ts'
 import { osReleaseSchema } from '../../core/plan/os-schema.ts'
 import { volumeSchema } from '../../core/status/apps/volumes.ts'
-import { healthSchema } from '../../core/status/health.ts'
-import { historyEntrySchema, statusSchema } from '../../core/status/status.ts'
+import { historyEntrySchema } from '../../core/status/status.ts'
 import { logEventSchema } from '../base/log/log-event.ts'
 import { outcomeOf } from '../base/outcome.ts'
 import { peerTrafficSchema } from '../net/mesh/wg.ts'
@@ -38,6 +37,7 @@ import {
   processSchema,
 } from './request-schemas.ts'
 import { boundedText, get, IMAGE_MS, type PartOf, post, type RouteTable } from './route.ts'
+import { STATUS_ROUTES } from './status-routes.ts'
 
 /** The upload timeout. It allows for one chunk at 128 kbit/s, or for rereading a partial upload after a restart. */
 const PIECE_MS = 10 * 60_000
@@ -52,7 +52,7 @@ const UPLOAD_PIECE_ROUTE = {
 const takenFileSchema = outcomeOf(z.object({ sha256: z.string() }))
 
 export const ROUTES = {
-  status: get('/v1/status', 'see', { answer: statusSchema }),
+  status: STATUS_ROUTES.status,
   /** Returns the cluster's change history, oldest entry first. */
   history: get('/v1/history', 'see', {
     answer: documentOf({ history: z.array(historyEntrySchema) }).transform(({ history }) => history),
@@ -79,7 +79,7 @@ export const ROUTES = {
   traffic: get('/v1/traffic', 'read', {
     answer: documentOf({ traffic: z.array(peerTrafficSchema) }).transform(({ traffic }) => traffic),
   }),
-  health: get('/v1/health', 'read', { answer: healthSchema }),
+  health: STATUS_ROUTES.health,
   /** Returns warnings to show before members leave the cluster. `leaving` is a comma-separated list of IDs or names. */
   departureWarnings: get('/v1/departures/warnings', 'read', {
     request: z.object({ leaving: boundedText(4_096) }),

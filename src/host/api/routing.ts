@@ -12,9 +12,8 @@ import * as z from 'zod'
 import type { NodeId } from '../../core/base/ids.ts'
 import { PeerCallError } from '../net/rpc/protocol.ts'
 import { peerIdOf } from '../state/identity/peer-id.ts'
-import type { ErrorDocument } from './answer-schemas.ts'
 import { isUnsigned, type RemoteCaller, UNSIGNED_COMMAND } from './remote-access.ts'
-import type { PartOf, Route, RouteTable } from './route.ts'
+import type { ErrorDocument, PartOf, Route, RouteTable } from './route.ts'
 import { acceptTunnel, isTunnelRequest } from './tunnel.ts'
 
 interface Env {

@@ -1,7 +1,7 @@
 /** Formats parts of the status document for the CLI and the dashboard. */
 
 import { compareText } from '../../core/base/ids.ts'
-import { stageWord } from '../../core/plan/plan.ts'
+import { stageWord } from '../../core/plan/vocabulary.ts'
 import { type AppWarnings, appsBy, type ClusterHealth, isUp } from '../../core/status/health.ts'
 import type { StatusDocument, StatusNode, StatusProblem } from '../../core/status/status.ts'
 

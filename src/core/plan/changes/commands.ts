@@ -32,7 +32,6 @@ import { isOsUnderWay, osBreakText } from '../os.ts'
 import {
   COMMANDS_MAX,
   departedOf,
-  lockWord,
   memberOf,
   type NextPlan,
   nameOf,
@@ -41,6 +40,7 @@ import {
 } from '../plan.ts'
 import { kubernetesChangeError, restartError, settingsUnderWay } from '../revisions.ts'
 import { snapshotToTake } from '../rollback-restore.ts'
+import { lockWord } from '../vocabulary.ts'
 import { admissionError, admitMember, isTooOld } from './admission.ts'
 import { changeArchives } from './app-archives.ts'
 import { beginGuardedCommands, runAllError } from './command-rollout.ts'

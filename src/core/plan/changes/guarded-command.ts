@@ -5,9 +5,10 @@
 
 import type { NodeId } from '../../base/ids.ts'
 import { isOsUnderWay, osBreakText } from '../os.ts'
-import { isServer, lockWord, memberOf, type NextPlan, nameOf, type Plan } from '../plan.ts'
+import { isServer, memberOf, type NextPlan, nameOf, type Plan } from '../plan.ts'
 import { tooFewServers } from '../quorum.ts'
 import { settingsUnderWay } from '../revisions.ts'
+import { lockWord } from '../vocabulary.ts'
 
 export interface GuardedCommandError {
   readonly message: string

@@ -118,6 +118,7 @@ function addClusters(
     const own: Context = {
       ...context,
       connect: () => client,
+      connectForStatus: () => client,
       keyFor: (given) => (given.key === undefined ? key : context.keyFor(given)),
       cluster: () => name,
     }

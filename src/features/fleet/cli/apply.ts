@@ -145,6 +145,7 @@ function siteContext({ name, client, key }: RemoteCluster, progress: Progress, c
     print: note,
     printNote: note,
     connect: () => client,
+    connectForStatus: () => client,
     keyFor: () => key,
     cluster: () => name,
   }

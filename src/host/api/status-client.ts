@@ -1,0 +1,21 @@
+/** Implements the part of the API client that `muster status` uses. The schemas of all other routes are slow to load. */
+import { DaemonApiError } from './errors.ts'
+import { STATUS_ROUTES } from './status-routes.ts'
+import { type DaemonTransport, overSocket, routeMethods } from './transport.ts'
+
+export type StatusClient = ReturnType<typeof statusClientOver>
+
+export const connectForStatus = (socketPath: string): StatusClient => statusClientOver(overSocket(socketPath))
+
+export function statusClientOver(transport: DaemonTransport) {
+  const methods = routeMethods(transport, STATUS_ROUTES)
+  return {
+    status: methods.status,
+    /** Returns the cluster's health, or null on an API error, such as an older daemon or a missing permission. */
+    health: (signal?: AbortSignal) =>
+      methods.health(signal).catch((error: unknown) => {
+        if (error instanceof DaemonApiError) return null
+        throw error
+      }),
+  }
+}
