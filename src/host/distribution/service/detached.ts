@@ -6,6 +6,7 @@ import { closeSync } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import type { OutputLog } from '../../base/log/output-log.ts'
 import { commandLineOf, endProcess, startTimeOf } from '../../base/processes.ts'
+import { pollEvery } from '../../base/shared-timer.ts'
 import { type StartedProgram, startProgram } from '../../base/start-program.ts'
 import { PRESENCE_MS } from '../timing.ts'
 
@@ -70,12 +71,11 @@ export function adoptDetached(pid: number, log: OutputLog, onExit: OnExit): Deta
   const startTime = startTimeOf(pid)
   if (startTime === null) return null
   const isRunning = (): boolean => startTimeOf(pid) === startTime
-  const watch = setInterval(() => {
+  const stopPolling = pollEvery(PRESENCE_MS, () => {
     if (isRunning()) return
-    clearInterval(watch)
+    stopPolling()
     onExit()
-  }, PRESENCE_MS)
-  watch.unref()
+  })
   return {
     pid,
     args,
