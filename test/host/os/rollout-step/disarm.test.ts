@@ -1,4 +1,4 @@
-import { beforeEach, expect, test } from 'vitest'
+import { beforeEach, expect, test, vi } from 'vitest'
 import type { SlotController } from '../../../../src/host/os/slot-controller.ts'
 import { NO_TRAITS } from '../../../../src/host/os/slot-engine.ts'
 import { eventually } from '../../../eventually.ts'
@@ -64,4 +64,13 @@ test('after an OS upgrade is cancelled, the machine reports that the new image s
   slots.apply(order({ kind: 'rest' }))
   await expectFacts({ armed: null, problem: expect.stringMatching(/set to boot next/) })
   expect(machine.calls).toEqual([])
+})
+
+test('between OS upgrades, each poll runs the update tool only twice', async () => {
+  await slots.stop()
+  const status = vi.spyOn(machine, 'status')
+  const polled = Promise.withResolvers<unknown>()
+  start({ pollMs: 60_000, onFacts: polled.resolve }).apply(order({ kind: 'rest' }))
+  await polled.promise
+  expect(status).toHaveBeenCalledTimes(2)
 })
