@@ -1,17 +1,23 @@
-/** Schedules that once exposed a bug. They are stored in full, because a seed's schedule changes with the generator. */
+/** Schedules that once exposed a bug. A seed number would not do, because its schedule changes with the generator. */
 import { readdirSync, readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import * as z from 'zod'
+import { type Scenario, scheduleOf } from '../engine/scenario.ts'
 import type { Schedule } from '../engine/schedule.ts'
 
-const entrySchema = z.strictObject({
-  /** The bug that the schedule finds. */
-  found: z.string().min(1),
-  schedule: z.custom<Schedule>((value) => typeof value === 'object' && value !== null && 'seed' in value),
-})
+const hasMachines = (value: unknown): boolean =>
+  typeof value === 'object' && value !== null && 'machines' in value
 
-export interface CorpusEntry extends z.infer<typeof entrySchema> {
+/** The bug that the schedule finds. */
+const found = z.string().min(1)
+const entrySchema = z.union([
+  z.strictObject({ found, schedule: z.custom<Schedule>(hasMachines) }),
+  z.strictObject({ found, scenario: z.custom<Scenario>(hasMachines) }),
+])
+
+export interface CorpusEntry {
   readonly name: string
+  readonly schedule: Schedule
 }
 
 const directory = fileURLToPath(new URL('../corpus/', import.meta.url))
@@ -22,7 +28,7 @@ export const readCorpus = (): CorpusEntry[] =>
     .sort()
     .map((file) => readEntry(`${directory}${file}`, file.slice(0, -'.json'.length)))
 
-export const readEntry = (path: string, name: string): CorpusEntry => ({
-  name,
-  ...entrySchema.parse(JSON.parse(readFileSync(path, 'utf8'))),
-})
+export function readEntry(path: string, name: string): CorpusEntry {
+  const entry = entrySchema.parse(JSON.parse(readFileSync(path, 'utf8')))
+  return { name, schedule: 'scenario' in entry ? scheduleOf(entry.scenario) : entry.schedule }
+}

@@ -20,11 +20,18 @@ export interface Scenario {
   readonly membership?: Partial<
     Pick<
       ClusterSettings,
-      'promote' | 'replaceAfterMs' | 'admission' | 'maxNodes' | 'failoverAfterMs' | 'volumeBackupsMs'
+      | 'promote'
+      | 'replaceAfterMs'
+      | 'admission'
+      | 'maxNodes'
+      | 'failoverAfterMs'
+      | 'volumeBackupsMs'
+      | 'address'
     >
   >
   readonly operator?: boolean
   readonly hasSlots?: boolean
+  readonly hasGuardedCommands?: boolean
   readonly settleMs?: number
   readonly byzantine?: ByzantinePlan
   readonly calmAt?: number
@@ -70,6 +77,7 @@ export function scheduleOf(scenario: Scenario): Schedule {
     byzantine: scenario.byzantine ?? null,
     ...(scenario.operator === true ? { operator: true } : {}),
     ...(scenario.hasSlots === true ? { hasSlots: true } : {}),
+    ...(scenario.hasGuardedCommands === true ? { hasGuardedCommands: true } : {}),
     crypto: 'symbolic',
     encoded: false,
     calmAt: scenario.calmAt ?? 1_000,

@@ -5,6 +5,7 @@ export const addressMutants: readonly Mutant[] = [
   {
     seedKind: 'address',
     name: 'address: a voter promises the address to two servers',
+    schedule: 'address-the-lease-counts-from-the-answer',
     file: 'shared-address/lease.ts',
     from: "    if (!yieldsTo(state, from, request) || !mayGrant(step, request)) return 'taken'\n",
     to: '',
@@ -12,6 +13,7 @@ export const addressMutants: readonly Mutant[] = [
   {
     seedKind: 'address',
     name: 'address: a promise is over before the lease',
+    schedule: 'address-the-lease-counts-from-the-answer',
     file: 'shared-address/lease.ts',
     from: '  const until = after(step, ADDRESS_PROMISE_MS)\n',
     to: '  const until = after(step, ADDRESS_LEASE_MS / 2)\n',
@@ -40,6 +42,7 @@ export const addressMutants: readonly Mutant[] = [
   {
     seedKind: 'address',
     name: 'address: the lease holder yields to another server',
+    schedule: 'address-the-lease-counts-from-the-answer',
     file: 'shared-address/lease.ts',
     from: 'promise?.to === id && heldUntil === null && dropping === null && isBefore',
     to: 'promise?.to === id && isBefore',

@@ -18,6 +18,7 @@ export const generationMutants: readonly Mutant[] = [
   },
   {
     name: 'generations: the address counter ignores lost admissions',
+    schedule: 'generations-one-survivor-speaks-for-all',
     seedKind: 'quorum-losses',
     file: 'generations/generation.ts',
     from: '    nextAddress: nextAddress + addressGap(before, nextAddress),\n',
@@ -25,6 +26,7 @@ export const generationMutants: readonly Mutant[] = [
   },
   {
     name: 'generations: the datastore continues without its quorum',
+    schedule: 'generations-one-survivor-speaks-for-all',
     seedKind: 'quorum-losses',
     file: 'generations/generation.ts',
     from: '  return isMajority(members, new Set(survivors))\n',
@@ -37,6 +39,7 @@ export const generationMutants: readonly Mutant[] = [
   },
   {
     name: 'generations: servers that are gone stay servers',
+    schedule: 'generations-one-survivor-speaks-for-all',
     seedKind: 'quorum-losses',
     file: 'generations/generation.ts',
     from: "    if (member.role !== 'server' || survivors.includes(member.id)) continue\n",
@@ -44,6 +47,7 @@ export const generationMutants: readonly Mutant[] = [
   },
   {
     name: 'generations: the plan is counted from one again',
+    schedule: 'generations-one-survivor-speaks-for-all',
     seedKind: 'quorum-losses',
     file: 'generations/generation.ts',
     from: '    index: base.index + 1,\n    base: planHashOf',
@@ -51,6 +55,7 @@ export const generationMutants: readonly Mutant[] = [
   },
   {
     name: 'generations: terms are counted from one again',
+    schedule: 'generations-one-survivor-speaks-for-all',
     seedKind: 'quorum-losses',
     file: 'generations/enter-generation.ts',
     from: 'term(Math.max(voting.term, begun.first.term) + 1)',
@@ -91,6 +96,7 @@ export const generationMutants: readonly Mutant[] = [
   },
   {
     name: 'generations: the datastore that is left keeps its number',
+    schedule: 'generations-one-survivor-speaks-for-all',
     seedKind: 'quorum-losses',
     file: 'generations/generation.ts',
     from: '    epoch: datastore.epoch + 1,\n',

@@ -23,6 +23,7 @@ export const guardedCommandMutants: readonly Mutant[] = [
   {
     seedKind: 'guarded-commands',
     name: 'guarded command: a running command counts as finished',
+    schedule: 'guarded-command-the-lock-is-released-by-a-timeout',
     file: 'guarded-commands/phase.ts',
     from: '  return isAnotherBoot || errand.over === begun.attempt\n',
     to: '  return true\n',
@@ -30,6 +31,7 @@ export const guardedCommandMutants: readonly Mutant[] = [
   {
     seedKind: 'guarded-commands',
     name: 'guarded command: it begins without a permit',
+    schedule: 'guarded-command-the-lock-is-released-by-a-timeout',
     file: 'guarded-commands/guarded-command.ts',
     from: '  if (asking !== null && state.acts.permitted === attempt) {\n',
     to: '  if (asking !== null) {\n',
@@ -49,6 +51,7 @@ export const guardedCommandMutants: readonly Mutant[] = [
   {
     seedKind: 'guarded-commands',
     name: 'guarded command: the leader goes down itself',
+    schedule: 'guarded-command-the-lock-is-released-by-a-timeout',
     file: 'plan/changes/guarded-command.ts',
     from: '  node === leader && plan.voters.length > 1\n',
     to: '  node === leader && plan.voters.length > 99\n',
@@ -56,6 +59,7 @@ export const guardedCommandMutants: readonly Mutant[] = [
   {
     seedKind: 'guarded-commands',
     name: 'guarded command: a daemon restart forgets a started command',
+    schedule: 'guarded-command-the-lock-is-released-by-a-timeout',
     file: 'guarded-commands/phase.ts',
     from: '  return errand !== null && errand.era === era && errand.attempt === attempt ? errand : null\n',
     to: '  return errand?.era === era && errand.attempt === attempt && !errand.began ? errand : null\n',

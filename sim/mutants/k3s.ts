@@ -4,6 +4,7 @@ import type { Mutant } from './mutant.ts'
 export const k3sMutants: readonly Mutant[] = [
   {
     name: 'rollout: a server changes without a permit',
+    schedule: 'rollout-a-permit-ignores-the-health-of-other-servers',
     file: 'datastore/distribution.ts',
     from: "  if (ownLock(state)?.kind === 'upgrade' && isPermitted(state)) return newestSettings(plan)\n",
     to: '  if (ownLock(state) !== null || (plan.rollout !== null && plan.voters.includes(state.id))) return newestSettings(plan)\n',
@@ -21,6 +22,7 @@ export const k3sMutants: readonly Mutant[] = [
   },
   {
     name: 'rollout: the leader’s own server is not the last',
+    schedule: 'rollout-a-permit-ignores-the-health-of-other-servers',
     file: 'rollouts/rollout-steps.ts',
     from: "  return isLast ? 'is the leader, and goes last of the servers' : null\n",
     to: '  return isLast ? null : null\n',
@@ -32,6 +34,7 @@ export const k3sMutants: readonly Mutant[] = [
   },
   {
     name: 'rollout: agents do not wait for the servers',
+    schedule: 'rollout-a-permit-ignores-the-health-of-other-servers',
     file: 'plan/changes/settings-rollout.ts',
     from: "  if (rollout?.state !== 'running' || serversLeft(plan).length > 0) return null\n",
     to: "  if (rollout?.state !== 'running') return null\n",
@@ -60,6 +63,7 @@ export const k3sMutants: readonly Mutant[] = [
   },
   {
     name: 'rollout: a lock ends without the new settings',
+    schedule: 'rollout-a-failure-does-not-halt-it',
     file: 'rollouts/held-lock.ts',
     from: '  if (!facts.healthy || !facts.voter || !runsNewest(plan, facts)) return\n',
     to: '  if (!facts.healthy || !facts.voter) return\n',
@@ -72,6 +76,7 @@ export const k3sMutants: readonly Mutant[] = [
   },
   {
     name: 'rollout: no snapshot is waited for',
+    schedule: 'rollout-a-permit-ignores-the-health-of-other-servers',
     file: 'rollouts/held-lock.ts',
     from: '  return wanted === null || wanted.taken || snapshot === wanted.name\n',
     to: '  return wanted === null || snapshot !== wanted.name || wanted.taken\n',
@@ -84,6 +89,7 @@ export const k3sMutants: readonly Mutant[] = [
   },
   {
     name: 'rollout: all get the new settings at once',
+    schedule: 'rollout-a-permit-ignores-the-health-of-other-servers',
     file: 'plan/revisions.ts',
     from: '  if (target === null || rollout === null || hasMoved(plan, node)) return target\n',
     to: '  if (target === null || rollout === null || node.length > 0) return target\n',
@@ -95,6 +101,7 @@ export const k3sMutants: readonly Mutant[] = [
   },
   {
     name: 'rollout: it never ends',
+    schedule: 'rollout-a-permit-ignores-the-health-of-other-servers',
     file: 'rollouts/settings-rollout.ts',
     from: "    propose(step, { kind: 'rolled', number })\n",
     to: '',
@@ -107,12 +114,14 @@ export const k3sMutants: readonly Mutant[] = [
   },
   {
     name: 'secrets: an agent runs before there is a datastore',
+    schedule: 'rollout-a-permit-ignores-the-health-of-other-servers',
     file: 'datastore/distribution.ts',
     from: 'clusterId !== null && agentSecret !== null',
     to: 'agentSecret !== null',
   },
   {
     name: 'secrets: the agents’ secret is the servers’',
+    schedule: 'secrets-old-secrets-are-forgotten-as-soon-as-they-are-rotated',
     file: 'membership/secrets.ts',
     from: '    current: agentSecretFrom(current, generation),\n',
     to: '    current,\n',

@@ -113,12 +113,14 @@ export const mutants: readonly Mutant[] = [
   },
   {
     name: 'certificate: a genesis is accepted without a certificate',
+    schedule: 'bootstrap-a-promise-signature-is-not-checked',
     file: 'plan/genesis.ts',
     from: 'return signers.size >= bootstrapQuorum(genesis.expect) ? digest(id) : null',
     to: 'return digest(id)',
   },
   {
     name: 'certificate: one signer counts many times',
+    schedule: 'bootstrap-a-promise-signature-is-not-checked',
     file: 'plan/genesis.ts',
     from: 'return signers.size >= bootstrapQuorum(genesis.expect) ? digest(id) : null',
     to: 'return certificate.acceptances.length >= bootstrapQuorum(genesis.expect) ? digest(id) : null',
@@ -150,12 +152,14 @@ export const mutants: readonly Mutant[] = [
   },
   {
     name: 'replication: a new leader drops what it signed',
+    schedule: 'replication-a-vote-goes-to-a-candidate-with-an-older-log',
     file: 'consensus/replication.ts',
     from: '  const causes: Cause[] = [...(voting.accepted?.causes ?? [])]\n  let plan = voting.accepted?.plan ?? certified.plan',
     to: '  const causes: Cause[] = []\n  let plan = certified.plan',
   },
   {
     name: 'replication: a new leader issues at an index that it signed',
+    schedule: 'replication-a-vote-goes-to-a-candidate-with-an-older-log',
     file: 'consensus/replication.ts',
     from: 'Math.max(certified.index, voting.accepted?.index ?? 0, leadership.withdrawnIndex) + 1',
     to: 'certified.index + 1',
@@ -168,6 +172,7 @@ export const mutants: readonly Mutant[] = [
   },
   {
     name: 'replication: a new term keeps the old vote',
+    schedule: 'replication-two-votes-in-a-term',
     file: 'consensus/roles.ts',
     from: 'persist(step, { voting: { ...state.durable.voting, term: entered, vote: null } })',
     to: 'persist(step, { voting: { ...state.durable.voting, term: entered } })',
@@ -218,6 +223,7 @@ export const mutants: readonly Mutant[] = [
   },
   {
     name: 'certificate: a plan is accepted without a certificate',
+    schedule: 'gossip-a-records-signature-is-not-checked',
     file: 'plan/plan.ts',
     from: '  return voteOutcome(electorate, signersOf(',
     to: '  return signatures.length > 0 || voteOutcome(electorate, signersOf(',
@@ -249,6 +255,7 @@ export const mutants: readonly Mutant[] = [
   },
   {
     name: 'admission: a member is admitted again',
+    schedule: 'status-a-voter-that-lies-is-heard-before-its-entry-is-certified',
     file: 'plan/changes/admission.ts',
     from: "  if (memberOf(plan, record.id) !== undefined) return 'it is already a member'\n",
     to: '',
@@ -260,6 +267,7 @@ export const mutants: readonly Mutant[] = [
   },
   {
     name: 'admission: nobody is ever admitted',
+    schedule: 'departed-removed-nodes-are-not-notified',
     file: 'membership/admission.ts',
     from: "      propose(step, { kind: 'admit', record: message.record })\n",
     to: '',
@@ -309,6 +317,7 @@ export const mutants: readonly Mutant[] = [
   },
   {
     name: 'certified: what is left of an entry is not issued again',
+    schedule: 'certified-the-signed-entry-is-dropped-when-a-plan-comes',
     file: 'consensus/replication.ts',
     from: '  if (voting.accepted === null && (leadership.queue.length === 0 || isBatching(step, leadership))) return\n',
     to: '  if (leadership.queue.length === 0) return\n',
@@ -383,6 +392,7 @@ export const mutants: readonly Mutant[] = [
   },
   {
     name: 'gossip: sequence numbers are not reserved',
+    schedule: 'gossip-a-restart-signs-its-numbers-again',
     file: 'gossip/gossip.ts',
     from: '  if (gossip.seq > state.durable.seq) persist(step, { seq: gossip.seq + RECORD_SEQ_BLOCK })\n',
     to: '',
@@ -395,6 +405,7 @@ export const mutants: readonly Mutant[] = [
   },
   {
     name: 'persistence: effects do not wait for the disk write',
+    schedule: 'replication-two-votes-in-a-term',
     file: 'node.ts',
     from: "  if (step.dirty) step.effects.unshift({ kind: 'persist', durable: step.state.durable })\n",
     to: "  if (step.dirty && step.now % 3 === 0) step.effects.unshift({ kind: 'persist', durable: step.state.durable })\n",

@@ -28,12 +28,14 @@ export const membershipMutants: readonly Mutant[] = [
   },
   {
     name: 'plans: a change drops unrelated fields',
+    schedule: 'membership-a-leader-without-its-etcd-member-must-remove-a-server',
     file: 'plan/changes/membership.ts',
     from: '  return next({ datastore: { ...datastore, ...changes } }, node)\n',
     to: '  return next({ datastore: { ...datastore, ...changes }, commands: [] }, node)\n',
   },
   {
     name: 'voters: two leave at once',
+    schedule: 'departed-removed-nodes-are-not-notified',
     file: 'plan/changes/membership.ts',
     from: '  const voters = plan.voters.filter((id) => id !== node)\n',
     to: '  const voters = plan.voters.filter((id) => id !== node).slice(-2)\n',
@@ -74,12 +76,14 @@ export const membershipMutants: readonly Mutant[] = [
   },
   {
     name: 'membership: dead servers are never replaced',
+    schedule: 'membership-a-server-that-was-ever-unreachable-is-dead',
     file: 'membership/server-replacement.ts',
     from: '>= replaceAfterMs && !isCountedOn',
     to: '>= replaceAfterMs * 1e6 && !isCountedOn',
   },
   {
     name: 'membership: nobody is promoted',
+    schedule: 'membership-a-server-that-was-ever-unreachable-is-dead',
     file: 'membership/server-replacement.ts',
     from: '  return count < target(plan) && spares >=',
     to: '  return count < 0 && spares >=',
@@ -122,6 +126,7 @@ export const membershipMutants: readonly Mutant[] = [
   },
   {
     name: 'commands: a replay is carried out again',
+    schedule: 'commands-the-claimed-origin-is-not-verified',
     file: 'plan/changes/commands.ts',
     from: '  if (plan.commands.some(({ id }) => id === ordered.id))\n',
     to: '  if (plan.commands.some(({ id }) => id === ordered.id && plan.acts < 0))\n',
@@ -133,6 +138,7 @@ export const membershipMutants: readonly Mutant[] = [
   },
   {
     name: 'admission: nobody asks for approval',
+    schedule: 'secrets-a-secret-known-to-a-revoked-node-counts-as-rotated',
     file: 'plan/changes/admission.ts',
     from: "const isOpen = plan.settings.admission === 'open'",
     to: 'const isOpen = plan.members.length > 0',
@@ -144,12 +150,14 @@ export const membershipMutants: readonly Mutant[] = [
   },
   {
     name: 'revoked: a revoked node is not blocked',
+    schedule: 'secrets-a-secret-known-to-a-revoked-node-counts-as-rotated',
     file: 'plan/changes/commands.ts',
     from: "  const settings = { ...plan.settings, admission: 'approve' as const }\n",
     to: '  const settings = { ...plan.settings }\n',
   },
   {
     name: 'departed: the address is given again',
+    schedule: 'secrets-a-secret-known-to-a-revoked-node-counts-as-rotated',
     file: 'plan/changes/membership.ts',
     from: '    departed: all.filter((one) => one !== forgotten),\n',
     to: '    departed: all.filter((one) => one !== forgotten),\n    ...{ nextAddress: plan.nextAddress - 1 },\n',

@@ -120,6 +120,7 @@ export const osMutants: readonly Mutant[] = [
   {
     seedKind: 'slots',
     name: 'os: the leader reboots itself',
+    schedule: 'os-a-permit-ignores-the-health-of-other-servers',
     file: 'plan/changes/os.ts',
     from: '  if (node === by && plan.voters.length > 1) return null\n',
     to: '',
@@ -208,6 +209,7 @@ export const osMutants: readonly Mutant[] = [
   {
     seedKind: 'slots',
     name: 'os: a failed trial boot is never rolled back',
+    schedule: 'os-an-image-is-kept-although-its-serving-checks-fail',
     file: 'os/os-phase.ts',
     from: '  trialSince !== null && now - trialSince >= policy.healthDeadlineMs\n',
     to: '  trialSince === null && now >= policy.healthDeadlineMs\n',
@@ -215,6 +217,7 @@ export const osMutants: readonly Mutant[] = [
   {
     seedKind: 'slots',
     name: 'os: a trial is never confirmed',
+    schedule: 'os-a-permit-ignores-the-health-of-other-servers',
     file: 'os/os-rollout-step.ts',
     from: "      return { kind: 'confirm', attempt }\n",
     to: "      return { kind: 'wait' }\n",

@@ -4,6 +4,7 @@ import type { Mutant } from './mutant.ts'
 export const statusMutants: readonly Mutant[] = [
   {
     name: 'status: a dead leader is kept under a new term’s number',
+    schedule: 'replication-two-votes-in-a-term',
     file: 'consensus/election.ts',
     from: '  loseLeader(step)\n  becomeLeaderless(step, proven)\n',
     to: '  Object.assign(replication, { leaderTerm: proven })\n',
@@ -16,12 +17,14 @@ export const statusMutants: readonly Mutant[] = [
   },
   {
     name: 'status: ready without the datastore',
+    schedule: 'status-nobody-says-that-there-is-no-leader',
     file: 'datastore/distribution.ts',
     from: "return !isServer(plan, state.id) || (healthy && isMember)\n    case 'k3s'",
     to: "return !isServer(plan, state.id) || isMember\n    case 'k3s'",
   },
   {
     name: 'status: a plan under way is shown as the plan',
+    schedule: 'replication-a-vote-goes-to-a-candidate-with-an-older-log',
     file: 'status/report.ts',
     from: '      planIndex: certified?.index ?? null,',
     to: '      planIndex: state.durable.voting.accepted?.index ?? certified?.index ?? null,',
@@ -34,18 +37,21 @@ export const statusMutants: readonly Mutant[] = [
   },
   {
     name: 'status: a missing leader is reported without a cause',
+    schedule: 'status-ready-without-the-mesh',
     file: 'status/problems.ts',
     from: '  const unreachable = plan.voters.filter((id) => !isAlive(state, id, now)).map(nameOf)',
     to: '  const unreachable = plan.voters.filter((id) => !isAlive(state, id, now) && id === leader).map(nameOf)',
   },
   {
     name: 'status: nobody says that machines are missing',
+    schedule: 'status-nobody-says-that-there-is-no-leader',
     file: 'status/problems.ts',
     from: '  if (lonely !== null) problems.push(lonely)\n',
     to: '',
   },
   {
     name: 'status: the cause of a mesh failure is not reported',
+    schedule: 'status-ready-without-the-mesh',
     file: 'status/problems.ts',
     from: '[...mesh.problems, ...distribution.problems]',
     to: '[...distribution.problems]',
@@ -58,6 +64,7 @@ export const statusMutants: readonly Mutant[] = [
   },
   {
     name: 'status: a node that was heard once is alive for ever',
+    schedule: 'address-an-unreachable-holder-keeps-the-address',
     file: 'consensus/heartbeats.ts',
     from: 'return now - heard < peerTimeoutMs(state, id) ||',
     to: 'return heard >= 0 ||',
