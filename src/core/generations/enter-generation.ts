@@ -132,6 +132,9 @@ export function enterGeneration(step: Step, era: ClusterGeneration, begun: Gener
     voting: { term: term(Math.max(voting.term, begun.first.term) + 1), vote: null, accepted: null },
   })
   Object.assign(state, startOfGeneration(now, begun))
+  // A concurrent `muster recover` must not use answers from the previous generation. They show the other survivors as
+  // unable to vote, so the command would propose a second recovery.
+  state.recover.words.clear()
   // Let the node take part in the cluster again if `muster recover` has fixed what stopped it. That includes a removed
   // node, because the recovered plan may still list it as a member.
   if (blocked !== null && (ENDS_WITH_GENERATION.has(blocked.code) || blocked.code === 'node.removed'))
