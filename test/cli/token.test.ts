@@ -54,7 +54,7 @@ describe('muster token new', () => {
     [['--expect', '3', '--network', 'Shop 12'], 'is not a DNS label'],
     [['--expect', '3', '--network', ''], 'is not a DNS label'],
     [['--expect', '3', '--network', 'a', 'b'], 'too many arguments'],
-  ])('exits with 2 and prints no token for the missing or invalid options %j', async (options, words) => {
+  ])('exits with 2 and prints no token if the argument list is %j', async (options, words) => {
     const { code, stdout, stderr } = await run(['token', 'new', ...options])
     expect([code, stdout]).toEqual([2, ''])
     expect(stderr).toContain(words)
@@ -153,7 +153,7 @@ describe('muster token pin', () => {
     expect(ran.stderr).not.toContain(ran.stdout.trim())
   })
 
-  it('pins a token to the cluster ID in --genesis without a running daemon, and leaves a token that is already pinned to that ID unchanged', async () => {
+  it('pins a token to the cluster ID given with --genesis, even if no daemon is running', async () => {
     const stdin = await newToken()
     const argv = ['token', 'pin', '--token-file', '-', '--genesis', OTHER]
     const { stdout } = await run(argv, { stdin })

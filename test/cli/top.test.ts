@@ -126,7 +126,7 @@ describe('keyboard input in muster top', () => {
     expect(stateAfter(what, at, 'j', 'l', 'escape', 'escape')).toMatchObject({ view: 'cluster' })
   })
 
-  it('opens the details or log of the machine that matches the search filter, not of a machine that the filter hides', () => {
+  it('opens the details or log of the matching machine if a search filter hides the other machines', () => {
     const what = seen()
     for (const key of ['return', 'l']) {
       const state = stateAfter(what, plainRoom(), '/', 'a', 'g', 'e', 'n', 't', 'return', key)
@@ -154,7 +154,7 @@ describe('keyboard input in muster top', () => {
     expect(stateAfter(what, plainRoom(), '/', 'q', 'escape')).toEqual(INITIAL_STATE)
   })
 
-  it.each(['q', 'f10', 'ctrl-c', '? q', '/ ctrl-c'])('quits on the key sequence "%s"', (keys) => {
+  it.each(['q', 'f10', 'ctrl-c', '? q', '/ ctrl-c'])('quits if the user presses "%s"', (keys) => {
     expect(stateAfter(seen(), plainRoom(), ...keys.split(' '))).toBeNull()
   })
 
@@ -191,7 +191,7 @@ describe('muster top', () => {
     expect(await running).toMatchObject({ code: 0, stderr: '' })
   })
 
-  it('retries a failed history request', async () => {
+  it('requests the cluster’s event history again if the first request fails', async () => {
     const { daemon } = lab()
     let asked = 0
     daemon.history = () => {

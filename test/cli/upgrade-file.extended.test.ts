@@ -127,8 +127,8 @@ const targets = () =>
   )
 const written = (name: string, bytes: Uint8Array | string): string => putFile(join(work, name), bytes)
 
-describe('muster --cluster NAME upgrade FILE', () => {
-  it('uploads and rolls out only the contained OS image, without the network token, if FILE is a disk image', async () => {
+describe('upgrading a remote cluster from a local file', () => {
+  it('uploads and rolls out only the contained OS image, without the network token, if the file is a disk image', async () => {
     const { code, stderr } = await upgrade(at('shop-12.img'), '--yes')
     expect(stderr).toMatch(/its token and its cloud-config stay here.*sent 0 MiB of .*\(100 %\)/s)
     expect(code).toBe(0)
@@ -150,7 +150,7 @@ describe('muster --cluster NAME upgrade FILE', () => {
     expect(targets()).toHaveLength(1)
   })
 
-  it('rolls out an OS image that the connected member builds from FILE if FILE is a `docker save` archive', async () => {
+  it('converts a `docker save` archive into an OS image, and starts a rollout of that image', async () => {
     const archive = writeDockerArchive(
       join(work, 'docker'),
       join(work, 'os.tar'),
@@ -213,11 +213,11 @@ describe('muster --cluster NAME upgrade FILE', () => {
       /cannot use an image from a file of this type/,
     ],
     [
-      'a path on the remote member',
+      'a path with the prefix `ocifile:`',
       () => `ocifile:${at('os.tar')}`,
       /to upload a file from this computer, pass its plain path/,
     ],
-  ])('refuses %s before anything is sent, in a dry run too', async (_, file, expected) => {
+  ])('fails and uploads nothing if the argument is %s', async (_, file, expected) => {
     for (const flag of ['--dry-run', '--yes']) {
       const { code, stderr } = await upgrade(file(), flag)
       expect(stderr).toMatch(expected)
@@ -240,7 +240,7 @@ describe('muster --cluster NAME upgrade FILE', () => {
     expect(offsets).toEqual([])
   })
 
-  it('can be replaced by an upgrade from a URL, for which `image extract` writes the OS image and prints its digest', async () => {
+  it('`muster image extract` copies the OS image out of a disk image and prints its digest', async () => {
     const file = join(work, 'system.img')
     const { stdout } = await computer.type(['image', 'extract', at('shop-12.img'), file])
     expect(stdout).toContain(`http://SERVER/system.img@sha256:${sumOf(system)}`)
@@ -267,7 +267,7 @@ describe('an OS image upload to a member that has an older image', () => {
     expect(await content.find(sumOf(next))).not.toBeNull()
   })
 
-  it('succeeds if the daemon restarts between comparing and receiving blocks', async () => {
+  it('succeeds even if the member’s daemon restarts just before it receives the changed blocks', async () => {
     onPiece = async () => {
       onPiece = async () => undefined
       await stopDaemon()
@@ -277,7 +277,7 @@ describe('an OS image upload to a member that has an older image', () => {
     expect(targets()).toMatchObject([{ images: [{ digest: sumOf(next) }] }])
   })
 
-  it('sends the whole file if the member’s release cannot compare blocks', async () => {
+  it('sends the whole file if the member’s muster release does not support delta uploads', async () => {
     const message = 'this concerns only one machine, and cannot be done from elsewhere'
     member.daemon.compareBlocks = () =>
       errorResponse(403, { code: 'MUSTER_E_API_RIGHT', message, hint: 'log in' })
@@ -308,18 +308,18 @@ describe('muster upgrade --with-config', () => {
 
   it.each([
     [
-      'another cluster’s cloud-config',
+      'a disk image with another cluster’s cloud-config',
       () => diskWith('', 'other'),
       'network settings of other, but this cluster’s network is',
     ],
     [
-      'a token in a compressed file',
+      'a disk image that has the network token in a gzipped write_files entry',
       () => diskWith('write_files: [{path: /etc/a, encoding: gz+b64, content: PACKED}]'),
       'must not be uploaded',
     ],
-    ['a disk image built by 0.2.0', async () => at('shop-12.img'), 'of this release'],
+    ['a disk image built by muster 0.2.0', async () => at('shop-12.img'), 'of this release'],
     ['a container image', async () => 'docker://registry.example.org/os:2', 'requires a disk image'],
-  ])('refuses %s before it sends anything', async (_, image, words) => {
+  ])('fails and uploads nothing if given %s', async (_, image, words) => {
     expect((await upgrade(await image(), '--with-config', '--yes')).stderr).toContain(words)
     expect([offsets, targets()]).toEqual([[], []])
   })

@@ -90,7 +90,7 @@ describe('muster upgrade', () => {
   })
 
   it.each(['oci:r.test/os:1', 'ocifile:/os.tar', 'ocidir:/os:v1', 'dir:/root', 'file:/os.img', 'ref:dup'])(
-    'accepts %s as an image source, and starts no rollout if converting that source into an OS image fails',
+    'exits with 1 and starts no rollout if the daemon finds no image at the source %j',
     async (source) => {
       const { code, stderr } = await upgrade(source, '--yes')
       expect(code).toBe(1)
@@ -106,7 +106,7 @@ describe('muster upgrade', () => {
     expect(stderr).toContain('there is no such image')
   })
 
-  it('with --dry-run shows the upgrade order, with the leader as the last server', async () => {
+  it('shows in a dry run that the leader would be upgraded after all other servers', async () => {
     const ran = await upgrade(IMAGE, '--named', 'v2', '--dry-run', '--json')
     expect(ran.code).toBe(0)
     const { order } = documentOf(ran) as { order: { name: string; role: string }[] }
@@ -153,22 +153,22 @@ nothing stands in the way of the upgrade
 
   it.for<readonly [string, string[], string]>([
     ['a URL without a digest', [ADDRESS], 'is not an image'],
-    ['a version of k3s', ['v1.34.1+k3s1'], '`muster k3s upgrade VERSION`'],
+    ['a k3s version instead of an image', ['v1.34.1+k3s1'], '`muster k3s upgrade VERSION`'],
     ['a malformed digest', [`${ADDRESS}@sha256:abc`], 'is not an image'],
     [
       'a container image plus a second image',
       [IMAGE, 'docker://registry.example.org/os:v2'],
       'must be the only image',
     ],
-    ['an OS-specific reference without `ref:`', ['dup'], 'ref:WORDS'],
-    ['--arch with a prebuilt image', [IMAGE, '--arch', 'arm64'], '--arch'],
-    ['an overlong version name', [IMAGE, '--named', 'v'.repeat(257)], '--named'],
-    ['a malformed deadline', [IMAGE, '--health-deadline', 'soon'], 'not a duration'],
-    ['a deadline that is too short', [IMAGE, '--health-deadline', '1s'], '--health-deadline: '],
-    ['too many canaries', [IMAGE, '--canary', '65'], '--canary: '],
-    ['a malformed window', [IMAGE, '--window', 'nights'], '--window: must be hours such as'],
-    ['a window that never opens', [IMAGE, '--window', '02:00-02:00'], '--window: must not begin and end'],
-    ['a missing signature file', [IMAGE, '--signature', '/nowhere'], 'cannot be read'],
+    ['a bare word that is neither a file nor a URL', ['dup'], 'ref:WORDS'],
+    ['--arch with the URL of an OS image', [IMAGE, '--arch', 'arm64'], '--arch'],
+    ['a --named value of 257 characters', [IMAGE, '--named', 'v'.repeat(257)], '--named'],
+    ['a malformed --health-deadline', [IMAGE, '--health-deadline', 'soon'], 'not a duration'],
+    ['a --health-deadline of only 1s', [IMAGE, '--health-deadline', '1s'], '--health-deadline: '],
+    ['a --canary count above 64', [IMAGE, '--canary', '65'], '--canary: '],
+    ['a malformed --window', [IMAGE, '--window', 'nights'], '--window: must be hours such as'],
+    ['a zero-length --window', [IMAGE, '--window', '02:00-02:00'], '--window: must not begin and end'],
+    ['a --signature file that does not exist', [IMAGE, '--signature', '/nowhere'], 'cannot be read'],
     [
       'fewer signatures than images',
       [IMAGE, `arm64=${IMAGE}`, '--signature', '/dev/null'],
@@ -202,8 +202,8 @@ nothing stands in the way of the upgrade
   })
 })
 
-describe('`muster upgrade`, when run a second time with the same OS image,', () => {
-  it('starts no second rollout while the image’s first rollout is in progress, and exits with 1 if given a different --window', async () => {
+describe('repeating `muster upgrade` with the same OS image', () => {
+  it('starts no second rollout if the first rollout is still in progress', async () => {
     const target = { version: 'v2', images: [parseImage(IMAGE, null)] }
     lab().daemon.pastUpgrades = () => ({
       underWay: { target, policy: DEFAULT_POLICY, isPaused: false, isChanging: true },
@@ -238,7 +238,7 @@ describe('`muster upgrade`, when run a second time with the same OS image,', () 
   })
 })
 
-describe('muster upgrade in a script', () => {
+describe('muster upgrade --yes --json', () => {
   function report(number: number, state: 'done' | 'halted', digest: string): void {
     const status = readyStatus()
     lab().daemon.current = {
@@ -252,7 +252,7 @@ describe('muster upgrade in a script', () => {
     ['done', false],
     ['halted', true],
   ] as const)(
-    'given the already running OS image after a rollout in the state "%s", prints JSON with "changed": %s',
+    'if all machines already run the requested OS image and the last rollout is "%s", prints "changed": %s',
     async ([state, changed]) => {
       report(1, state, SUM)
       expect(documentOf(await upgrade(IMAGE, '--yes', '--json'))).toMatchObject({ changed })

@@ -34,7 +34,7 @@ describe('muster user-data', () => {
     ['a BOM and CRLF', `\uFEFF#cloud-config\n${BLOCK}`.replaceAll('\n', '\r\n')],
     ['tab-indented JSON syntax', JSON.stringify({ muster: { token: TOKEN } }, null, '\t')],
     ['JSON syntax', JSON.stringify({ muster: { token: TOKEN } })],
-    ['document markers and an empty list', `#cloud-config\n---\nwrite_files: []\n${BLOCK}---\n`],
+    ['`---` lines and an empty write_files', `#cloud-config\n---\nwrite_files: []\n${BLOCK}---\n`],
   ])('turns input with %s into user data that installs and configures muster', async (_, text) => {
     const { code, stdout, stderr } = await userData(text)
     expect({ code, stderr }).toEqual({ code: 0, stderr: '' })
@@ -80,14 +80,11 @@ write_files:
       `#cloud-config\npackages: [\${a}]\n%{ if b ~}\n\${yamlencode({c = "d"})}\n%{ endif ~}\n`,
     ],
     ['an envsubst template', '#cloud-config\nhostname: $NAME\n'],
-  ])(
-    'preserves the template syntax of a cloud-config that is %s, and adds no $ or { characters',
-    async (_, own) => {
-      const { stdout } = await userData(own + BLOCK)
-      expect(stdout.slice(0, own.length)).toBe(own)
-      expect(stdout.slice(own.length)).not.toMatch(/[${]/)
-    },
-  )
+  ])('leaves the template syntax unchanged if the input is %s', async (_, own) => {
+    const { stdout } = await userData(own + BLOCK)
+    expect(stdout.slice(0, own.length)).toBe(own)
+    expect(stdout.slice(own.length)).not.toMatch(/[${]/)
+  })
 
   it.each([
     [
@@ -155,7 +152,7 @@ write_files:
     ['Kairos block', `#cloud-config\nk3s: {enabled: true}\n${BLOCK}`, []],
     ['cannot share YAML anchors', `#cloud-config\nx: &t ${TOKEN}\nmuster: {token: *t}\n`, []],
   ])(
-    'rejects invalid input with exit code 2, no user data and an error that contains "%s"',
+    'exits with 2 and an error that contains "%s" if the input file is %j and the extra flags are %j',
     async (message, text, options) => {
       const { code, stdout, stderr } = await userData(text, ...options)
       expect({ code, stdout }).toEqual({ code: 2, stdout: '' })

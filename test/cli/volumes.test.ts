@@ -33,7 +33,7 @@ it.each([
   [['node', 'revoke', node(0).id], 'until you restore them on another machine'],
   [['node', 'replace', 'rack-1', 'rack-4'], 'only if it has the old disk'],
   [['reset'], 'until the machine rejoins'],
-])('the CLI command %j lists the departing machine’s volumes in its prompt', async (words, fate) => {
+])('the confirmation prompt of the command %j lists the target machine’s volumes', async (words, fate) => {
   has({ ...volume('till', 'rack-1'), backupAgeMs: 720_000 }, volume('stock', 'rack-2'))
   const question = await asked(...words)
   expect(question).toContain(fate)
@@ -51,7 +51,7 @@ const replicated = (...replicas: string[]): Volume => ({
 })
 
 it.each(['node remove rack-1', 'node replace rack-1 rack-4', 'reset'])(
-  '`muster %s` refuses to take a reachable machine out of the cluster if that machine has a volume’s last good replica, even if the daemon is too old to check',
+  '`muster %s` exits with 1 if the machine to be removed is reachable and has the last good replica of a volume',
   async (command) => {
     has(replicated('rack-1', 'long-gone'))
     const { code, stderr } = await run(at(...command.split(' '), '--yes'))

@@ -17,28 +17,28 @@ const SEED = '/var/lib/cloud/seed/nocloud'
 
 it.each<[string, () => string[], RegExp]>([
   [
-    'a wrong checksum',
+    'the package’s checksum is wrong',
     () => ['--checksum', '0'.repeat(64)],
     /muster: wrong checksum: expected 0{64}, downloaded \w{64}/,
   ],
   [
-    'a missing file',
+    'the package URL returns 404',
     () => ['--url', `${cloud().debianPackage.url}.gone`],
     /muster: download failed: curl: .*404/,
   ],
   [
-    'a server that stays down',
+    'the download server stays down',
     () => ['--url', `http://${cloud().origin.host.address}:8001/muster.deb`, '--retry-for', '1s'],
     /muster: download failed: curl: .*Failed to connect/,
   ],
   [
-    'the URL of the tarball instead of the Debian package',
+    'the URL points to the tarball instead of the Debian package',
     () => ['--url', cloud().tarball.url, '--checksum', cloud().tarball.checksum],
     /muster: wrong package: expected muster for \w+, downloaded no Debian package/,
   ],
-  ['a missing dependency', () => ['--retry-for', '1s'], /muster: installation failed: E: .*iputils-arping/],
+  ['apt lacks a dependency', () => ['--retry-for', '1s'], /muster: installation failed: E: .*iputils-arping/],
 ])(
-  'when user data installs muster, %s makes `cloud-init status` fail with the cause, and nothing is installed',
+  'installing muster from user data fails, and `cloud-init status` shows the cause, if %s',
   async (_, options, cause) => {
     // A later command that succeeds must not hide the failure.
     const userData = `${await cloud().userData(MESH_ONLY, ...options())}runcmd: [echo done]\n`

@@ -29,25 +29,25 @@ async function expectInstalled(machine: DebianMachine): Promise<void> {
 }
 
 it.each<[string, 'done' | 'error', () => object]>([
-  ['a last command that fails', 'error', () => ({ runcmd: ['test -e /missing'] })],
+  ['the last runcmd entry fails', 'error', () => ({ runcmd: ['test -e /missing'] })],
   [
-    'commands that use muster and exit early',
+    'runcmd calls `muster version` and then `exit 0`',
     'done',
     () => ({ runcmd: ['set -e', 'muster version', 'test ! -e /var/lib/muster/identity', 'exit 0'] }),
   ],
-  ['a file that cannot be written', 'error', () => ({ write_files: [{ path: '/a', owner: 'missing' }] })],
+  ['a write_files entry fails', 'error', () => ({ write_files: [{ path: '/a', owner: 'missing' }] })],
   [
-    'no final modules and a failing bootcmd',
+    'bootcmd fails and cloud_final_modules lists no script modules',
     'error',
     () => ({ cloud_final_modules: ['final-message'], bootcmd: ['exit 1'] }),
   ],
-  ['a route that runcmd sets up', 'done', () => ({ bootcmd: [route('add')], runcmd: [route('del')] })],
+  ['only runcmd unblocks its download', 'done', () => ({ bootcmd: [route('add')], runcmd: [route('del')] })],
   [
-    'a command that waits for muster',
+    'runcmd blocks until muster’s service is active',
     'done',
     () => ({ runcmd: ['until systemctl is-active --quiet muster; do sleep 5; done'] }),
   ],
-])('muster starts from user data that has %s, and cloud-init reports "%s"', async (_, status, keys) => {
+])('muster starts even if %s, and `cloud-init status` reports "%s"', async (_, status, keys) => {
   const machine = await bootWith(cloud(), keys())
   await expectInstalled(machine)
   expect((await cloudInitStatus(machine)).stdout).toContain(`status: ${status}`)
@@ -77,7 +77,7 @@ it('installing muster from user data completes even if the user’s runcmd disab
   await expectInstalled(machine)
 })
 
-it('the installation recovers if dpkg is killed while it unpacks muster', async () => {
+it('installing muster from user data completes after a reboot if dpkg was killed while unpacking', async () => {
   const machine = await bootWith(cloud(), { bootcmd: [route('add')] })
   await untilLogged(machine, /download failed/)
   await shell(machine, route('del'))

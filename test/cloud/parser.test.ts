@@ -146,7 +146,7 @@ const file = fc
   )
   .map((text) => `#cloud-config\n${text}`)
 
-it('cloud-init reads the same user settings from the output of `muster user-data`, rendered with Jinja, as from its input', async () => {
+it('`muster user-data` does not change how cloud-init parses the user’s own settings in randomly generated cloud-configs', async () => {
   const property = fc.asyncProperty(file, async (text) => {
     const before = await meaning(text, false)
     fc.pre(before !== null)
@@ -155,7 +155,7 @@ it('cloud-init reads the same user settings from the output of `muster user-data
   await fc.assert(property, { numRuns: 500, maxSkipsPerRun: 1, endOnFailure: true })
 })
 
-it('`muster user-data` either rejects a cloud-config with a randomly inserted character, or preserves the meaning of that cloud-config', async () => {
+it('if a random character is inserted into a cloud-config, `muster user-data` either rejects the file or passes on the user’s settings as cloud-init would parse them', async () => {
   const property = fc.asyncProperty(
     file,
     fc.nat(),

@@ -58,7 +58,7 @@ it.each<[string, () => object]>([
   },
 )
 
-it('the install script in generated user data logs an unreachable proxy without its password, does not bypass it, and succeeds once the proxy setting is corrected', async () => {
+it('the install script in generated user data omits the proxy password from its log if the proxy is unreachable', async () => {
   const machine = await bootWith(
     cloud(),
     file('/etc/default/muster', `HTTP_PROXY=${proxy.replace(/\d+$/, '9')}`),

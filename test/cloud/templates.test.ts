@@ -47,7 +47,7 @@ it.each([
     gzipSync(`## template: jinja\n${TOP_LEVEL.replace('none', '{{ "none" }} ')}`),
   ],
 ] as const)(
-  'a VM template with muster’s %s preinstalled and "%s" in /etc/machine-id forms a cluster with %s as user data',
+  'a VM forms a cluster if its image has muster’s %s preinstalled, /etc/machine-id contains "%s", and the user data is %s',
   async (form, machineId, _, userData) => {
     const machine = await cloud().boot({ userData, machineId, customize: INSTALL[form]() })
     expect((await cloudInitStatus(machine)).stdout).toContain('status: done')
@@ -72,7 +72,7 @@ it('muster opens no port without a configuration, even if a systemd preset enabl
   expect(await listeningPorts(machine)).toEqual([])
 })
 
-it('user data that does not configure muster leaves the service disabled', async () => {
+it('a preinstalled muster service stays disabled if the VM’s user data does not configure muster', async () => {
   const userData = '#cloud-config\nruncmd: [muster version]\n'
   const machine = await cloud().boot({ userData, machineId: '', customize: INSTALL.package() })
   await expectCloudInitDone(machine)
@@ -80,7 +80,7 @@ it('user data that does not configure muster leaves the service disabled', async
   expect(await unitState(machine, 'muster-user-data')).toBe('static inactive')
 })
 
-it('reboots and package updates keep muster’s systemd units enabled or disabled as the owner set them', async () => {
+it('reboots and package updates keep muster’s systemd units enabled or disabled as the administrator set them', async () => {
   const machine = await cloud().boot({ userData: TOP_LEVEL, machineId: '', customize: INSTALL.package() })
   const { cluster } = await readyStatus(machine)
   await reboot(machine)

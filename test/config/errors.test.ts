@@ -20,7 +20,7 @@ describe('a configuration error', () => {
     )
   })
 
-  it('is reported together with all other errors if several settings in several files are invalid', () => {
+  it('is reported for every invalid setting in every file, not only for the first', () => {
     const first = files.write(
       'first.yaml',
       muster('servers: 2', 'vpn: {mode: tunnel, prot: 1}', 'expect: none'),
@@ -76,7 +76,7 @@ describe('an unknown configuration key', () => {
   })
 
   it.each(['image', 'packages', 'users'])(
-    'named `%s`, which is valid in a cloud-config, gets a hint to add the #cloud-config header',
+    'gets a hint to add the missing #cloud-config header if it is the cloud-config key `%s`',
     (key) => {
       expect(hintIn(`${key}: []\n${muster()}`)).toMatch(
         /^a file with .* must begin with the line #cloud-config$/,
@@ -205,19 +205,16 @@ describe('the configuration key distribution.kind', () => {
     ])
   })
 
-  it.each(['etcd', 'none'])(
-    'causes k3s-only keys such as distribution.args to be rejected if it is set to "%s"',
-    (kind) => {
-      const text = (line: string): string => `${without}  distribution: {kind: ${kind}${line}}\n`
-      expect(errorsIn(text(', version: v1.33.10+k3s1, args: []'))).toEqual([
-        errorAt('3 muster.distribution.version', `kind is ${kind}`),
-        errorAt('3 muster.distribution.args', `kind is ${kind}`),
-      ])
-      expect(errorsIn(`${text('')}  vpn: {cidr: 10.43.0.0/16}\n`)).toEqual([
-        errorAt('4 muster.vpn.cidr', 'overlaps', '10.43.0.0/16', 'services', '10.86.0.0/16'),
-      ])
-    },
-  )
+  it.each(['etcd', 'none'])('cannot be "%s" if distribution.version or distribution.args is set', (kind) => {
+    const text = (line: string): string => `${without}  distribution: {kind: ${kind}${line}}\n`
+    expect(errorsIn(text(', version: v1.33.10+k3s1, args: []'))).toEqual([
+      errorAt('3 muster.distribution.version', `kind is ${kind}`),
+      errorAt('3 muster.distribution.args', `kind is ${kind}`),
+    ])
+    expect(errorsIn(`${text('')}  vpn: {cidr: 10.43.0.0/16}\n`)).toEqual([
+      errorAt('4 muster.vpn.cidr', 'overlaps', '10.43.0.0/16', 'services', '10.86.0.0/16'),
+    ])
+  })
 })
 
 describe('loading the configuration', () => {
@@ -240,14 +237,14 @@ describe('loading the configuration', () => {
     ['no content', '', '- -: is empty'],
     ['only comments', '# nothing\n', '- -: is empty'],
     ['a YAML list at the top level', '- muster\n', '1 -: is not a map of settings'],
-    ['two documents', `${muster()}---\n${muster()}`, '4 -: contains more than one YAML document'],
+    ['two YAML documents', `${muster()}---\n${muster()}`, '4 -: contains more than one YAML document'],
     ['invalid UTF-8', new Uint8Array([0x6d, 0xff, 0xfe, 0x00]), '- -: is not UTF-8 text'],
-    ['more than a mebibyte', `${muster()}# ${'x'.repeat(1_048_576)}`, '- -: has more than 1048576 bytes'],
+    ['a size above 1 MiB', `${muster()}# ${'x'.repeat(1_048_576)}`, '- -: has more than 1048576 bytes'],
     ['an unclosed bracket', 'muster: {vpn: {mode: none}\n', '2 -: is not valid YAML here'],
-    ['tabs', 'muster:\n\ttoken: x\n', '2 -: is not valid YAML here'],
+    ['tab indentation', 'muster:\n\ttoken: x\n', '2 -: is not valid YAML here'],
     ['no muster block', '#cloud-config\nusers: []\n', '- -: there is no `muster:` block in this file'],
     [
-      'a misspelt muster block',
+      '`muster:` misspelt as `mustr:`',
       '#cloud-config\nmustr: {}\n',
       '2 mustr: there is no `muster:` block in this file',
     ],

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { printableConfig } from '../../src/config.ts'
 import { errorsOf, read, short, TOKEN, testFiles } from './config-files.ts'
 
-it('the checksum of an etcd download is read from a SHA256SUMS file, and is unchanged after the configuration is printed and parsed again', () => {
+it('muster reads the checksum of the etcd download from the SHA256SUMS file named in distribution.download', () => {
   const files = testFiles()
   const [name, sha256] = ['etcd-v3.5.21-linux-amd64.tar.gz', 'a'.repeat(64)]
   files.write('SHA256SUMS', `${sha256}  ${name}\n${'b'.repeat(64)}  etcd-v3.5.21-linux-arm64.tar.gz\n`)

@@ -17,7 +17,7 @@ it.each([
   [`webhook: "https://alerts.example.org/muster", key_file: ${KEY}`, 'json'],
   // With a key, the receiver is a program that reads the released format.
   [`webhook: "https://ntfy.sh/shop", key_file: ${KEY}`, 'json'],
-])('the alert settings `%s` make the webhook use the payload format "%s"', (events, format) => {
+])('with `events: {%s}` configured, webhook alerts use the payload format "%s"', (events, format) => {
   expect(read([written(events)]).events?.format).toBe(format)
 })
 
@@ -27,7 +27,7 @@ it.each([
   ['format: ntfy', 'needs webhook too'],
   [`key_file: ${KEY}`, 'needs webhook too'],
   ['webhook: "https://ntfy.sh/shop", format: mail', 'must be json, ntfy or slack, not "mail"'],
-])('the alert settings `%s` are rejected with the error "%s"', (events, message) => {
+])('configuration validation rejects `events: {%s}` with the error "%s"', (events, message) => {
   expect(errorsOf([written(events)]).map((error) => error.message)).toEqual([message])
 })
 

@@ -82,7 +82,7 @@ const EXPECTED: Readonly<Record<string, unknown>> = {
 }
 
 describe('the example configurations', () => {
-  it('each have an entry in the tests’ table of expected settings', () => {
+  it('are all covered by a test of the settings that they produce', () => {
     expect(EXAMPLES.sort()).toEqual(Object.keys(EXPECTED).sort())
   })
 

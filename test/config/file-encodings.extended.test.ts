@@ -36,14 +36,14 @@ describe('a configuration file', () => {
     ['with Unicode line separators', clean.replaceAll('\n', '\u2028')],
     ['with a byte-order mark after an empty line', `\n\uFEFF${clean}`],
     ['with a DOS end-of-file character', `${clean}\u001A`],
-    ['with an empty document below it', `${clean}---\n# nothing\n`],
+    ['with an empty second YAML document', `${clean}---\n# nothing\n`],
     ['with quotes around its numbers', muster('servers: "3"', 'expect: " 3"', 'vpn: {port: "51871"}')],
     [
       'with capitalised booleans and enum values',
       muster('discovery: {mdns: Yes, dht: "true"}', 'admission: Open '),
     ],
-    ['with spaces inside of quotes', muster('vpn: {cidr: "10.86.0.0/16 "}')],
-  ])('%s gives the same network ID as a plainly formatted file', (_how, text) => {
+    ['with a trailing space inside a quoted value', muster('vpn: {cidr: "10.86.0.0/16 "}')],
+  ])('is parsed correctly if it is written %s', (_how, text) => {
     expect(networkOf(text)).toBe(network)
   })
 
@@ -73,11 +73,11 @@ describe('a cloud-config', () => {
   }
 
   it.each([
-    ['below an empty line', '\n#cloud-config\n'],
-    ['below a Jinja template line', '## template: jinja\n#cloud-config\n'],
-    ['below nine lines of comment', `${'# a comment\n'.repeat(9)}#kairos-config  \n`],
-    ['ending in CRLF', '#cloud-config\r\n'],
-  ])('is recognised with its header %s, as in Kairos', (_where, header) => {
+    ['follows an empty line', '\n#cloud-config\n'],
+    ['follows "## template: jinja"', '## template: jinja\n#cloud-config\n'],
+    ['follows nine comment lines', `${'# a comment\n'.repeat(9)}#kairos-config  \n`],
+    ['ends in CRLF', '#cloud-config\r\n'],
+  ])('is recognised even if its header line %s', (_where, header) => {
     const { root } = inPlaces('oem/90_custom.yaml', `${header}${block}`)
     expect(read([], root).settings.expect).toBe(3)
   })
@@ -100,7 +100,7 @@ describe('a cloud-config', () => {
   })
 
   it.each(['# cloud-config', '#Cloud-Config', '#cloud_config'])(
-    'with the misspelt header "%s" is rejected with a hint to write #cloud-config',
+    'is rejected with a hint to write #cloud-config if its header is misspelt as "%s"',
     (line) => {
       const errors = errorsOf([files.write('header.yaml', `${line}\n${block}hostname: x\n`)])
       const hint = /begin with the line #cloud-config, but line 1 is spelled differently$/
@@ -146,7 +146,7 @@ describe('a cloud-config', () => {
       muster(),
       'this file is ignored: its name does not end in .yaml',
     ],
-  ])('that %s is ignored, and the "no configuration" error says why', (_, name, text, message) => {
+  ])('is ignored, with an error that says why, if it %s', (_, name, text, message) => {
     const { machine, root } = inPlaces(name, text)
     const [none, why] = errorsOf([], root)
     expect(none?.message).toMatch(/^no configuration/)
@@ -156,7 +156,7 @@ describe('a cloud-config', () => {
   it.each([
     ['misspelt', `networktoken: ${EDGEVPN}`, 'this is not a Kairos key: did you mean `p2p.network_token`?'],
     ['empty', 'network_token: ""', 'is empty: there is no network token'],
-  ])('whose p2p.network_token key is %s gets an error that points to that line', (_, line, message) => {
+  ])('is rejected with the line number if its p2p.network_token key is %s', (_, line, message) => {
     const file = files.write('typo.yaml', `#cloud-config\np2p:\n  minimum_nodes: 3\n  ${line}\n`)
     expect(errorsOf([file])).toEqual([expect.objectContaining({ file, line: 4, message })])
   })
@@ -188,7 +188,7 @@ describe('the error hint for an invalid configuration file', () => {
       'a space is missing after the colon',
     ],
     ['an INI file', '[muster]\ntoken = "x"\n', 'write a colon and a space instead of ='],
-    ['YAML with a shell’s leftover EOF line', `${muster()}EOF\n`, 'this line belongs to a shell command'],
+    ['YAML with a heredoc’s leftover EOF line', `${muster()}EOF\n`, 'this line belongs to a shell command'],
     ['YAML with a merge conflict marker', `<<<<<<< ours\n${muster()}`, 'this line marks a merge conflict'],
     ['an office document', 'PK\u0003\u0004\n', 'an office document'],
     ['a binary office document', Buffer.from('PK\u0003\u0004\u0014\0\u00ff', 'latin1'), 'an office document'],
@@ -200,7 +200,7 @@ describe('the error hint for an invalid configuration file', () => {
     ['a web page', `<html>${muster()}`, 'the file is a web page'],
     ['an RTF file', `{\\rtf1 ${muster()}}`, 'the file is formatted text'],
     ['YAML with an upper-case key', 'MUSTER: {}', 'did you mean `muster:`?'],
-  ])('names the cause if muster is given %s', (_what, text, is) => {
+  ])('says what is wrong with the file if the file is %s', (_what, text, is) => {
     expect(errorsOf([files.write('stray.yaml', text)])[0]?.hint).toContain(is)
   })
 
@@ -220,41 +220,41 @@ describe('reading a network token', () => {
   const foreign = kept(EDGEVPN)
 
   it.each([
-    ['quotes', `"${TOKEN}"\n`],
-    ['a variable assignment', `export TOKEN="${TOKEN}"\n`],
-    ['a YAML key', `token: '${TOKEN}'\n`],
-    ['surrounding JSON', JSON.stringify({ token: TOKEN, expect: 3 })],
+    ['quotes around the token', `"${TOKEN}"\n`],
+    ['the token in a variable assignment', `export TOKEN="${TOKEN}"\n`],
+    ['a YAML key before the token', `token: '${TOKEN}'\n`],
+    ['the token in a JSON object', JSON.stringify({ token: TOKEN, expect: 3 })],
     ['a copied shell prompt', `$ muster token new --expect 3 --network shop-12\n${TOKEN}\n$ \n`],
-    ['line breaks', TOKEN.replace(/.{40}/g, '$&\r\n')],
+    ['line breaks inside the token', TOKEN.replace(/.{40}/g, '$&\r\n')],
     ['trailing invisible characters', `${TOKEN}\u00A0\u200B\n`],
     ['PowerShell’s UTF-16 encoding', utf16(`${TOKEN}\r\n`)],
     ['an old token in a comment', `# muster1oldoldoldoldoldoldoldoldoldold\n${TOKEN}\n`],
     ['e-mail quote markers', TOKEN.replace(/.{40}/g, '$&\n').replace(/^/gm, '> ')],
     ['shell line continuations', TOKEN.replace(/.{40}/g, '$&\\\n')],
-    ['a second token below it', `${TOKEN}\n${tokenFor(3, 'other')}\n`],
-  ])('finds a muster token despite %s', (_what, text) => {
+    ['a second token, which is ignored', `${TOKEN}\n${tokenFor(3, 'other')}\n`],
+  ])('extracts a muster token from a file that has %s', (_what, text) => {
     expect(kept(text)).toBe(own)
   })
 
   it.each([
     ['base64 line wrapping', wrapped],
-    ['quotes', `'${EDGEVPN}'`],
-    ['a variable assignment', `EDGEVPNTOKEN=${EDGEVPN}\n`],
+    ['quotes around the token', `'${EDGEVPN}'`],
+    ['the token in a variable assignment', `EDGEVPNTOKEN=${EDGEVPN}\n`],
     ['a copied shell prompt', `$ kairosctl generate-token\n${wrapped}\n`],
-    ['the command that generated it', `kairosctl generate-token\n${wrapped}\n`],
-    ['spaces from a folded YAML block', wrapped.replaceAll('\n', ' ')],
+    ['a shell command above the token', `kairosctl generate-token\n${wrapped}\n`],
+    ['spaces inside the token', wrapped.replaceAll('\n', ' ')],
     ['typographic quotes', `\u201C${EDGEVPN}\u201D`],
-    ['zsh’s marker for a missing newline', `${EDGEVPN}%`],
-    ['surrounding JSON', JSON.stringify({ network_token: EDGEVPN, minimum_nodes: 3 })],
-    ['a surrounding sentence', `The token is <b>${EDGEVPN}</b>.`],
+    ['zsh’s trailing percent sign after the token', `${EDGEVPN}%`],
+    ['the token in a JSON object', JSON.stringify({ network_token: EDGEVPN, minimum_nodes: 3 })],
+    ['the token inside a sentence', `The token is <b>${EDGEVPN}</b>.`],
     ['e-mail quote markers', wrapped.replace(/^/gm, '> ')],
     ['quoted-printable line breaks', wrapped.replaceAll('\n', '=\n')],
-    ['hyphens at its line ends', wrapped.replaceAll('\n', '-\n')],
-  ])('finds an EdgeVPN token despite %s', (_what, text) => {
+    ['the token hyphenated across lines', wrapped.replaceAll('\n', '-\n')],
+  ])('extracts a Kairos (EdgeVPN) token from a file that has %s', (_what, text) => {
     expect(kept(text)).toBe(foreign)
   })
 
-  it('from MUSTER_TOKEN_FILE needs no configuration file, but fails if /etc/muster has only a misnamed muster.yaml.txt', () => {
+  it('succeeds without a configuration file if MUSTER_TOKEN_FILE is set', () => {
     const machine = testFiles()
     const more = { root: machine.directory, env: { MUSTER_TOKEN_FILE: machine.write('token', TOKEN) } }
     expect(read([], more)).toMatchObject({ settings: { expect: 3 }, sources: [] })
@@ -264,7 +264,7 @@ describe('reading a network token', () => {
     )
   })
 
-  it('keeps the network ID of an existing cluster that was formed with only the first line of a multi-line EdgeVPN token', () => {
+  it('uses only the first line of a multi-line Kairos (EdgeVPN) token if the existing cluster was formed with only that line', () => {
     files.write('token', wrapped)
     const config = read([files.write('member.yaml', 'muster: {token_file: token, expect: 3}\n')])
     const first = kept(wrapped.split('\n')[0] ?? '')
@@ -274,7 +274,7 @@ describe('reading a network token', () => {
     expect(asBootstrapped(config, foreign)).toBe(config)
   })
 
-  it('gives the same network ID whether or not an EdgeVPN token in a YAML literal block is wrapped over several lines', () => {
+  it('ignores line breaks inside a Kairos (EdgeVPN) token in a YAML literal block', () => {
     const block = (text: string): string =>
       `#cloud-config\np2p:\n  network_token: |\n${text.replace(/^/gm, '    ')}\nmuster: {expect: 3}\n`
     expect(networkOf(block(wrapped))).toBe(networkOf(block(EDGEVPN)))
@@ -308,11 +308,11 @@ describe('the secret in a webhook’s key file', () => {
   }
 
   it.each([
-    ['alone', `${KEY}\n`],
+    ['as the file’s only line', `${KEY}\n`],
     ['below a comment', `# for the receiver\r\n\r\n${KEY}\r\n`],
-    ['as a variable', `WEBHOOK_KEY=${KEY}\n`],
+    ['as WEBHOOK_KEY=SECRET', `WEBHOOK_KEY=${KEY}\n`],
     ['as an exported variable in quotes', `export MUSTER_SECRET="${KEY}"\n`],
-  ])('is extracted without surrounding text if it is written %s', (_how, text) => {
+  ])('is read correctly if it is written %s', (_how, text) => {
     expect(keyOf(text)).toBe(KEY)
   })
 
@@ -330,7 +330,7 @@ describe('the secret in a webhook’s key file', () => {
   })
 })
 
-describe('a configuration file with thousands of unknown keys', () => {
+describe('validating a configuration file with thousands of unknown keys', () => {
   const keys = Array.from({ length: 10_000 }, (_, i) => `key-${i}: 1`)
 
   it.each([
@@ -340,7 +340,7 @@ describe('a configuration file with thousands of unknown keys', () => {
       'and 9980 more keys from here on are outside the `muster:` block',
     ],
     ['inside the muster block', muster(...keys), 'and 9980 more unknown keys from here on'],
-  ])('%s gets errors for twenty keys and a count of the rest', (_where, text, last) => {
+  ])('lists twenty of the keys and counts the rest if the keys are %s', (_where, text, last) => {
     const errors = errorsOf([files.write('large.yaml', text)])
     expect(errors).toHaveLength(21)
     expect(errors.at(-1)?.message).toBe(last)

@@ -198,7 +198,7 @@ describe('validation of the configured k3s arguments', () => {
     ])
   })
 
-  it('accepts a flag such as --token-ttl, whose name only begins like a flag that muster manages', () => {
+  it('accepts --token-ttl, although its name starts with the forbidden flag --token', () => {
     const args = [
       '--tls-san=a',
       '--kubelet-arg=v=2',
@@ -255,7 +255,7 @@ describe('validation of the configured k3s arguments', () => {
     expect(printed).toContain('http://me:[secret]@proxy:3128')
   })
 
-  it('treats the forbidden flag --with-node-id as an error only for a machine that is not yet a member', () => {
+  it('rejects --with-node-id on a new machine, but still accepts the flag on an existing member', () => {
     const file = write('args: [--with-node-id]')
     const { newcomerErrors, settings } = read([file], { mayBeMember: true })
     expect(newcomerErrors.map(short)).toEqual([

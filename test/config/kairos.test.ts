@@ -168,12 +168,15 @@ const SETTING_LABELS: Readonly<Record<string, string>> = {
   expect: 'the expected machine count',
   serverPreference: 'the preference for the server role',
   servers: 'the server count',
+  vpnMode: 'vpn.mode',
+  externalDb: 'the datastore URL',
+  flannel: 'the flannel backend',
   dht: 'DHT discovery',
   names: 'mesh DNS',
   address: 'the shared address',
   server: 'the k3s server options',
-  external: 'the use of an external datastore',
-  registry: 'the use of the embedded registry',
+  external: 'the external datastore option',
+  registry: 'the embedded registry option',
 }
 
 /** Describes the expected result of a case, for its title. */
@@ -181,18 +184,18 @@ function describeEffect({ warns, ...settings }: Readonly<Record<string, unknown>
   const changes = Object.entries(settings).map(
     ([name, value]) => `sets ${SETTING_LABELS[name] ?? name} to ${JSON.stringify(value)}`,
   )
-  return `${changes.join(', ') || 'changes no muster setting'}, and ${warns === undefined ? 'does not warn' : 'warns'} about that key`
+  return `${changes.join(' and ') || 'changes no muster setting'}, ${warns === undefined ? 'without' : 'with'} a warning`
 }
 
-describe('translating a Kairos cloud-config', () => {
+describe('translating a Kairos cloud-config into muster settings', () => {
   it.each(CASES.map(([key, value, what]) => [key, value, describeEffect(what), what] as const))(
-    'with `%s: %s` %s',
+    'adding `%s: %s` %s',
     (key, value, _result, what) => {
       expect(effect(key, value)).toEqual(what)
     },
   )
 
-  it('is covered by a test case for every Kairos key that muster recognises', () => {
+  it('every Kairos key that muster recognises has a test case', () => {
     expect([...new Set(CASES.map(([key]) => key))].sort()).toEqual(KAIROS_TABLE.map(({ key }) => key).sort())
   })
 
@@ -434,7 +437,7 @@ describe('an EdgeVPN token (base64-encoded YAML, as used by Kairos)', () => {
   })
 
   it.each(['key: a', 'key: A', 'room: ', 'rendezvous: ', 'mdns: '])(
-    'identifies a different muster network if its secret field that starts with "%s" changes',
+    'identifies a different muster network if the secret on the YAML line that starts with "%s" is changed',
     (part) => {
       expect(EDGEVPN_YAML).toContain(part)
       expect(idOf(EDGEVPN_YAML.replace(part, `${part}x`))).not.toBe(idOf(EDGEVPN_YAML))

@@ -88,7 +88,7 @@ describe('a machine’s host name', () => {
     ['hostname: shop-{{ trunc 4 .MachineID }}', 'shop-3f2a'],
     ['hostname: {52:54:00:00:00:02: till}', 'till'],
     ['hostname: {52:54:00:00:00:01: till}', 'node-3f2a'],
-  ])('is derived from the cloud-config %j as %s', (text, name) => {
+  ])('given %j, is %j on the machine node-3f2a, whose MAC address ends in :02', (text, name) => {
     boot(`${HEAD}${text}`)
     expect([textOf('etc/hostname'), textOf('usr/local/etc/hostname')]).toEqual([`${name}\n`, `${name}\n`])
   })
@@ -159,7 +159,7 @@ describe('the cloud-init configuration that muster generates at boot', () => {
     '$PASSWORD_HASH',
     '$(mkpasswd)',
   ])(
-    'disables password login, but keeps the SSH keys, if the password is %j, which may be a placeholder or a malformed hash',
+    'disables password login but keeps the SSH keys if an account’s `passwd` is the suspicious value %j',
     (passwd) => {
       const users = JSON.stringify([{ name: 'a', passwd, ssh_authorized_keys: [SSH_KEY] }])
       boot(`${HEAD}users: ${users}\nchpasswd: {list: [${JSON.stringify(`root:${passwd}`)}]}`)
@@ -177,7 +177,7 @@ describe('the cloud-init configuration that muster generates at boot', () => {
     ['passwd', '$6$salt$hash', 'hashed_passwd'],
     ['hashed_passwd', '$6$salt$hash', 'hashed_passwd'],
     ['passwd', '!Secret7', 'plain_text_passwd'],
-  ])('passes the YAML block scalar `%s: %s` to cloud-init as %s', (key, value, kind) => {
+  ])('contains an account’s `%s` value %j under the key `%s`', (key, value, kind) => {
     boot(`${HEAD}users:\n  - name: a\n    ${key}: |\n      ${value}\n`)
     expect(written(CLOUD_INIT).users).toMatchObject([{ [kind]: value, lock_passwd: false }])
   })
@@ -213,7 +213,7 @@ describe('applying the cloud-config at boot', () => {
       'has errors in its users and network keys',
       THREE_MACHINES.replace('users:', 'user:').replace('.12/24', '.12'),
     ],
-    ['is lost', null],
+    ['is deleted', null],
   ])('keeps the existing accounts if the file %s', (_, text) => {
     boot(THREE_MACHINES)
     for (const _twice of [1, 2]) expect(boot(text)).not.toEqual([])
@@ -266,10 +266,10 @@ describe('cloud-config settings embedded in an OS upgrade image', () => {
   })
 
   it.each([
-    ['accepted', 'the OS image ships none', null, null],
-    ['accepted', 'they are an empty map', {}, null],
+    ['cause no error', 'the image has no such settings', null, null],
+    ['are accepted', 'they are an empty map', {}, null],
     [
-      'accepted',
+      'are accepted',
       'every file in write_files is world-readable',
       {
         write_files: [
@@ -280,12 +280,12 @@ describe('cloud-config settings embedded in an OS upgrade image', () => {
       null,
     ],
     [
-      'refused',
-      'a file in write_files is not world-readable',
+      'are refused',
+      'they would expose a private write_files entry in the unencrypted image',
       { later: 'key', write_files: [{ path: '/etc/a', permissions: '0640' }] },
       expect.stringMatching(/^.etc.a .* is private/),
     ],
-  ])('are %s on an encrypted machine if %s', (_result, _condition, keys, exposure) => {
+  ])('%s on a machine with an encrypted disk if %s', (_result, _condition, keys, exposure) => {
     files.write(
       'system.img',
       Buffer.concat([Buffer.alloc(4096), ...(keys === null ? [] : [trailerOf(keys)])]),
@@ -293,11 +293,11 @@ describe('cloud-config settings embedded in an OS upgrade image', () => {
     expect(exposureIn(files.path('system.img'))).toEqual(exposure)
   })
 
-  it('leave the machine with no login account if the shipped settings are an empty map', () => {
+  it('replace the machine’s configured accounts with none if the embedded settings are an empty map', () => {
     expect(bootSystem(1, {})).toEqual([])
   })
 
-  it('are merged into the machine’s cloud-config, and survive a later upgrade that ships no settings', () => {
+  it('are merged into the machine’s cloud-config, and survive a later upgrade whose image embeds no settings', () => {
     bootSystem(1, CARL)
     keepCarried(files.directory)
     expect(written(OEM)).toEqual({ muster: { token: TOKEN, address: '192.0.2.10' }, ...CARL })
@@ -307,7 +307,7 @@ describe('cloud-config settings embedded in an OS upgrade image', () => {
     expect(bootSystem(2, null, 'passive')).toEqual(['carl'])
   })
 
-  it('are overridden by a later edit of the machine’s cloud-config, until another upgrade ships the settings again', () => {
+  it('are overridden by a later edit of the machine’s cloud-config, until the next upgrade with embedded settings', () => {
     bootSystem(1, CARL)
     keepCarried(files.directory)
     files.write(OEM, textOf(OEM).replace('carl', 'dora'))

@@ -80,7 +80,7 @@ describe('validation of a cloud-config’s machine settings', () => {
       'is also the MAC address of one',
     ],
   ])(
-    'reports a duplicate IP or MAC address when %s in one machine’s network entry is changed to %s',
+    'reports a duplicate address if a machine’s %s is changed to %s, which is already in use',
     (right, wrong, error) => {
       expect(errors(THREE_MACHINES.replace(right, wrong))).toEqual([expect.stringContaining(error)])
     },
@@ -101,8 +101,8 @@ describe('validation of a cloud-config’s machine settings', () => {
     ['runcmd: ["test -e /srv/done || reboot", reboot-notifier]', []],
     ['users:\n- name: anna\n  ssh_authorized_keys:', []],
   ]
-  it.each(accepted.map(([text, keys]) => [text, keys.join(' and ') || 'none', keys] as const))(
-    'accepts the fragment %j, with warnings for these keys: %s',
+  it.each(accepted.map(([text, keys]) => [text, keys.join(' and ') || 'nothing', keys] as const))(
+    'accepts %j and warns about %s',
     (text, _warned, keys) => {
       expect(read(`${HEAD}${text}`)).toMatchObject({
         machineErrors: [],
@@ -122,7 +122,7 @@ describe('validation of a cloud-config’s machine settings', () => {
     expect((await run(['config', 'check', twice])).stdout).toContain('is also the address of one')
   })
 
-  it('accepts a static address without a MAC address match in a single-machine cluster', () => {
+  it('accepts a static IP address without `match.macaddress` if the cluster has only one machine', () => {
     const text = `${HEAD}network: {ethernets: {eth0: {addresses: [192.0.2.11/24]}}}`
     expect(read(text, true).machineErrors).toEqual([])
   })
