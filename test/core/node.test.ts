@@ -174,7 +174,7 @@ describe('a disk moved to another machine', () => {
     expect(state.blocked).toBeNull()
   })
 
-  test('does not stop muster if that machine has no machine ID, and the status warns that the ID is missing', async () => {
+  test('causes the problem state.no-fingerprint, but does not block the node, if the new machine has no machine ID', async () => {
     const world = await formed({ count: 3 })
     const a = world.actor(0)
     a.state = startElsewhere(world, a, null)
@@ -182,7 +182,7 @@ describe('a disk moved to another machine', () => {
     expect(statusIn(world, a).problems.map(({ code }) => code)).toContain('state.no-fingerprint')
   })
 
-  test('keeps the node out of service despite `muster adopt` if the disk is a clone of a running machine', async () => {
+  test('leaves the node blocked even after `muster adopt` if the disk is a clone of a running machine’s disk', async () => {
     const world = await formed({ count: 3 })
     const a = world.actor(0)
     a.state.blocked = { code: 'node.cloned', message: '', hint: '' }

@@ -89,7 +89,7 @@ describe('in an OS rollout,', () => {
     expect(apply(held, { kind: 'landed', landing: forged })).toBeNull()
   })
 
-  test('the disruption lock is released only by its holder, and only by a request that names that exact lock', async () => {
+  test('a request to release the disruption lock is accepted only if the lock holder signed it and it names the current lock', async () => {
     const { begun, apply, first, second } = await setUp()
     const held = defined(apply(begun, { kind: 'reboot', node: first.id }))
     const fields = { act: 'reboot', node: first.id, attempt: held.acts } as const
@@ -105,7 +105,7 @@ describe('in an OS rollout,', () => {
     expect(giveBack({}, second)).toBeNull()
   })
 
-  test('a machine that joins after all other machines have upgraded as canaries may upgrade without waiting for an operator', async () => {
+  test('a newly joined machine can upgrade without an operator resuming the rollout if all earlier members were canaries and have upgraded', async () => {
     const { plan, begun, apply, agent, leader } = await setUp({ canary: 4 })
     const others = plan.members.filter(({ id }) => id !== agent.id)
     let next: Plan = { ...begun, members: others }

@@ -54,7 +54,7 @@ describe('an agent that does not come back from its reboot in an OS rollout', ()
 })
 
 describe('a machine that falls back while the OS rollout is paused', () => {
-  test('changes the rollout from paused to halted, and the status shows why the new image failed', async () => {
+  test('halts the rollout, and the status shows why the new image failed', async () => {
     const world = await slotted({ count: 5 })
     world.bad.set('panics-1', 'it died')
     upgrade(world, leaderOf(world), 'panics-1')
@@ -89,7 +89,7 @@ describe.for(['pause', 'abort'] as const)(
   },
 )
 
-describe('an agent that its new OS image isolates from the cluster', () => {
+describe('an agent that cannot reach the cluster after booting a new OS image', () => {
   test('falls back to its previous image when the trial boot times out, and reports the reason', async () => {
     const world = await upgrading({ count: 5 }, { canary: 1 })
     world.workUntil(() => world.boots.length === 1)
@@ -121,7 +121,7 @@ async function endedOnTrial(role: 'server' | 'agent') {
   return { world, unhealthy, slot }
 }
 
-describe.for(['server', 'agent'] as const)('a machine (%s) that is unhealthy in a trial boot', (role) => {
+describe.for(['server', 'agent'] as const)('the %s that is unhealthy in a trial boot', (role) => {
   test('returns to its previous image if an operator cancels the machine’s upgrade and then starts a rollback', async () => {
     const { world, unhealthy, slot } = await endedOnTrial(role)
     expect(steer(world, 'rollback')).toBe('ok')
@@ -176,7 +176,7 @@ describe('an unhealthy server that never booted the new OS image', () => {
 })
 
 describe('an OS rollout in which a server falls back to its previous image', () => {
-  test('halts with the new image’s boot failure as the reason, not a health check that was failing before the rollout', async () => {
+  test('gives the boot failure as its reason for halting, even if a health check was already failing before the rollout', async () => {
     const world = await slotted({ count: 5 })
     for (const [actor, slot] of world.slots) {
       slot.facts = { ...slot.facts, failedCheck: 'a check fails' }
@@ -194,25 +194,22 @@ describe('an OS rollout in which a server falls back to its previous image', () 
   })
 })
 
-describe.for(['server', 'agent'] as const)(
-  'a machine (%s) that always falls back from the new OS image',
-  (role) => {
-    test('is retried only after the other machines of its role when an operator resumes the halted rollout', async () => {
-      const world = await slotted({ count: 9, cluster: { servers: 5 } })
-      const { members } = planIn(leaderOf(world)).plan
-      const kind = members.filter((member) => member.role === role && member.id !== leaderOf(world).id)
-      world.stays.set(actorOf(world, kind[0]?.id), 'no driver')
-      upgrade(world, leaderOf(world), 'good-1')
-      world.workUntil(() => osIn(world)?.state === 'halted')
-      expect(steer(world, 'resume')).toBe('ok')
-      world.workUntil(() => osIn(world)?.state === 'halted')
-      expect(kind.filter(({ id }) => osIn(world)?.moved.includes(id) !== true)).toEqual([kind[0]])
-    })
-  },
-)
+describe.for(['server', 'agent'] as const)('if one %s always fails to boot the new OS image,', (role) => {
+  test('resuming the halted rollout upgrades the other machines of the same role before it retries the failing machine', async () => {
+    const world = await slotted({ count: 9, cluster: { servers: 5 } })
+    const { members } = planIn(leaderOf(world)).plan
+    const kind = members.filter((member) => member.role === role && member.id !== leaderOf(world).id)
+    world.stays.set(actorOf(world, kind[0]?.id), 'no driver')
+    upgrade(world, leaderOf(world), 'good-1')
+    world.workUntil(() => osIn(world)?.state === 'halted')
+    expect(steer(world, 'resume')).toBe('ok')
+    world.workUntil(() => osIn(world)?.state === 'halted')
+    expect(kind.filter(({ id }) => osIn(world)?.moved.includes(id) !== true)).toEqual([kind[0]])
+  })
+})
 
-describe('a canary machine that goes down, halts the OS rollout and then returns healthy', () => {
-  test('counts as upgraded, and all other machines upgrade after an operator resumes the rollout once', async () => {
+describe('if an OS rollout halts because its canary machine has gone down,', () => {
+  test('one `muster rollout resume` is enough to upgrade all other machines after the canary has come back healthy', async () => {
     const world = await upgrading({ count: 5 }, { canary: 1 })
     world.workUntil(() => world.boots.length === 1)
     const canary = actorOf(world, world.boots[0]?.id)
@@ -266,7 +263,7 @@ describe('in an OS rollout, a server without A/B slots', () => {
     ])
   })
 
-  test('is not listed in the status among the machines that an agent’s upgrade waits for', async () => {
+  test('is not named in the status as a machine for which the agents’ upgrades are waiting', async () => {
     const world = await slotted({ count: 5 })
     const without = defined(followersOf(world)[0])
     world.tell(without, { kind: 'os', facts: null })
@@ -322,9 +319,9 @@ describe('an agent whose OS upgrade takes a long time', () => {
 })
 
 describe.for(['server', 'agent'] as const)(
-  'a machine (%s) that goes down while an OS rollout upgrades it',
+  'if an OS rollout halts because the %s being upgraded has gone down,',
   (role) => {
-    test('gets another 30 minutes to come back when an operator resumes the halted rollout', async () => {
+    test('resuming the rollout gives that machine another 30 minutes to come back', async () => {
       const world = await upgrading({ count: 5 })
       const turn = () => (role === 'server' ? planIn(leaderOf(world)).plan.act : osIn(world)?.under[0])
       world.workUntil(() => turn() != null)
@@ -347,8 +344,8 @@ describe.for(['server', 'agent'] as const)(
   },
 )
 
-describe('a rollout in a cluster that has shrunk to too few servers to restart one without downtime', () => {
-  test('reports the lack of servers, and continues once an operator accepts downtime', async () => {
+describe('an OS rollout in a cluster that has shrunk from three servers to two', () => {
+  test('waits and suggests --accept-downtime, and continues once an operator accepts downtime', async () => {
     const world = await upgrading({ count: 3 }, { canary: 1 })
     world.workUntil(() => osIn(world)?.state === 'paused')
     const leader = leaderOf(world)

@@ -39,9 +39,9 @@ async function inStep(role: 'server' | 'agent', step: 'drain' | 'reboot', window
 }
 
 describe.for(['server', 'agent'] as const)(
-  'a maintenance window that closes just as an OS rollout reaches a machine (%s)',
+  'if the maintenance window closes just as an OS rollout reaches the next %s,',
   (role) => {
-    test('keeps the machine in service, and its upgrade is retried when the window opens', async () => {
+    test('that machine stays in service, and is upgraded when the window opens again', async () => {
       const { world, holder, boots } = await inStep(role, 'drain')
       become(world, false)
       world.pass(1_000)
@@ -62,7 +62,7 @@ describe.for(['server', 'agent'] as const)(
       expect(world.boots).toHaveLength(5)
     })
 
-    test('prevents the machine’s reboot even if the machine is already drained', async () => {
+    test('that machine does not reboot, even if it is already drained', async () => {
       const { world, holder, boots } = await inStep(role, 'drain')
       become(world, false)
       const slot = world.slots.get(holder)
@@ -74,7 +74,7 @@ describe.for(['server', 'agent'] as const)(
       expect(world.boots).toHaveLength(boots)
     })
 
-    test('cancels an already requested reboot if the machine has not rebooted within a timeout', async () => {
+    test('muster cancels a reboot that it has already requested if that reboot does not happen within a timeout', async () => {
       const { world, holder } = await inStep(role, 'reboot')
       become(world, false)
       world.pass(5_000)
@@ -89,7 +89,7 @@ describe.for(['server', 'agent'] as const)(
       expect(holderOf(world, role)).toBeUndefined()
     })
 
-    test('does not stop the machine’s reboot if the rollout ignores maintenance windows', async () => {
+    test('that machine still reboots if the rollout is set to ignore maintenance windows', async () => {
       const { world, holder } = await inStep(role, 'reboot', null)
       become(world, false)
       world.pass(1_000)

@@ -127,7 +127,7 @@ describe('a token rotation', () => {
     expect(planIn(world.actor(0)).plan.rollout).toBeNull()
   })
 
-  test('is required after a node is revoked before the cluster can admit nodes without approval again', async () => {
+  test('must follow a node’s revocation before an operator can set `admission: open` again', async () => {
     const world = await running({ count: 5 })
     const gone = first(agentsOf(world))
     expect(give(world, { verb: 'revoke', node: gone.id }).ok).toBe(true)

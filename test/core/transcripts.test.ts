@@ -14,19 +14,22 @@ async function transcriptOf(scenario: Scenario): Promise<string[]> {
 
 const withoutHashes = (line: string): string => line.replace(/\b[\da-f]{8}\b/g, '')
 
-describe('the messages that nodes exchange match the stored transcript', () => {
-  test.each(scenarios)('in the scenario $name', async ({ name, about, startsLike, scenario }) => {
-    const lines = await transcriptOf(scenario)
-    const base = scenarios.find((other) => other.name === startsLike)
-    if (base !== undefined) {
-      const known = (await transcriptOf(base.scenario)).map(withoutHashes)
-      let next = 0
-      const count = lines.findIndex((line) => {
-        next = known.indexOf(withoutHashes(line), next) + 1
-        return next === 0
-      })
-      lines.splice(0, count, `(The first ${count} lines are also in ${base.name}.txt.)`)
-    }
-    await expect(`${about}\n\n${lines.join('\n')}\n`).toMatchFileSnapshot(`../transcripts/${name}.txt`)
-  })
+describe('the messages that nodes exchange in a simulated scenario', () => {
+  test.each(scenarios)(
+    'match the stored transcript of the scenario named $name',
+    async ({ name, about, startsLike, scenario }) => {
+      const lines = await transcriptOf(scenario)
+      const base = scenarios.find((other) => other.name === startsLike)
+      if (base !== undefined) {
+        const known = (await transcriptOf(base.scenario)).map(withoutHashes)
+        let next = 0
+        const count = lines.findIndex((line) => {
+          next = known.indexOf(withoutHashes(line), next) + 1
+          return next === 0
+        })
+        lines.splice(0, count, `(The first ${count} lines are also in ${base.name}.txt.)`)
+      }
+      await expect(`${about}\n\n${lines.join('\n')}\n`).toMatchFileSnapshot(`../transcripts/${name}.txt`)
+    },
+  )
 })

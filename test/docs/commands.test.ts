@@ -22,14 +22,14 @@ function isTested({ text, place }: DocCommand): boolean {
   )
 }
 
-describe('the shell commands in the manual', () => {
+describe('test coverage of the manual:', () => {
   const untested = allPages()
     .flatMap((page) => commandsIn(page))
     .filter((each) => each.place !== 'prose' && !isTested(each))
   const listed = Object.values(NOT_RUN).flat()
   const begins = ({ text }: DocCommand, beginning: string): boolean => withoutSudo(text).startsWith(beginning)
 
-  it('are each run by the manual’s end-to-end test, or exempted with a stated reason', () => {
+  it('every shell command is either run by the manual’s end-to-end test or exempted with a stated reason', () => {
     const missing = untested.filter((each) => !listed.some((beginning) => begins(each, beginning)))
     expect(
       missing.map(({ page, line, text }) => `${page}:${line}: ${text}`),
@@ -37,12 +37,12 @@ describe('the shell commands in the manual', () => {
     ).toEqual([])
   })
 
-  it('include every command on the list of untested commands (test/docs/not-run.ts)', () => {
+  it('the exemption list (test/docs/not-run.ts) contains only commands that are in the manual and that the manual’s test does not run', () => {
     const stale = listed.filter((beginning) => !untested.some((each) => begins(each, beginning)))
     expect(stale, 'these are run by a test, or on no page: take them out of test/docs/not-run.ts').toEqual([])
   })
 
-  it('that are listed as covered by another test refer to test files that exist', () => {
+  it('every test file that the exemption list (test/docs/not-run.ts) mentions exists', () => {
     const named = Object.keys(NOT_RUN).flatMap((reason) => reason.match(/\S+\.ts\b/g) ?? [])
     expect(named.filter((path) => !existsSync(join(ROOT, path)))).toEqual([])
   })

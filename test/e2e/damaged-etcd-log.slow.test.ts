@@ -68,7 +68,7 @@ it('a server with a damaged etcd log is repaired by the demote and promote comma
   expect(view.get(2)?.problems.map(({ code }) => code)).toEqual(['datastore.moved-aside'])
 })
 
-it('muster automatically replaces a server that has a damaged etcd log with an agent, without deleting the damaged log', async () => {
+it('if a server’s etcd log is damaged, muster automatically promotes an agent in that server’s place and keeps the damaged log', async () => {
   const more = { replace_after: '10s', promote: 'any' }
   cluster = await createCluster({ name: 'spared', hosts: 4, distribution: 'etcd', more })
   const { hosts } = cluster.lab

@@ -76,7 +76,7 @@ async function damage(slot: number) {
   writeFileSync(places.device, readFileSync(places.device).fill(0, at, at + 512))
 }
 
-it('an encrypted disk still unlocks after a power cut at any step of binding or rebinding it to unlock servers', async () => {
+it('an encrypted disk still unlocks if a power cut interrupts binding it to an unlock server, no matter which step is interrupted', async () => {
   for (const server of [await startTang(), await startTang()]) {
     const before = readFileSync(places.device)
     for (const changes of [1, 2, 3]) {

@@ -97,8 +97,8 @@ describe('the CLI', () => {
   })
 })
 
-describe('the daemon’s state directory', () => {
-  it('causes the daemon to exit with 1 if mounted read-only, and the node has the same ID once the directory is writable again', async () => {
+describe('the muster daemon', () => {
+  it('exits with 1 if its state directory is read-only, and starts with the same node ID once the directory is writable again', async () => {
     const host = await newHost()
     await host.startDaemon()
     const genesis = genesisOf(await untilReady([host]))
@@ -118,7 +118,7 @@ describe('the daemon’s state directory', () => {
     expect(idOf(host)).toBe(id)
   })
 
-  it('causes the daemon to exit with 1 and suggest freeing space if its disk is full at start-up', async () => {
+  it('exits with 1 and suggests freeing space if the disk of its state directory is full at start-up', async () => {
     const host = await newHost()
     await sh(host, `mkdir ${STATE_PATH} && mount -t tmpfs -o size=64k tmpfs ${STATE_PATH}`)
     await fill(host)
@@ -129,7 +129,7 @@ describe('the daemon’s state directory', () => {
     expect(stderr).toMatch(/hint: free some space/)
   })
 
-  it('causes the problem store.failed if its disk fills up, and the daemon continues without a restart once space is freed', async () => {
+  it('reports store.failed if the disk of its state directory fills up, and continues without a restart once space is freed', async () => {
     const host = await newHost()
     const late = await newHost()
     await sh(host, `mkdir ${STATE_PATH} && mount -t tmpfs -o size=1m tmpfs ${STATE_PATH}`)
@@ -151,7 +151,7 @@ describe('the daemon’s state directory', () => {
     expect(logged(host, 'node.started')).toHaveLength(1)
   })
 
-  it('causes the problem state.ephemeral and prevents bootstrap if the directory is on a tmpfs', async () => {
+  it('reports state.ephemeral and does not bootstrap if its state directory is on a tmpfs', async () => {
     const host = await newHost()
     await sh(host, `mkdir ${STATE_PATH} && mount -t tmpfs tmpfs ${STATE_PATH}`)
     await host.startDaemon()
@@ -163,7 +163,7 @@ describe('the daemon’s state directory', () => {
     expect(status.waitingFor.join()).toContain('an operator')
   })
 
-  it('with a damaged state file leaves the machine blocked with the problem state.damaged, and no data is lost', async () => {
+  it('is blocked with the problem state.damaged if its state file is corrupt, and keeps both that file and the etcd data', async () => {
     const host = await newHost()
     const upArguments = cluster.upWith('etcd', { distribution: 'etcd' })
     await host.startDaemon({ upArguments })
@@ -192,7 +192,7 @@ describe('the daemon’s state directory', () => {
     expect(await keys.get(host, [address], 'kept')).toBe('through the damage')
   })
 
-  it('that was copied from another machine leaves the machine blocked until `muster adopt` is run', async () => {
+  it('is blocked until `muster adopt` is run if its state directory was copied from another machine', async () => {
     const old = await newHost()
     const successor = await newHost()
     await old.startDaemon()
@@ -212,7 +212,7 @@ describe('the daemon’s state directory', () => {
     expect(again.exitCode, again.stderr).toBe(1)
   })
 
-  it('cannot be shared: a second daemon that is started with the same directory exits with 1', async () => {
+  it('exits with 1 if another daemon already uses the same state directory', async () => {
     const host = await newHost()
     await host.startDaemon()
     await untilReady([host])

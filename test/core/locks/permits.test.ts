@@ -51,7 +51,7 @@ describe('a server that holds the disruption lock and asks the other servers for
     expect(orders(holder)).toBe('initialise')
   })
 
-  test('ignores a permission that is for another lock, daemon run or operation, or that comes from the wrong server', async () => {
+  test('ignores a permission that has the wrong lock number, nonce, signature or sender', async () => {
     const { world, holder, voters } = await asking()
     const [voter, other] = voters
     const permit = defined(permitBy(world, voter, holder))
@@ -90,7 +90,7 @@ describe('a server that holds the disruption lock and asks the other servers for
     expect(orders(holder)).toBe('stop')
   })
 
-  test('ignores a permission from before its restart', async () => {
+  test('ignores a permission that was issued before the lock holder restarted', async () => {
     const { world, holder, voters } = await asking()
     const permit = defined(permitBy(world, voters[0], holder))
     world.switchOff(holder)
@@ -159,7 +159,7 @@ describe('a server that holds the disruption lock and asks the other servers for
 })
 
 describe('a server that is asked to permit a disruptive operation', () => {
-  test('agrees only if its latest plan shows the requester’s disruption lock', async () => {
+  test('agrees only if its copy of the plan says that the requester holds the disruption lock for that operation', async () => {
     const { world, holder, voters } = await asking()
     const [voter, other] = voters
     const ask = askOf(holder)

@@ -41,7 +41,7 @@ test('the check that a reboot leaves a quorum does not count an unhealthy server
   expect(whyNotSpared(step, elsewhere, goes)).toMatchObject({ among: 'servers', well: 1 })
 })
 
-test('no server starts its rollout step while etcd has a voting member that the plan does not list yet', async () => {
+test('a rollout waits before updating a server if etcd has a voting member that the plan does not list yet', async () => {
   const { step, plan, goes } = await leading(true)
   const course: RolloutStrategy = {
     rollout: {

@@ -80,7 +80,7 @@ describe('the timer after which an unreachable server is replaced', () => {
   })
 })
 
-test('a server does not count time towards replacing an unreachable peer while its own process is paused or it has no leader', async () => {
+test('the timer for replacing an unreachable server pauses while the cluster has no leader', async () => {
   const { world, lost } = await withOneLost(3)
   world.pass(5 * MINUTE)
   const leader = leaderOf(world)

@@ -17,17 +17,17 @@ test.each<[string, Partial<HardwareIds>, boolean]>([
     true,
   ],
   [
-    'the same machine if the hardware IDs of all NICs but no disk have changed',
+    'the same machine if the hardware IDs of all NICs have changed but the disks are the same',
     { networks: [part('d')] },
     false,
   ],
   [
-    'the same machine if the hardware IDs of all disks but no NIC have changed',
+    'the same machine if the hardware IDs of all disks have changed but the NICs are the same',
     { disks: [part('e')] },
     false,
   ],
   [
-    'the same machine if the hardware IDs of all disks and one of two NICs have changed',
+    'the same machine if one NIC is unchanged, even though the other NIC and all disks are new',
     { networks: [part('d'), part('b')], disks: [part('e')] },
     false,
   ],

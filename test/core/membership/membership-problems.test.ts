@@ -68,7 +68,7 @@ test('the status shows the actual waiting time when repeated server failures del
   expect(messageAfter(9)).toContain('72 hours')
 })
 
-test('a two-server cluster gets a warning unless an agent can be promoted to server automatically', async () => {
+test('the status reports servers.two if a cluster is down to two servers and no agent can be promoted to server', async () => {
   const world = await formed({ count: 4, cluster: { servers: 3 } })
   world.pass(3_000)
   const leader = leaderOf(world)
@@ -80,7 +80,7 @@ test('a two-server cluster gets a warning unless an agent can be promoted to ser
   expect(told(world, leader, { members: without(true) })).toEqual([])
 })
 
-test('the status warns that a cluster has only one server unless at least two agents can be promoted to server', async () => {
+test('the status reports servers.one if a cluster is down to one server and fewer than two agents can be promoted to server', async () => {
   const world = await formed({ count: 4, cluster: { servers: 3 } })
   world.pass(3_000)
   const leader = leaderOf(world)
@@ -98,7 +98,7 @@ test('the status warns that a cluster has only one server unless at least two ag
   expect(told(world, leader, { members: withSpares(2) })).toEqual([])
 })
 
-test('in an OS rollout, the status reports an agent’s reboot as overdue only if the agent is unreachable and its own upgrade began too long ago', async () => {
+test('in an OS rollout, the status reports an agent’s overdue upgrade as a problem only if the agent is also unreachable', async () => {
   const world = await formed({ count: 5, cluster: { servers: 3 } })
   world.pass(3_000)
   const leader = leaderOf(world)
@@ -125,7 +125,7 @@ test('in an OS rollout, the status reports an agent’s reboot as overdue only i
   expect(told(world, leader, { history, os })).toEqual(['act.ghost'])
 })
 
-test('the status takes the start time of the disruption lock from the holder’s history entry, not from another machine’s later entry', async () => {
+test('muster reads the time at which the disruption lock was granted from the lock holder’s entry in the cluster history, and ignores later entries for other machines', async () => {
   const world = await formed({ count: 3 })
   const { plan } = planIn(world.actor(0))
   const [node = world.actor(0).id, other = node] = plan.voters

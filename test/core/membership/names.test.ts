@@ -37,7 +37,7 @@ describe('a machine that was removed, reset and joined again', () => {
     expect(lines).toContain('rack-4 was admitted')
   })
 
-  test('can be revoked by its host name while its node name still has a temporary suffix', async () => {
+  test('can be revoked by its host name, rack-4, while its node name is still the temporary rack-4-<suffix>', async () => {
     const world = await rack()
     const [old, again] = [world.actor(3), world.actor(4)]
     world.switchOn(old)
@@ -84,7 +84,7 @@ describe('an agent on which `muster reset` is run', () => {
     expect(historyOf(world.actor(0).state).at(-1)?.text).toContain('muster reset on rack-4')
   })
 
-  test('stays a cluster member if its daemon has just started and has not yet ruled out being a clone', async () => {
+  test('does not remove itself from the cluster if its daemon has only just started and is still checking whether the machine is a clone', async () => {
     const world = await rack()
     const agent = world.actor(3)
     world.switchOn(agent)
@@ -95,7 +95,7 @@ describe('an agent on which `muster reset` is run', () => {
   })
 })
 
-describe('a problem that stops one machine', () => {
+describe('a fatal problem on one machine', () => {
   test('appears in the status of the other machines until the affected machine stops reporting the problem', async () => {
     const world = await rack()
     const [first] = world.actors

@@ -41,7 +41,7 @@ test('an agent accepts a Kubernetes join secret only if it comes from a server, 
   expect(kept()?.sealed).toEqual(secret.sealed)
 })
 
-test('a server hands out only the current Kubernetes join secret for agents, and only to members of its own cluster generation', async () => {
+test('a server refuses a request for the agents’ Kubernetes join secret if the requester is not a member, or names the wrong cluster generation or secret version', async () => {
   const { world, agent, server, era } = await lacking()
   const isGiven = (changes: object): boolean => {
     const before = sent(server, 'secret').length

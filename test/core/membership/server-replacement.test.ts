@@ -74,7 +74,7 @@ describe('a server that has gone down', () => {
     expect(back.members.find(({ id }) => id === dead.id)).toMatchObject({ name, address, mayServe: true })
   })
 
-  test('and been replaced twice is no longer eligible for automatic promotion to server', async () => {
+  test('is no longer eligible for automatic promotion to server once it has been replaced for the second time', async () => {
     const world = await threeAndTwo({ promote: 'founders' })
     const lost = world.actors.find((actor) => actor !== leaderOf(world) && roleOf(world, actor) === 'server')
     if (lost === undefined) throw new Error('no server')
@@ -158,7 +158,7 @@ describe('a server that has gone down', () => {
 })
 
 describe('a cluster', () => {
-  test('grows from one server to three one server at a time, and the second server signs the Raft entry that promotes it', async () => {
+  test('grows from one server to three by promoting one agent at a time', async () => {
     const world = await formed({
       count: 3,
       expect: 1,
@@ -176,7 +176,7 @@ describe('a cluster', () => {
     expect(second.some(({ index }) => index === first?.index)).toBe(true)
   })
 
-  test('stays at one server, which remains leader, until a second server signs its own promotion', async () => {
+  test('keeps its only server as leader and adds no second server until the agent being promoted has signed the promotion', async () => {
     const world = await formed({
       count: 3,
       expect: 1,
@@ -193,7 +193,7 @@ describe('a cluster', () => {
     world.until(() => serversOf(world).length === 3)
   })
 
-  test('an agent that signed a withdrawn promotion finds the leader again after a partition', async () => {
+  test('reconnects an agent to the leader after a network partition that interrupted the agent’s promotion to server', async () => {
     const world = await formed({ count: 2 })
     settle(world)
     const [only, agent] = [leaderOf(world), defined(agentsOf(world)[0])]
@@ -355,7 +355,7 @@ describe('a cluster', () => {
     expect(keepServer(act('demoted'), node, 2, next)).toBeNull()
   })
 
-  test('keeps a server as a voter if that server unexpectedly disappears from etcd’s member list', async () => {
+  test('lets a server keep voting on the plan if that server unexpectedly disappears from etcd’s member list', async () => {
     const world = await formed({ count: 3, cluster: { servers: 3 } })
     const { plan } = planIn(leaderOf(world))
     const [node, other] = atLeast(2, plan.voters)
@@ -372,7 +372,7 @@ describe('a cluster', () => {
     expect(leaveDatastore({ ...dropped, act }, node, 4, next)).toBeNull()
   })
 
-  test('keeps a revoked server’s rollout progress in the plan until that server has left the datastore', async () => {
+  test('keeps a revoked server on a rollout’s list of updated machines until that server has left the datastore', async () => {
     const world = await formed({ count: 3, cluster: { servers: 3 } })
     const { plan } = planIn(leaderOf(world))
     const member = defined(plan.members[0])

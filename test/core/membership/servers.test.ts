@@ -48,7 +48,7 @@ async function setUp() {
 const gone = (changes: Partial<DepartedMember> = {}): DepartedMember => ({ ...DEPARTED, ...changes })
 
 describe('a server', () => {
-  test('can be removed only if both muster’s servers and the datastore keep a quorum without it', async () => {
+  test('cannot be removed if the datastore is unhealthy, if another server is still joining the datastore, or if it is the only server', async () => {
     const { world, state, server, other, plan, members, nameOf, view } = await setUp()
     const error = (seen: Partial<DatastoreView>, changes: Partial<Plan> = {}): string | null => {
       state.heartbeats.view.datastore = view(seen)
@@ -104,7 +104,7 @@ describe('a server', () => {
     expect(error({})).toBe('only 2 of 3 servers answer')
   })
 
-  test('is not chosen to take over leadership if it is marked as ineligible', async () => {
+  test('is chosen as the next leader only if it passes the filter that is given to `successorOf`', async () => {
     const { world, state, server, plan } = await setUp()
     const next = (suits: (id: NodeId) => boolean) => successorOf(state, plan, world.now, suits)
     expect(next((id) => id === server.id)).toBe(server.id)
@@ -123,7 +123,7 @@ describe('the leader', () => {
     expect(serversChange(step, known)).toBe('the servers to be complete again')
   })
 
-  test('gives a removed machine’s name to the replacement machine only while the replacement is an agent', async () => {
+  test('does not give a removed machine’s name to its replacement if the replacement is already a server', async () => {
     const { world, leader, state, server, plan, nameOf } = await setUp()
     const step = { now: world.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     const settings = { ...plan.settings, distribution: 'none' as const }
@@ -137,7 +137,7 @@ describe('the leader', () => {
 })
 
 describe('when it decides which servers to add or remove, the leader', () => {
-  test('removes a revoked server first, provided that the quorum survives', async () => {
+  test('removes a revoked server only if the remaining reachable servers form a quorum', async () => {
     const { world, leader, state, server, other, plan, nameOf } = await setUp()
     const step = { now: world.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     const departed = [gone({ id: server.id, name: nameOf(server.id), why: 'revoked' })]
@@ -244,7 +244,7 @@ describe('a leader', () => {
     expect(stays({})).toBe(true)
   })
 
-  test('that is not an etcd member hands leadership to an etcd member if a stale etcd member must be removed after a quorum recovery', async () => {
+  test('hands leadership to an etcd member if a quorum recovery has left a stale member in etcd and the leader itself is not in etcd', async () => {
     const hands = async ({
       isNewEra = true,
       isListed = true,
@@ -266,7 +266,7 @@ describe('a leader', () => {
     expect(await hands({ isNameTaken: true })).toBe(false)
   })
 
-  test('that is not a datastore member hands over leadership instead of removing another server from the datastore itself', async () => {
+  test('hands over leadership if a server must be removed from the datastore and the leader itself is not a datastore member', async () => {
     const { leader, server, other, plan, view, look } = await setUp()
     const act = { kind: 'remove', node: server.id, attempt: 1, why: 'demoted', successor: null } as const
     const members = [server.id, other.id]

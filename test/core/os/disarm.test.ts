@@ -74,7 +74,7 @@ test('a server that unexpectedly boots the image of an aborted OS rollout reboot
   expect(stepIn({ act: null })).toBe('disown')
 })
 
-test('a healthy server that is waiting to fall back from an unplanned trial boot does so when the next OS rollout gives it the disruption lock', async () => {
+test('a server with a pending fallback to its previous OS image performs the fallback once a new OS rollout grants it the disruption lock', async () => {
   const world = await slotted({ count: 3 })
   const server = defined(world.actors.find((actor) => actor !== leaderOf(world)))
   const booted = { slot: 'active', digest: 'stray', version: 'stray' }

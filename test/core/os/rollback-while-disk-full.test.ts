@@ -89,7 +89,7 @@ describe('a server whose disk rejects writes after an OS upgrade', () => {
     expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS, { healthy: false })?.kind).toBe('rollback')
   })
 
-  test('clears its cached last OS upgrade step when it falls back, so that the step can run again', async () => {
+  test('forgets the last instruction that it gave to the OS upgrade backend when it falls back, so that the instruction can be repeated', async () => {
     const fixture = await onTrial()
     fixture.server.state.lastOrders.os = 'the order of before'
     expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS)?.kind).toBe('rollback')

@@ -81,7 +81,7 @@ describe('a restore of the datastore from a backup', () => {
   })
 
   test.each(['server', 'agent'])(
-    'is shown in the status as waiting for the last %s until that machine is ready',
+    'stays in the status, with the name of the %s that is not ready yet, until that machine is ready',
     async (role) => {
       const world = await running({ count: 4 })
       const holder = leaderOf(world)
@@ -183,7 +183,7 @@ describe('the Kubernetes manifests in a backup that is restored', () => {
     return give(world, leaderOf(world), { verb: 'act-break', attempt }, hangs)
   }
 
-  test('replace the cluster’s manifests in the same plan change that starts the datastore restore, without a rollout', async () => {
+  test('take effect in the same plan change that starts the datastore restore, without a rollout', async () => {
     const world = await withOne()
     const { epoch } = datastoreIn(world)
     const seen = new Set<string>()

@@ -37,7 +37,7 @@ function atOnce(world: TestWorld, ...commands: [Command, Basis?][]): string[] {
     )
 }
 
-test('only the first of two concurrent changes that were based on the same settings is committed', async () => {
+test('if two concurrent commands change the same setting from the same old value, the first succeeds and the second is refused as outdated', async () => {
   const world = await cluster()
   const basis = { settings: { operators: [] } }
   const answers = atOnce(world, [setApp('blog', '2')], [setKey('anna'), basis], [setKey('ben'), basis])
@@ -45,7 +45,7 @@ test('only the first of two concurrent changes that were based on the same setti
   expect(planIn(leaderOf(world)).plan.settings.operators).toEqual(['anna'])
 })
 
-test('a change to one app makes a concurrent command for the same app fail as outdated, but not commands for other apps', async () => {
+test('the second of two concurrent app changes is refused as outdated only if both change the same app', async () => {
   const answers = atOnce(
     await cluster(),
     [setApp('shop', '2'), { app: SHOP }],
@@ -55,7 +55,7 @@ test('a change to one app makes a concurrent command for the same app fail as ou
   expect(answers).toEqual(['ok', 'ok', 'outdated'])
 })
 
-test('an operator’s command is refused as outdated if the machine or OS rollout that it refers to is no longer the current one', async () => {
+test('an operator’s command is refused as outdated if it expects a node ID or OS rollout number that differs from the one in the plan', async () => {
   const world = await cluster()
   const { name = '', id = '' } = planIn(leaderOf(world)).plan.members[0] ?? {}
   const bases = [{ member: { name, id: 'former' } }, { osRollout: 1 }, { member: { name, id }, osRollout: 0 }]

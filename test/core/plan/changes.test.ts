@@ -58,8 +58,8 @@ async function setUp() {
   return { plan, agent, server, record, causeOf, result, executed }
 }
 
-describe('replacing', () => {
-  test('a server with an agent makes that agent eligible for promotion to server', async () => {
+describe('`muster node replace`', () => {
+  test('makes an agent eligible for promotion to server if that agent replaces a server', async () => {
     const { plan, agent, server, causeOf, executed } = await setUp()
     const members = plan.members.map((member) =>
       member.id === agent.id ? { ...member, mayServe: false } : member,
@@ -72,7 +72,7 @@ describe('replacing', () => {
     expect(next.act).toMatchObject({ kind: 'remove', node: server.id, why: 'replaced', successor: agent.id })
   })
 
-  test('a server with a not yet approved machine admits that machine to the cluster with a new mesh address', async () => {
+  test('admits a machine that awaits approval, and gives it a new mesh address, if that machine replaces a server', async () => {
     const { plan, server, record, causeOf, executed } = await setUp()
     const { id } = record.record
     const next = executed(
@@ -83,7 +83,7 @@ describe('replacing', () => {
     expect(next.nextAddress).toBe(plan.nextAddress + 1)
   })
 
-  test('an agent that may not become a server passes that restriction on to the new machine', async () => {
+  test('makes the new machine ineligible to become a server if the replaced agent was ineligible', async () => {
     const { plan, agent, record, causeOf, executed } = await setUp()
     const members = plan.members.map((member) =>
       member.id === agent.id ? { ...member, mayServe: false } : member,
@@ -98,7 +98,7 @@ describe('replacing', () => {
   })
 
   test.each(['itself', 'a server'] as const)(
-    'an agent with %s is refused, because only another agent can replace it',
+    'refuses to replace an agent with %s, because the replacement must be another agent',
     async (how) => {
       const { plan, agent, server, causeOf, result } = await setUp()
       const by = how === 'itself' ? agent.id : server.id
@@ -112,7 +112,7 @@ describe('replacing', () => {
 })
 
 describe('an operator’s command to change the cluster', () => {
-  test('is refused if the leader resolves the node name in the command to the wrong node', async () => {
+  test('is refused if the leader’s proposal applies it to a node other than the one that the operator named', async () => {
     const { plan, agent, server, causeOf, result } = await setUp()
     for (const word of [agent.name, agent.id.slice(0, 6)]) {
       expect(result(plan, causeOf({ verb: 'remove', node: word }, [agent.id]))).toHaveProperty('departed')
@@ -120,7 +120,7 @@ describe('an operator’s command to change the cluster', () => {
     }
   })
 
-  test('expires 64 plan changes after it was issued', async () => {
+  test('is refused as expired if the plan has changed more than 64 times since the command was issued', async () => {
     const { plan, agent, causeOf, result } = await setUp()
     const remove = (index: number) => causeOf({ verb: 'remove', node: agent.id }, [agent.id], [], index)
     expect(result(plan, remove(INDEX))).toHaveProperty('departed')
@@ -159,8 +159,8 @@ describe('an operator’s command to change the cluster', () => {
   })
 })
 
-describe('revoking', () => {
-  test('a node makes the cluster require an operator’s approval for new nodes', async () => {
+describe('`muster node revoke`', () => {
+  test('makes the cluster require an operator’s approval for all nodes that join later', async () => {
     const { plan, agent, causeOf, executed } = await setUp()
     const open: Plan = { ...plan, settings: { ...plan.settings, admission: 'open', maxNodes: 7 } }
     const next = executed(open, causeOf({ verb: 'revoke', node: agent.id }, [agent.id]))
@@ -173,7 +173,7 @@ describe('revoking', () => {
     ])
   })
 
-  test('a server that is already being removed marks the server as revoked without restarting the removal', async () => {
+  test('marks a server as revoked without restarting its removal if the server is already being removed', async () => {
     const { plan, server, causeOf, executed } = await setUp()
     const leaving = executed(plan, causeOf({ verb: 'remove', node: server.id }, [server.id]))
     const next = executed(leaving, causeOf({ verb: 'revoke', node: server.id }, [server.id]))
@@ -183,7 +183,7 @@ describe('revoking', () => {
     expect(next.departed).toMatchObject([{ id: server.id, why: 'revoked', server: true }])
   })
 
-  test('a former member marks it as revoked in the plan without changing its other recorded details', async () => {
+  test('marks a former member as revoked, and leaves the rest of that member’s record in the plan unchanged', async () => {
     const { plan, agent, server, causeOf, executed } = await setUp()
     const successor = nodeId('successor')
     const gone = {

@@ -55,7 +55,7 @@ describe('an operator’s command to change the cluster', () => {
     expect(asOnDisk).not.toContain(token)
   })
 
-  test('that is sent to a follower reaches the leader, and the history records who issued it, on which machine and why', async () => {
+  test('is forwarded from a follower to the leader, and the cluster history records who issued it, on which machine and why', async () => {
     const world = await four()
     const [follower] = atLeast(1, followersOf(world))
     const agent = agentOf(world)
@@ -74,7 +74,7 @@ describe('an operator’s command to change the cluster', () => {
     expect(durableSchema.parse(follower.disk)).toEqual(follower.disk)
   })
 
-  test('that is issued on an agent without an operator key is refused by both the agent and the leader', async () => {
+  test('is refused by both the agent and the leader if it is issued on an agent without an operator key', async () => {
     const world = await four()
     const agent = agentOf(world)
     const leader = leaderOf(world)
@@ -104,7 +104,7 @@ describe('an operator’s command to change the cluster', () => {
     expect(answer.message).toContain('nothing was done')
   })
 
-  test('that is signed with an operator key is accepted even on an agent, unless the command is altered, replayed or expired', async () => {
+  test('is accepted on an agent if it is signed with an operator key, unless the command is altered, replayed or expired', async () => {
     // Test keys are deterministic, so this node's key can also serve as the operator key.
     const { id } = (await createWorld({ count: 4, off: () => true })).actor(0)
     const world = await four({ operators: [id] })
@@ -155,7 +155,7 @@ describe('an operator’s command to change the cluster', () => {
     expect(give(world, two, open, null, once)).toMatchObject({ ok: false, later: false })
   })
 
-  test('for an unknown node reports that no node has that name', async () => {
+  test('fails with "no node is called …" if it names an unknown node', async () => {
     const world = await four()
     expect(give(world, leaderOf(world), { verb: 'remove', node: 'nobody' }).message).toContain(
       'no node is called',
@@ -164,7 +164,7 @@ describe('an operator’s command to change the cluster', () => {
 })
 
 describe('approving a machine that is waiting to join', () => {
-  test('for the server role admits the machine as an agent that can later be promoted to server', async () => {
+  test('admits the machine as an agent that is eligible for promotion if the operator approves it as a server', async () => {
     const world = await formed({
       count: 4,
       expect: 3,
@@ -184,7 +184,7 @@ describe('approving a machine that is waiting to join', () => {
 })
 
 describe('revoking or removing a node', () => {
-  test('prevents the node from being approved again if it was revoked', async () => {
+  test('is permanent in the case of a revocation: a later attempt to approve the node is refused', async () => {
     const world = await formed({ count: 5, expect: 4, cluster: { servers: 3 }, off: (index) => index === 4 })
     world.pass(5_000)
     const agent = agentOf(world)

@@ -66,7 +66,7 @@ describe('a genesis (a cluster’s initial plan)', () => {
     expect(nextAddress).toBe(7)
   })
 
-  test('selects servers by each machine’s configured role preference first, and by its hardware size second', async () => {
+  test('assigns the server role by each machine’s configured preference, even if a machine that avoids the role has the most CPUs', async () => {
     const world = await formed({
       count: 5,
       claim: (i) =>

@@ -42,7 +42,7 @@ describe('the node name that muster assigns to a new member', () => {
 })
 
 describe('mesh address allocation', () => {
-  test('maps allocation number n to the n-th address of the mesh CIDR', () => {
+  test('returns the n-th address of the mesh CIDR, such as 10.86.1.0 for n = 256 in 10.86.0.0/16', () => {
     expect(meshAddress('10.86.0.0/16', 1)).toBe('10.86.0.1')
     expect(meshAddress('10.86.0.0/16', 256)).toBe('10.86.1.0')
     expect(meshAddress('192.168.255.0/24', 254)).toBe('192.168.255.254')

@@ -24,7 +24,7 @@ import {
   upgrading,
 } from '../os-harness.ts'
 
-describe('an OS upgrade of five machines', () => {
+describe('OS upgrade handling in a five-machine cluster', () => {
   test('upgrades the servers one at a time with the leader last, and then the agents', async () => {
     const world = await slotted({ count: 5 })
     const first = leaderOf(world)
@@ -56,7 +56,7 @@ describe('an OS upgrade of five machines', () => {
     expect(world.boots).not.toContain(agent)
   })
 
-  test('need not be in progress for a machine’s disk error to be reported as os.not-staged', async () => {
+  test('reports a machine’s disk error as the problem os.not-staged even if no upgrade is in progress', async () => {
     const world = await slotted({ count: 5 })
     const actor = world.actor(0)
     const slot = defined(world.slots.get(actor))
@@ -149,7 +149,7 @@ describe('an OS upgrade of five machines', () => {
     expect(planIn(leaderOf(world)).plan.act).toBeNull()
   })
 
-  test('with one canary upgrades an agent first, and then pauses until an operator resumes the upgrade', async () => {
+  test('upgrades one agent first and then pauses until an operator resumes the upgrade, if one canary is requested', async () => {
     const world = await upgrading({ count: 5 }, { canary: 1 })
     world.workUntil(() => osIn(world)?.state === 'paused')
     expect(agentsIn(world).map(({ name }) => name)).toContain(world.boots[0]?.name)
@@ -177,7 +177,7 @@ describe('an OS upgrade of five machines', () => {
     expect(agentsIn(world)).toContain(world.boots[0])
   })
 
-  test('reboots no further server while a crashed leader is down, and completes after that machine returns', async () => {
+  test('reboots no further server after the leader crashes, and completes the upgrade once the crashed machine is back', async () => {
     const world = await upgrading({ count: 5 })
     world.workUntil(() => world.boots.length === 1)
     const dead = leaderOf(world)
@@ -305,7 +305,7 @@ describe('an OS upgrade of five machines', () => {
   })
 
   test.for(['server', 'agent'] as const)(
-    'halts with the reason if a machine (%s) cannot set up its trial boot, and still counts that machine as upgrading',
+    'halts with the error if the %s being upgraded cannot set up its trial boot, and still counts that machine as upgrading',
     async (role) => {
       const world = await slotted({ count: 5 })
       const reason = 'the trial cannot be armed: no room for grubenv'

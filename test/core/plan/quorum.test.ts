@@ -20,7 +20,7 @@ describe('a majority of the servers', () => {
     expect(isMajority(ids, new Set(ids.slice(0, least - 1)))).toBe(false)
   })
 
-  test('is never reached if there are no servers', () => {
+  test('is not reached if the list of servers is empty', () => {
     expect(isMajority([], new Set())).toBe(false)
   })
 })
@@ -47,7 +47,7 @@ describe('the quorum check for a reboot', () => {
     expect(quorumLackWithout(name, { voters: null, datastore: votersOf(all) }) === null).toBe(mayGo)
   })
 
-  test('requires a quorum of both the voters and the datastore members', () => {
+  test('refuses the reboot if either the servers that vote on the plan or the datastore members would lose their quorum', () => {
     expect(quorumLackWithout('a', { voters: votersOf('ABC'), datastore: votersOf('ABC') })).toBeNull()
     expect(quorumLackWithout('a', { voters: votersOf('ABC'), datastore: votersOf('ABc') })).toEqual({
       among: 'members of the datastore',

@@ -52,7 +52,7 @@ describe('an OS rollback with a datastore restore', () => {
     ['', OLD],
     [', even if the previous image’s digest is unknown', null],
   ])(
-    'restores the pre-upgrade snapshot and runs only the pre-upgrade Kubernetes version on the restored data%s',
+    'restores the pre-upgrade snapshot, and never runs the newer Kubernetes on the restored data%s',
     async (_, first) => {
       const { world, holder } = await upgraded(first)
       expect(back(world, {})).toMatch(/may not be able to read the datastore/)
@@ -118,7 +118,7 @@ describe('an OS rollback with a datastore restore', () => {
     }
   })
 
-  test('does not stop Kubernetes on rolled-back servers if the command is repeated', async () => {
+  test('keeps Kubernetes running on the servers if an operator repeats the rollback command after the rollback has finished', async () => {
     const { world, holder } = await upgraded()
     const { plan: upgradedPlan } = planIn(leaderOf(world))
     const again = (plan: Plan): Plan => {

@@ -44,7 +44,7 @@ beforeAll(async () => {
 
 const rolloutIn = (kind: Rollout['kind']): Rollout => defined(rolloutOf(plans[kind], kind))
 
-describe.for([...ROLLOUT_KINDS])('a rollout of the kind "%s"', (kind) => {
+describe.for([...ROLLOUT_KINDS])('a cluster-wide %s rollout', (kind) => {
   test('is unchanged by a round trip through its stored form in the plan', () => {
     const plan = plans[kind]
     expect({ ...plan, ...storeRollout(plan, rolloutIn(kind)) }).toEqual(plan)

@@ -93,11 +93,11 @@ describe('new k3s settings', () => {
   })
 
   test.each([
-    ['that skip a minor version', { version: 'v1.32.0+k3s1' }, 'skips a minor'],
-    ['that downgrade the minor version', { version: 'v1.29.9+k3s1' }, 'is an older minor'],
-    ['with a different major version', { version: 'v2.0.0+k3s1' }, 'skips a minor'],
-    ['that switch to an external datastore', { external: true }, 'cannot switch between'],
-  ])('%s are refused', async (_what, k3s, why) => {
+    ['skip a minor k3s version', { version: 'v1.32.0+k3s1' }, 'skips a minor'],
+    ['downgrade k3s to an older minor version', { version: 'v1.29.9+k3s1' }, 'is an older minor'],
+    ['change the major k3s version', { version: 'v2.0.0+k3s1' }, 'skips a minor'],
+    ['switch to an external datastore', { external: true }, 'cannot switch between'],
+  ])('are refused if they %s', async (_what, k3s, why) => {
     const { plan, change } = await setUp()
     expect(change(plan, k3s)).toContain(why)
   })
@@ -109,7 +109,7 @@ describe('new k3s settings', () => {
     }
   })
 
-  test('cannot raise the minor version a second time while some machines may still run the k3s that came with their OS', async () => {
+  test('are refused if they raise the minor k3s version again before all machines have upgraded from their preinstalled k3s', async () => {
     const { plan, change, changed, must, done, first } = await setUp()
     const unnamed = { ...plan, settings: { ...plan.settings, k3s: { ...plainKubernetes(), version: null } } }
     const one = must(changed(unnamed, { version: NEW }), { kind: 'upgrade', node: first.id })
@@ -120,7 +120,7 @@ describe('new k3s settings', () => {
     }
   })
 
-  test('that skip a minor version are refused even by a newly elected leader that must first learn the machines’ k3s versions', async () => {
+  test('are refused if they skip a minor k3s version, even if the leader is newly elected and must first wait for the machines to report their versions', async () => {
     const world = await running({ count: 3 }, { version: null })
     world.switchOff(leaderOf(world))
     world.drop = (_from, _to, message) => 'facts' in message && message.facts !== null
@@ -323,8 +323,8 @@ describe('a k3s settings rollout', () => {
   })
 
   test.each([
-    ['reports an error for a minute', UPGRADE_ERROR_MS, 'it is on fire'],
-    ['is unhealthy after ten minutes', UPGRADE_DEADLINE_MS, 'not healthy'],
+    ['keeps reporting an error for one minute', UPGRADE_ERROR_MS, 'it is on fire'],
+    ['is still unhealthy ten minutes into its update', UPGRADE_DEADLINE_MS, 'not healthy'],
   ])('halts when a server %s', async (what, afterMs, why) => {
     const world = await running({ count: 5 })
     configure(world, { version: NEW })

@@ -51,7 +51,7 @@ describe('a server that joins k3s during a rollout', () => {
   })
 
   test.each(['--secrets-encryption-provider=secretbox', '--flannel-ip-masq-disable-random-fully'])(
-    'starts without the newly added flag %s, because newer k3s releases require it to match the existing servers',
+    'starts without %s if the rollout adds that flag, because newer k3s releases require the flag to match on all servers',
     async (flag) => {
       expect(orderOf((await changed(server(flag))).late)).toMatchObject({ revision: 0, action: 'join' })
     },

@@ -285,7 +285,7 @@ const CASES: Readonly<
       },
     ]
   },
-  'give a machine its predecessor’s name': ({ plan, server, agent: node }) => {
+  'give a replacement machine the replaced machine’s name': ({ plan, server, agent: node }) => {
     const after = (changes: Partial<DepartedMember>, of: Partial<Plan> = {}): Plan => ({
       ...plan,
       ...of,

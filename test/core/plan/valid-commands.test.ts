@@ -94,7 +94,7 @@ describe('servers accept an administrative command', () => {
     expect(new Set(wrong)).toEqual(new Set(['no operator of this cluster signed the command']))
   })
 
-  test('only if it is not a replay, has not expired, and does not exceed the limit on recent commands', () => {
+  test('only if it has not already run, it has not expired, and the plan’s list of recent commands is not full', () => {
     const { plan } = here
     const beside = (commands: Plan['commands']): Plan | string => execute({ ...plan, commands }, asked(CLOSE))
     expect(beside([{ id: NUMBER, index: AT - 1 }])).toBe('this command was already carried out')
@@ -119,7 +119,7 @@ describe('servers accept an administrative command', () => {
   })
 })
 
-describe('servers’ validation of membership commands', () => {
+describe('the servers’ handling of membership commands', () => {
   test('refuses to revoke a node that is unknown or already revoked', () => {
     const { plan, agent: node, server, other, recordOf } = here
     const revoke = asked({ verb: 'revoke', node }, [node])
@@ -197,7 +197,7 @@ describe('servers’ validation of membership commands', () => {
 describe('breaking the disruption lock', () => {
   const ended = (plan: Plan, attempt = 5) => execute(plan, asked({ verb: 'act-break', attempt }))
 
-  test('succeeds only if the command names the lock that is currently held, and cleans up the interrupted operation', () => {
+  test('cleans up the lock holder’s interrupted operation, and is refused if the operator gives the wrong lock number', () => {
     const { plan, datastore, settings, server: node, other } = here
     expect(ended(holding(plan, { kind: 'join', node, attempt: 5 }), 4)).toMatch('lock 4 is not held')
     expect(ended(holding(plan, { kind: 'join', node, attempt: 5 }))).toMatchObject({

@@ -136,7 +136,7 @@ describe('a command rollout (`muster run --all`)', () => {
     expect(events.map(({ event }) => event)).toEqual(['rollout.done'])
   })
 
-  test('that has finished is shown in the status together with an earlier, aborted OS upgrade', async () => {
+  test('is shown as "done" in the status when it finishes, without hiding an OS upgrade that was aborted earlier', async () => {
     const world = await slotted({ count: 3 })
     const leader = leaderOf(world)
     upgrade(world, leader, 'good-1')
@@ -149,7 +149,7 @@ describe('a command rollout (`muster run --all`)', () => {
     })
   })
 
-  test('that has finished is shown in the status together with a halted OS upgrade until an operator resumes that upgrade', async () => {
+  test('is shown as "done" in the status next to a halted OS upgrade, and disappears once an operator resumes that upgrade', async () => {
     const world = await slotted({ count: 3 })
     const shown = () => statusIn(world, leaderOf(world))
     world.bad.set('panics-1', 'it died')
@@ -308,7 +308,7 @@ describe('a command rollout (`muster run --all`)', () => {
     expectHidden()
   })
 
-  test('does not start the command on a machine that asks to start it after the rollout was aborted, and releases that machine’s disruption lock', async () => {
+  test('does not start the command, and releases the disruption lock, if the rollout is aborted just before the lock holder would start the command', async () => {
     const world = await ready()
     give(world, leaderOf(world), RUN_ALL)
     world.until(() => world.actors.some((actor) => orderOf(actor) !== null))

@@ -6,7 +6,7 @@ import { defined } from '../../defined.ts'
 import { type Actor, amend, leaderOf, planIn } from '../harness.ts'
 import { OLD, osOrderOf, reportSlots, slotted, upgrade, upgrading } from '../os-harness.ts'
 
-test('in an OS rollout, an unhealthy server keeps the disruption lock even if the other servers’ permission to reboot is overdue', async () => {
+test('a server that times out waiting for permission to reboot in an OS rollout does not release the disruption lock while its own health check fails', async () => {
   const world = await slotted({ count: 3 })
   world.drop = (_from, _to, { kind }) => kind === 'permit'
   upgrade(world, leaderOf(world), 'good-1')
@@ -20,7 +20,7 @@ test('in an OS rollout, an unhealthy server keeps the disruption lock even if th
   world.until(() => holder.disk?.declined !== null)
 })
 
-test('an agent that has postponed its OS upgrade in the current cluster generation does not drain its pods', async () => {
+test('an agent does not drain its pods after postponing its OS upgrade, unless the postponement dates from another cluster generation', async () => {
   const world = await slotted({ count: 5 })
   const { voters } = planIn(leaderOf(world)).plan
   upgrade(world, leaderOf(world), 'good-1')
@@ -71,7 +71,7 @@ test('a machine that fails its health check in a trial boot falls back to the pr
   expect(osOrderOf(server)?.step.kind).toBe('rollback')
 })
 
-test('a machine that the plan lists as rolled back does not make a trial boot of the withdrawn OS image permanent', async () => {
+test('a machine does not mark an OS image as good in a trial boot if the plan says that the machine was already rolled back from that image', async () => {
   const world = await upgrading({ count: 3 })
   world.workUntil(() => planIn(leaderOf(world)).plan.os?.moved.length === 3)
   const server = world.actor(0)

@@ -49,7 +49,7 @@ describe('the k3s downgrade check', () => {
     expect(ask(world, { version: OLD })).toMatchObject(ASKS)
   })
 
-  test('allows correcting a target version that no machine has started to use', async () => {
+  test('allows lowering the target version if no machine has started to use the higher version', async () => {
     const world = await cluster({ version: OLD })
     expect(ask(world, { version: 'v1.30.44+k3s1' })).toMatchObject({ ok: true })
     expect(ask(world, { version: NEW })).toMatchObject({ ok: true })

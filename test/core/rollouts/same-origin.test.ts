@@ -37,7 +37,7 @@ const osOf = (world: SlotWorld) => planIn(leaderOf(world)).plan.os
 
 const on = (offer: string, repositories = 'amd64'): ImageOrigin => ({ repositories, offer })
 
-test('if machines build the OS image themselves, the rollout halts before one boots an image whose package repositories have changed since the first build', async () => {
+test('a rollout of an OS image that each machine builds itself halts before the second machine reboots if the package repositories changed after the first build', async () => {
   const world = await rolled((turn) => (turn === 0 ? on('monday') : on('tuesday')))
   expect(osOf(world)).toMatchObject({
     state: 'halted',

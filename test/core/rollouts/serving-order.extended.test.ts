@@ -61,7 +61,7 @@ test.each([
 )
 
 test.each([1, 3])(
-  'in a %i-machine cluster, an OS image on which no pod starts is booted by only one machine, which then falls back',
+  'in a %i-machine cluster, the first machine to upgrade falls back and the rollout goes no further if no pod can start on the new OS image',
   async (count) => {
     const policy = { ...DEFAULT_POLICY, healthDeadlineMs: 60_000, acceptDowntime: count === 1 }
     const faults = [{ kind: 'upgrade', at: 120_000, machine: 0, image: 'podless-1', policy } as const]

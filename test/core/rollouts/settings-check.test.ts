@@ -62,7 +62,7 @@ describe('a k3s flag that is fixed at cluster creation', () => {
     ['--cluster-cidr=10.52.0.0/16', '--cluster-cidr'],
     ['--service-cidr=10.53.0.0/16', '--service-cidr'],
     ['--secrets-encryption', '--secrets-encryption'],
-  ])('cannot be changed later by adding %s to the settings', async (argument, flag) => {
+  ])('cannot be changed later: a settings change that adds %s is refused', async (argument, flag) => {
     const world = await running({ count: 3 })
     const reply = ask(world, withArgs(argument))
     expect(reply).toMatchObject({
@@ -73,7 +73,7 @@ describe('a k3s flag that is fixed at cluster creation', () => {
     expect(planIn(world.actor(0)).plan.rollout).toBeNull()
   })
 
-  test('does not cause new settings to be refused if they give the flag the same value in a different notation', async () => {
+  test('may be rewritten in another notation with the same value, such as `--flag value` for `--flag=value`', async () => {
     const world = await running({ count: 3 }, withArgs('--cluster-cidr=10.52.0.0/16', '--secrets-encryption'))
     const same = [
       '--secrets-encryption=true',

@@ -23,7 +23,7 @@ test('a rollout counts an agent as updated only when its k3s is ready and runs t
   workUntil(world, () => rollout()?.state === 'done')
 })
 
-test('a machine reports a k3s error, but not a k3s warning, as a reason to halt a rollout', async () => {
+test('a k3s problem on a machine counts as a reason to halt a rollout if its severity is "error", but not if it is "warning"', async () => {
   const world = await running({ count: 1 })
   const server = world.actor(0)
   const reasonFor = (severity: 'warning' | 'error'): string | null => {

@@ -90,7 +90,7 @@ describe('the shared address', () => {
     expect(holders(world)).not.toContain(holder)
   })
 
-  it('is not handed over to a healthier server whose request is based on a different list of voting servers', async () => {
+  it('is not handed over to a healthier server if that server and the current holder disagree about which servers are voters', async () => {
     const { world, holder } = await held()
     const other = defined(world.actors.find((actor) => actor !== holder))
     const request = {
@@ -130,7 +130,7 @@ describe('the shared address', () => {
     expect(orderOf(holder)?.hold).toBe('no')
   })
 
-  it('stays on one new server if the previous holder hands over the address and then powers off', async () => {
+  it('stays on its new holder if the previous holder powers off just after the handover', async () => {
     const { world, holder } = await held()
     world.pass(3_000)
     world.tell(holder, { kind: 'address.leave' })
@@ -178,7 +178,7 @@ describe('the shared address', () => {
     expect(orders).not.toContain('no')
   })
 
-  it('does not move to another server while its holder’s restarted daemon may still have it on the network interface', async () => {
+  it('does not move to another server after the holder’s daemon restarts, for as long as the address may still be on the holder’s network interface', async () => {
     const { world, holder } = await held()
     world.pass(3_000)
     const hold = orderOf(holder)?.hold

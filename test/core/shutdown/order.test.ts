@@ -34,9 +34,9 @@ describe('a cluster shutdown request to a machine', () => {
   })
 
   test.each([
-    ['does not shut it down again if it had already powered off', 'off', 'returning'],
-    ['resumes the shutdown if the reboot interrupted it', 'servers', 'going'],
-  ] as const)('that is repeated after the machine has rebooted %s', (_, stage, phase) => {
+    ['causes no second shutdown if the machine has powered off and booted', 'off', 'returning'],
+    ['resumes the shutdown if a reboot interrupts the shutdown', 'servers', 'going'],
+  ] as const)('%s and the request is then repeated', (_, stage, phase) => {
     const again = at(0, 'boot 2')
     expect(take(recordAt({ ...GOING, stage }, again), { boot: 'boot 2' }, again)?.phase).toBe(phase)
   })

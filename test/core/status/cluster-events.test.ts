@@ -135,7 +135,7 @@ describe('cluster events', () => {
     expect(watcher.events(1_000)).toEqual([])
   })
 
-  it('that reported a quorum loss are retracted if the reporting machine turns out to have been cut off from a working cluster', () => {
+  it('about a quorum loss are retracted if the cluster kept working and only the reporting machine was cut off', () => {
     for (const term of [2, 3]) {
       const watcher = new Watcher()
       watcher.enter('lead', 'rack-2 leads')
@@ -155,7 +155,7 @@ describe('cluster events', () => {
     }
   })
 
-  it('have different IDs if the same server or the quorum is lost twice in quick succession', () => {
+  it('have distinct IDs for two outages of the same server, or two quorum losses, in quick succession', () => {
     const watcher = new Watcher()
     watcher.enter('lead', 'rack-2 leads')
     watcher.look()
@@ -214,7 +214,7 @@ describe('cluster events', () => {
     'backup.too-old',
     'backup.not-copied.s3://shop',
     ...['not-copied', 'not-off-site', 'damaged', 'shrunk'].map((kind) => `volume.${kind}.shop/till`),
-  ])('report the backup warning %s', (code) => {
+  ])('include problem.appeared if the status keeps showing a backup warning with the code %j', (code) => {
     const watcher = watching()
     watcher.change({ problems: [problem({ code, severity: 'warning' })] })
     expect(watcher.look(PROBLEM_PATIENCE_MS)).toMatchObject([{ event: 'problem.appeared' }])

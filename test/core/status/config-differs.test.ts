@@ -49,6 +49,6 @@ test('an optional setting that is in a machine’s configuration file but unset 
   )
 })
 
-test('a member whose manifest file was deleted still loads its configuration, and reports no difference', () => {
+test('a member still loads its configuration if a manifest file listed there is missing, and does not report that its configuration differs from the cluster’s', () => {
   expect(told('distribution: {manifests: [gone.yaml]}', configOf(LATER).settings.cluster)).toEqual([])
 })

@@ -36,7 +36,7 @@ function follow(world: TestWorld, hint: string): unknown {
 const NONE = { distribution: 'none' } as const
 
 describe('the hint in the status', () => {
-  test('about a node that awaits approval gives a command that admits the node', async () => {
+  test('gives a working command to admit a node if that node awaits approval', async () => {
     const cluster = { ...NONE, admission: 'approve' } as const
     const world = await formed({ count: 4, expect: 3, off: (i) => i === 3, cluster })
     const [server, newcomer] = [world.actor(0), world.actor(3)]
@@ -51,7 +51,7 @@ describe('the hint in the status', () => {
     expect(found(world, server, 'node.pending')).toBeUndefined()
   })
 
-  test('about a failed server with no eligible replacement gives a command that makes an agent eligible', async () => {
+  test('gives a command that makes an agent eligible for promotion if no agent may replace a failed server', async () => {
     const cluster = { ...NONE, promote: 'founders' } as const
     const world = await formed({ count: 4, expect: 3, off: (i) => i === 3, cluster })
     const lost = defined(followersOf(world)[0])
@@ -67,7 +67,7 @@ describe('the hint in the status', () => {
     world.until(() => hint() === undefined)
   })
 
-  test('about secrets known to a revoked server gives a command that lowers the problem’s severity from warning to info', async () => {
+  test('gives a command that lowers the problem secrets.exposed from warning to info after a server is revoked', async () => {
     const world = await formed({ count: 4, cluster: NONE })
     const server = world.actors.find(
       (actor) => actor !== leaderOf(world) && planIn(actor).plan.voters.includes(actor.id),
@@ -83,7 +83,7 @@ describe('the hint in the status', () => {
     expect(found(world, leaderOf(world), 'secrets.exposed')?.severity).toBe('info')
   })
 
-  test('of a removed machine suggests `muster token pin` and then `muster reset`', async () => {
+  test('suggests `muster token pin` and then `muster reset` if this machine was removed from the cluster', async () => {
     const world = await formed({ count: 4, expect: 3, cluster: NONE })
     const agent = defined(world.actors.find(({ id }) => !planIn(world.actor(0)).plan.voters.includes(id)))
     follow(world, 'first `muster token rotate`')

@@ -47,7 +47,7 @@ it('an app that is down for over a minute causes one app.down event with the rea
   expect(leader.notices.map(({ event }) => event).slice(0, 2)).toEqual(['app.down', 'app.up'])
 })
 
-it('a rolling update, failover or slow start causes no app.down event, but a start that never finishes does', () => {
+it('an app causes an app.down event if it is still starting after ten minutes, but not for a rolling update, a 30-second outage or a nine-minute start', () => {
   const leader = new Leader()
   const starting = { ...TILL_DOWN, isStarting: true }
   leader.sees(900, { ...TILL, wanted: 3, ready: 2 })
@@ -105,7 +105,7 @@ it('a new leader counts an app’s downtime from before the election when it dec
   expect(new Leader().sees(10, { ...TILL_DOWN, downMs: 3_600_000 })).toEqual([])
 })
 
-it('an app that depends on a single machine for over an hour causes exactly one warning event', () => {
+it('muster emits exactly one "at risk" warning event if an app’s availability depends on a single machine for over an hour', () => {
   const leader = new Leader()
   const alone = { ...TILL, risk: { machine: 'rack-1', hint: 'give it a second one' } }
   expect(leader.sees(600, alone)).toEqual([])

@@ -155,7 +155,7 @@ describe('the problem list in the status', () => {
     expect(hint).toContain('allow TCP in both directions')
   })
 
-  test('reports a discovered cluster that does not answer requests for its genesis, until it answers', async () => {
+  test('includes genesis.not-given for as long as a discovered cluster does not answer this node’s requests for the genesis', async () => {
     const world = await createWorld({ count: 3, expect: 2, off: (i) => i === 2 })
     world.until(() => world.actor(0).state.genesisId !== null)
     const late = world.actor(2)
@@ -195,7 +195,7 @@ describe('the problem list in the status', () => {
       )
   })
 
-  test('reports differing operator keys only on machines whose configuration lists operators', async () => {
+  test('reports that a machine’s configured operator keys differ from the cluster’s only if that machine configures at least one operator key', async () => {
     const [added, named] = atLeast(
       2,
       ['A', 'B'].map((letter) => nodeId(`12D3KooW${letter.repeat(44)}`)),
