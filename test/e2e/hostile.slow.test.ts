@@ -38,7 +38,7 @@ const BROKEN = [
 const wasRefused = (host: LabHost, what: string): boolean =>
   logged(host, 'message.refused').some((line) => line.what === what)
 
-describe('on a LAN with a malicious peer that has the network token, and an outsider that has a different token,', () => {
+describe('on a LAN with a malicious peer (valid network token) and an outsider (wrong token),', () => {
   let cluster: Cluster
   let founders: readonly LabHost[]
   let liar: LabHost

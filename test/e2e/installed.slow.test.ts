@@ -219,7 +219,7 @@ describe('muster’s unpacked release tarball', () => {
     expect(exitCode).toBe(0)
   })
 
-  it('uses its own copies of tools such as tar only if the system has BusyBox or libraries that cannot run Node.js', () => {
+  it('uses its bundled tar only if the system’s tar is BusyBox or the system’s libraries cannot run Node.js', () => {
     const home = join(prefix, 'lib/muster')
     const own = join(directory, 'own-tools')
     mkdirSync(own)
@@ -282,7 +282,7 @@ describe('muster’s unpacked release tarball', () => {
   })
 })
 
-describe('on three machines with different installation methods,', () => {
+describe('with muster installed from npm, a tarball or a Debian package,', () => {
   let lab: Lab
   let systemd: LabServiceManager
   const host = (index: number): LabHost => {

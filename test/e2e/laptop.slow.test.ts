@@ -88,7 +88,7 @@ it('a remote `muster config set --dry-run` with an unacceptable value exits with
   expect([tried.exitCode, tried.stderr]).toEqual([1, real.stderr])
 })
 
-it('a remote `muster node reset` of a server is refused while another server is down, and later resets the machine, which rejoins even though the token was rotated', async () => {
+it('a remote `muster node reset` resets a server only if no other server is down, and the reset machine rejoins with the rotated network token', async () => {
   const [witness, away, target] = [cluster.host(1), cluster.host(2), cluster.host(3)]
   const before = await statusOf(target)
   await outputOf(type('token', 'rotate', '--yes'))

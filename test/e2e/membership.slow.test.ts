@@ -44,13 +44,13 @@ describe('in a cluster of three servers and an agent,', () => {
 
   const server = (index: number): LabHost => defined(servers[index])
 
-  it('a membership command that is run on the agent without an operator signature is refused', async () => {
+  it('`muster node remove` is refused on the agent if the command is not signed with an operator key', async () => {
     const { exitCode, stderr } = await agent.muster(['node', 'remove', server(0).name, '--yes'])
     expect(exitCode).toBe(1)
     expect(stderr).toContain('hint:')
   })
 
-  it('a command with an operator signature is accepted on the agent', async () => {
+  it('`muster config apply` is accepted on the agent if the command is signed with an operator key', async () => {
     const [, file = ''] = cluster.upWith('changed', { more: { max_nodes: 50 } })
     const apply = ['config', 'apply', file, '--yes']
     const unsigned = await agent.muster(apply)

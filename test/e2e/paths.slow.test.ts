@@ -85,7 +85,7 @@ describe('machines behind NAT routers', () => {
     await expectProgress(relayed, 'the conversation goes on by UDP')
   })
 
-  it('keep their connections when a machine moves to another site', async () => {
+  it('keep a TCP connection through the mesh open when one machine moves behind another router', async () => {
     const { host } = cluster
     const session = await startEchoSession(host(FULL_CONE), host(DOUBLE))
     await sites.move(DOUBLE, 1)

@@ -111,7 +111,7 @@ describe('a real Prometheus', () => {
     expect(exitCode).toBe(0)
   })
 
-  it('loads all of muster’s alert rules, and only the rules for the problems in the scraped metrics match', async () => {
+  it('loads all of muster’s alert rules, and the sample metrics trigger exactly the expected rules', async () => {
     await eventually(async () => {
       const { data } = await ask('rules')
       expect(data).toMatchObject({

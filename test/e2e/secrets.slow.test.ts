@@ -95,7 +95,7 @@ function expectNothingIn(where: string, text: string): void {
 }
 
 describe('a running cluster’s secrets', () => {
-  it('include the network token from the configuration file in the list of strings that the leak tests search for', () => {
+  it('that this suite searches for include the network token from the configuration file', () => {
     const config = readFileSync(join(lab.directory, 'shared/muster.yaml'), 'utf8')
     expect(config).toContain(forbidden.get('the token'))
     expect(forbidden.size).toBe(1 + 2 * 5 + 3 * (4 * 5 + 3))
@@ -120,11 +120,14 @@ describe('a running cluster’s secrets', () => {
     }
   })
 
-  it.each(['/v1/status', '/v1/history', '/v1/traffic', '/metrics'])('are not exposed by %s', async (path) => {
-    for (const host of lab.hosts) {
-      expectNothingIn(`${path} of ${host.name}`, await askText(host.place.socket(), path))
-    }
-  })
+  it.each(['/v1/status', '/v1/history', '/v1/traffic', '/metrics'])(
+    'do not appear in the daemon’s response to GET %s',
+    async (path) => {
+      for (const host of lab.hosts) {
+        expectNothingIn(`${path} of ${host.name}`, await askText(host.place.socket(), path))
+      }
+    },
+  )
 
   it('are not printed by CLI commands', async () => {
     const [host] = lab.hosts

@@ -7,7 +7,7 @@ import { formedCluster } from './formed.ts'
 describe('a formed cluster', () => {
   const cluster = formedCluster()
 
-  it('has exactly one genesis and one datastore', () =>
+  it('was bootstrapped only once, so all machines share one genesis and one datastore', () =>
     expectBootstrappedOnce(cluster().hosts, cluster().formed))
 
   it('elects a new leader when the leader loses power, keeps serving, and readmits that machine', async () => {

@@ -164,7 +164,7 @@ it('`muster volume list` explains that a cluster without Kubernetes has no volum
   expect(stderr).not.toContain('on a server')
 })
 
-it('a recovery drill restores a 0.3.0 volume backup without writing to the bucket, even if another volume has no backup', async () => {
+it('a disaster recovery drill restores a volume backup made by muster 0.3.0 without writing to the S3 bucket', async () => {
   const fixture = `${import.meta.dirname}/../fixtures/ff7c959e`
   const stored = (name: string) => JSON.parse(readFileSync(`${fixture}/volume-${name}.json`, 'utf8'))
   const { bucket, s3 } = await bucketWith(`${fixture}/node-2`)

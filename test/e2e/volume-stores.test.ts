@@ -20,7 +20,7 @@ import { bucketAt } from '../features/backups/served-bucket.ts'
 import { behindFirewall, startTinyproxy } from '../host/base/outbound/tinyproxy.ts'
 
 it.each(['folder', 'record'])(
-  'a server that takes over a volume’s backups reuses the restic parameters from the backup %s, so that unchanged data is not stored twice',
+  'a volume’s new backup server reads the restic parameters from the existing backup %s, so that unchanged data is not stored twice',
   async (source) => {
     const [volume, usb] = [testDirectory(), testDirectory()]
     await execa('sh', ['-c', 'head -c 12000000 /dev/urandom > photos'], { cwd: volume })

@@ -58,7 +58,7 @@ it.each([
   },
 )
 
-it('a reader key may read pod logs only outside kube-system, and nowhere once the muster:readers ClusterRoleBinding has no subjects', async () => {
+it('a reader key gets access to pod logs outside kube-system, unless the muster:readers ClusterRoleBinding has no subjects', async () => {
   const site = await startSite()
   const items = ['kube-system', 'shop'].map((name) => ({ metadata: { name } }))
   site.objects.set('/api/v1/namespaces?fieldSelector=status.phase=Active', { items })

@@ -74,7 +74,7 @@ it('`muster events --all` deduplicates events across machines, and names unreach
 })
 
 it.each([[[]], [['--follow']]])(
-  '`muster events --all` with the options %j collects the events of a hundred machines over a high-latency connection',
+  '`muster events --all` collects the events of 100 machines over a high-latency connection (extra arguments: %j)',
   async (follow) => {
     const { type, newKey } = laptop(lab().directory)
     const [key, member] = [await newKey('me.pem'), await startMember()]

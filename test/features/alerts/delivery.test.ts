@@ -256,7 +256,7 @@ describe('the alert webhook', () => {
     await eventually(() => expect(messages()).toEqual(['rack-2 failed with the new settings']))
   })
 
-  it('is the leader’s responsibility, and another machine does not repeatedly ask its peers whether an alert was delivered', async () => {
+  it('does not make a non-leader machine poll its peers while the leader still has time to deliver an alert', async () => {
     const cluster = new Cluster()
     cluster.status = { ...cluster.status, cluster: { ...cluster.status.cluster, leader: 'another' } }
     const delivery = start(cluster, { leaderMs: 60 * 60_000, othersMs: 60 * 60_000 })
@@ -266,7 +266,7 @@ describe('the alert webhook', () => {
     expect(cluster.asked).toBeLessThan(2)
   })
 
-  it('causes a status problem if connections to the webhook are refused, and the message shows only the host and port of the URL', async () => {
+  it('is reported as the problem events.untold if it refuses connections, with its URL shortened to host and port', async () => {
     const cluster = new Cluster()
     const to = url()
     receiver.close()

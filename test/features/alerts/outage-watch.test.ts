@@ -95,7 +95,7 @@ afterEach(async () => {
   rmSync(servers.directory, { recursive: true })
 })
 
-it('all servers record the start and end of an app outage once, even if a server that was off at the start becomes the leader', async () => {
+it('each server records one app.down and one app.up event for an app outage, even if the leader changes during the outage', async () => {
   servers.start(0)
   servers.start(1)
   await servers.allHave('app.down')

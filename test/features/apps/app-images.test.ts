@@ -136,16 +136,21 @@ it.each([
     () => saved(['shop:latest']),
   ],
   [
-    'has another tag than the manifest',
+    'has a different image tag than the app’s manifest',
     'shop:latest, but the container web of Pod shop uses docker.io/library/shop:1.5',
     'shop:1.5',
     () => saved(['shop:latest']),
   ],
-  ['has an unqualified OCI name', 'names its image shop:2, but', 'shop:2', () => ociOf({ [REF]: 'shop:2' })],
-  ['lacks its config', 'is incomplete', 'shop:2', () => ociOf({ [REF]: SHOP }, 'config')],
+  [
+    'names its image without a registry',
+    'names its image shop:2, but',
+    'shop:2',
+    () => ociOf({ [REF]: 'shop:2' }),
+  ],
+  ['lacks the image’s config blob', 'is incomplete', 'shop:2', () => ociOf({ [REF]: SHOP }, 'config')],
   ['lacks a layer', 'is incomplete', 'shop:2', () => ociOf({ [REF]: SHOP }, 'layer')],
   [
-    'has one image for the wrong architecture',
+    'has two images, one of them for the wrong CPU architecture',
     'is built for arm64',
     'shop:2',
     () =>
@@ -236,7 +241,7 @@ it.for([
     true,
     { ready: [], faults: { [FORMER.sha256]: expect.stringContaining('containerd') } },
   ],
-  ['has no kubelet reports an uploaded image as ready', false, { ready: [FORMER.sha256] }],
+  ['runs no pods still reports an uploaded image as ready', false, { ready: [FORMER.sha256] }],
 ] as const)('if containerd is unavailable, a machine that %s', async ([, runsPods, report]) => {
   const images = new AppImages({
     architecture: 'amd64',

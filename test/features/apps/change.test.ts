@@ -39,7 +39,7 @@ describe('`app apply` of a file with the same name as an existing app', () => {
     ['Deployment/redis Deployment/shop PVC/shop', 'Deployment/redis Deployment/blog'],
     ['Deployment/shop PVC/shop', 'Deployment/blog', 'no matches for kind "Ingres"'],
   ])(
-    'is refused as a different app if the existing app has the objects [%s] and the file has [%s]',
+    'is refused as a name clash with an unrelated app if the app has the objects [%s] and the file has [%s]',
     (given) => {
       expect(check(...given)).toThrow('already exists')
     },
@@ -96,7 +96,7 @@ describe('a Helm chart', () => {
     ).toEqual(omitted)
   })
 
-  it('archive has values-live.yaml, but not the default values.yaml, reported as an additional values file', async () => {
+  it('archive is scanned for extra values files, and the scan finds values-live.yaml but ignores the default values.yaml', async () => {
     const files = filesOf({ 'values.yaml': 'a', 'values-live.yaml': 'a', 'templates/secret.yaml': 'a' })
     expect(extraValuesFiles(await packChart(files))).toEqual(['values-live.yaml'])
   })
@@ -106,7 +106,7 @@ describe('a Helm chart', () => {
     ['debug: no', '"debug": false\n'],
     ['# none', '"global": {}\n'],
   ] as const)(
-    'whose values.yaml is %j is given the no-op override %j, which stops Helm from reusing earlier values',
+    'with the default values %j gets the harmless override %j, so that Helm does not reuse earlier values',
     async ([defaults, neutral]) => {
       expect(await neutralValues(await packChart(filesOf({ 'values.yaml': defaults })))).toBe(neutral)
     },

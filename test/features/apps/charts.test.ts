@@ -35,7 +35,7 @@ const configText = (entry: string, kind = 'k3s'): string =>
   `muster: {token: ${TOKEN}, distribution: {kind: ${kind}, manifests: [${entry}]}}`
 const config = (entry: string, kind?: string): string[] => [file('muster.yaml', configText(entry, kind))]
 
-describe('for a Helm chart, on a computer without Helm, `muster app`', () => {
+describe('on a computer without Helm,', () => {
   let release: ReleaseReport
   const readRelease = vi.fn(async () => release)
   const apply = (...words: string[]) =>
@@ -71,7 +71,7 @@ describe('for a Helm chart, on a computer without Helm, `muster app`', () => {
     await lab().start()
   })
 
-  it('generates the same HelmChart manifest as a cloud-config entry for that chart', async () => {
+  it('`muster app apply` generates the same HelmChart manifest for a chart as a cloud-config entry does', async () => {
     const { stdout } = await apply(
       file('download.tgz', ARCHIVE),
       '--values',
@@ -82,7 +82,7 @@ describe('for a Helm chart, on a computer without Helm, `muster app`', () => {
     expect(manifests).toMatchObject(lab().daemon.manifestsTaken)
   })
 
-  it('reuses the previously applied Helm values if --values is not given', async () => {
+  it('`muster app apply` reuses a chart’s previously applied values if --values is not given', async () => {
     release = { ...release, values: ['password: old'] }
     await apply(file('till.tgz', ARCHIVE), '--timeout', '30m')
     const { text = '' } = lab().daemon.manifestsTaken[0] ?? {}
@@ -90,7 +90,7 @@ describe('for a Helm chart, on a computer without Helm, `muster app`', () => {
     expect(valuesOf(text)[1]).toHaveProperty('spec.timeout', '1800000ms')
   })
 
-  it('shares its validation with `muster config add`, which also refuses to move a release to another namespace', async () => {
+  it('`muster config add distribution.manifests` refuses a chart that would move a Helm release to another namespace', async () => {
     const entry = file('till-1.5.0.tgz', ARCHIVE)
     const { stderr } = await run([
       'config',
@@ -104,7 +104,7 @@ describe('for a Helm chart, on a computer without Helm, `muster app`', () => {
     expect(stderr).toContain('Helm cannot move a release')
   })
 
-  it('prints an error on a second `remove` if the Helm release still exists or cannot be read', async () => {
+  it('repeating `muster app remove` prints an error if the removed app’s Helm release still exists or cannot be read', async () => {
     const { daemon, socket } = lab()
     daemon.appsNow = [
       { name: 'till', sha256: NO_OBJECTS_SHA256, state: 'applied', reason: null, objects: [] },
@@ -120,11 +120,11 @@ describe('for a Helm chart, on a computer without Helm, `muster app`', () => {
   it.for([
     ['has a duplicate key', 'twice', 'a: 1\na: 2'],
     ['is indented with no-break spaces', 'no-break space', 'a:\n\u00a0\u00a0b: 2'],
-  ] as const)('warns about a Helm values file that %s', async ([, words, text]) => {
+  ] as const)('`app apply` warns about a Helm values file that %s', async ([, words, text]) => {
     expect((await apply(file('till.tgz', ARCHIVE), '-f', file('v.yaml', text))).stderr).toContain(words)
   })
 
-  it('changes nothing if the default app name already belongs to a Helm release of a different chart', async () => {
+  it('`muster app apply` changes nothing if a chart’s default app name belongs to a Helm release of a different chart', async () => {
     lab().daemon.appsNow = [
       {
         name: 'till',
@@ -141,7 +141,7 @@ describe('for a Helm chart, on a computer without Helm, `muster app`', () => {
     expect(lab().daemon.orders).toEqual([])
   })
 
-  it('includes --is-upgrade and the cluster’s Kubernetes and API versions in the `helm template` flags for an existing release', () => {
+  it('muster’s `helm template` arguments for an existing release include --is-upgrade and the cluster’s Kubernetes and API versions', () => {
     expect(
       templateFlags({ ...release, rendered: '' }, 'v1.36.3+k3s1', [
         { apiVersion: 'a/v1', kind: 'B', namespaced: true },
@@ -155,12 +155,12 @@ describe('for a Helm chart, on a computer without Helm, `muster app`', () => {
     ])
   })
 
-  it('applies the chart version that --version specifies', async () => {
+  it('`muster app apply` applies the chart version that --version specifies', async () => {
     const { stdout } = await apply('oci://registry.example/till', '--version', '1.4.0', '--pull-in-cluster')
     expect(stdout).toContain('chart till 1.4.0')
   })
 
-  it('fails if the Helm release has failed, even though a server with an older muster reports the app as applied', async () => {
+  it('`muster app apply` fails if the Helm release has failed, even if a server with an older muster reports the app as applied', async () => {
     release = { ...release, isDeployed: false, error: 'hook failed' }
     expect(await apply(file('till.tgz', ARCHIVE))).toMatchObject({
       code: 1,
@@ -169,8 +169,8 @@ describe('for a Helm chart, on a computer without Helm, `muster app`', () => {
   })
 
   it.for<[string, string, () => string[]]>([
-    ['an oversized archive', 'larger than 768 KiB', () => [file('till.tgz', randomBytes(768 * 1024 + 1))]],
-    ['a truncated archive', 'the archive is damaged', () => [file('till.tgz', ARCHIVE.subarray(0, 50))]],
+    ['an oversized chart', 'larger than 768 KiB', () => [file('till.tgz', randomBytes(768 * 1024 + 1))]],
+    ['a truncated chart', 'the archive is damaged', () => [file('till.tgz', ARCHIVE.subarray(0, 50))]],
     [
       'key=value in a values file',
       'not a YAML map',
@@ -183,17 +183,21 @@ describe('for a Helm chart, on a computer without Helm, `muster app`', () => {
     ],
     ['the --set option', 'pass `--values FILE`', () => [file('till.tgz', ARCHIVE), '--set', 'a=1']],
     ['a REPO/CHART name', 'needs Helm to pull this chart', () => ['shop/till']],
-    ['a second file argument', 'cannot be combined', () => [file('till.tgz', ARCHIVE), 'values.yaml']],
+    ['a chart plus a file', 'cannot be combined', () => [file('till.tgz', ARCHIVE), 'values.yaml']],
     ['a manifest with --values', 'only for Helm charts', () => ['shop.yaml', '--values', 'values.yaml']],
     ['an oci:// chart', 'helm is not on the PATH', () => ['oci://registry.example/till']],
     [
-      'a version range',
+      'a chart version range',
       'needs an exact version',
       () => ['oci://registry.example/till', '--version', '^1', '--pull-in-cluster'],
     ],
     ['an HTTP repository', 'must be an https:// URL', () => ['till', '--repo', 'http://charts.example']],
-    ['a new namespace', 'cannot move a release', () => [file('till.tgz', ARCHIVE), '--namespace', 'other']],
-  ])('exits with 2 for %s, with an error that contains "%s"', async ([, message, words]) => {
+    [
+      'a namespace change',
+      'cannot move a release',
+      () => [file('till.tgz', ARCHIVE), '--namespace', 'other'],
+    ],
+  ])('`app apply` rejects %s with exit code 2 and the error "%s"', async ([, message, words]) => {
     expect(await apply(...words())).toMatchObject({ code: 2, stderr: expect.stringContaining(message) })
   })
 
@@ -202,14 +206,14 @@ describe('for a Helm chart, on a computer without Helm, `muster app`', () => {
     ['k3s is outdated', 'too old to retry', 'k3s', { isSupported: false }],
     ['the HelmChart name is taken', 'does not belong to this app', 'k3s', { isNameTaken: true }],
     ['a HelmChartConfig conflicts', 'overrides the failure policy', 'k3s', { isPolicyOverridden: true }],
-    ['the release already exists', 'takes over the existing Helm release', 'k3s', { rendered: '' }],
+    ['a takeover is not confirmed', 'takes over the existing Helm release', 'k3s', { rendered: '' }],
     [
-      'the release has objects that the change might delete',
+      'the user has not confirmed a change that might delete objects',
       'cannot preview',
       'k3s',
       { objects: [{ group: '', kind: 'Service', namespace: 'shop', name: 'till' }] },
     ],
-  ])('uploads nothing if %s, and prints "%s"', async ([, message, kind, changes]) => {
+  ])('`app apply` uploads no chart if %s, and prints "%s"', async ([, message, kind, changes]) => {
     useDistribution(kind)
     release = { ...release, ...changes }
     expect((await apply(file('till.tgz', ARCHIVE))).stderr).toContain(message)
@@ -226,7 +230,7 @@ it.for([
   ['a warning', '{failurePolicy: reinstall}', 1],
   ['no warning', '{failurePolicy: abort}', 0],
 ] as const)(
-  'a hand-written HelmChart gets %s that k3s reinstalls failed releases if its spec is %s',
+  'muster gives %s about k3s reinstalling failed releases for a user’s HelmChart with the spec %s',
   ([, spec, count]) => {
     const text = `apiVersion: helm.cattle.io/v1\nkind: HelmChart\nmetadata: {name: till}\nspec: ${spec}`
     expect(readManifest(Buffer.from(text), 'it')).toHaveProperty('warnings.length', count)
@@ -265,7 +269,7 @@ describe('a Helm chart in a cloud-config', () => {
       'not a valid entry',
     ],
     ['{chart: "oci://registry.example/till", version: 1.5.0}', 'k0s', 'only with k3s'],
-  ] as const)('that is written as %s is refused on %s with the error "%s"', ([entry, kind, message]) => {
+  ] as const)('written as %s is invalid on %s, and the error contains "%s"', ([entry, kind, message]) => {
     expect(errorsOf(config(entry, kind))[0]?.message).toContain(message)
   })
 })
@@ -334,7 +338,7 @@ describe('the status check of a Helm chart installation', () => {
     ['failed', [['OLD', 'deployed'], HOOK_FAILED, ['NEW', 'pending-upgrade']]],
     ['deployed', [HOOK_FAILED, ['NEW', 'deployed']]],
   ])(
-    'reports the NEW chart version as "%s" if the Helm revisions, each as [version, status, description], are %j',
+    'reports an upgrade from chart OLD to chart NEW as "%s" if the Helm history (chart, status, description) is %j',
     async ([kind, revisions]) => {
       expect(await check(revisions)).toMatchObject({ kind, patches: [] })
     },

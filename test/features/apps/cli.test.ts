@@ -164,7 +164,7 @@ describe('muster app apply', () => {
     [false, 'this machine cannot reapply it'],
     [true, 'is still missing ConfigMap shop/hours'],
   ] as const)(
-    'exits with 1 and prints "$1" if an object that was deleted from Kubernetes cannot be re-created from the unchanged manifest',
+    'exits with 1 if an app’s deleted ConfigMap cannot be re-created, and the error contains "$1"',
     async ([isServer, words]) => {
       const strays = [{ object: hours, fate: 'deleted' }] as const
       lab().daemon.appsNow = [{ ...appWith('shop', [hours]), sha256: sumOf(HOURS), strays }]
@@ -254,7 +254,7 @@ it.for([
   ['shop-1.5.yaml', ['shop', 'shop-1-5'], 'shop-1-5'],
   ['till-2.yaml', ['till-1'], 'till-2'],
 ] as const)(
-  '`app apply %s`, in a cluster with the existing apps %j, names the app "%s"',
+  '`app apply %s` derives the app name from the file name: if the existing apps are %j, the name is "%s"',
   ([file, present, name]) => {
     expect(appNameOf(file, undefined, present)).toBe(name)
   },

@@ -68,7 +68,7 @@ describe('an uploaded container image', () => {
   })
 
   it.for<[string, Observation]>([
-    ['its app is removed', plan(6, null, UPLOADS.slice(1))],
+    ['its app was just removed', plan(6, null, UPLOADS.slice(1))],
     ['its app has not been applied yet', plan(6, 'f', [...UPLOADS.slice(1), upload('g')], { index: 5 })],
     ['its app’s Helm chart is not deployed yet', plan(6, 'g', UPLOADS, { images: null })],
     ['the server lacks the app’s manifest', { ...plan(6, null, UPLOADS), unread: ['shop'] }],
@@ -89,7 +89,7 @@ describe('an uploaded container image', () => {
   })
 })
 
-it('retrying a failed Helm chart installation adds no version to the app history, so no earlier version is evicted', () => {
+it('retrying a failed Helm chart installation leaves the app’s version history unchanged', () => {
   expect(contentsOf(recordVersions(SIX, plan(6, 'f', UPLOADS, { sha256: 'retried' })))).toBe('bcdef')
 })
 

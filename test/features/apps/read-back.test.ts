@@ -67,7 +67,7 @@ describe('when muster checks whether k3s has applied an app’s manifest,', () =
     [EVENTS]: { items: [event('ApplyingManifest', begun, host), event('ApplyManifestFailed', failed, host)] },
   })
 
-  it('an ApplyManifestFailed event is reported if the local k3s started applying after the manifest file was written', async () => {
+  it('muster reports the app as refused if k3s emits ApplyManifestFailed for the current manifest file', async () => {
     expect(await serverWith('k3s', MAP, tried('03:00:01', '03:00:01')).at(0)).toEqual(['refused', 'no'])
   })
 
@@ -80,8 +80,8 @@ describe('when muster checks whether k3s has applied an app’s manifest,', () =
 
   it.for([
     ['that predates the manifest', tried('02:59:50', '02:59:51')],
-    ['of an earlier attempt', tried('02:59:59', '03:00:04')],
-    ['of another server', tried('03:00:01', '03:00:01', 'rack-2')],
+    ['from an earlier attempt', tried('02:59:59', '03:00:04')],
+    ['from another server', tried('03:00:01', '03:00:01', 'rack-2')],
   ] as const)('a failure event %s is ignored, and the app stays pending', async ([, events]) => {
     expect(await serverWith('k3s', MAP, events).at(0)).toEqual(['pending', null])
   })
@@ -95,7 +95,7 @@ describe('when muster checks whether k3s has applied an app’s manifest,', () =
     ],
     [`failed to list shop.example/v1, Kind=Scale ${NO_KIND}`, 'pending', /^the kind Scale of/],
     [`failed to list shop.example/v1, Kind=Till ${NO_KIND}`, 'refused', /^the kind Till of/],
-  ] as const)('the error "%s" gives the app the state "%s"', async ([message, state, reason]) => {
+  ] as const)('the k3s error "%s" marks the app as "%s"', async ([message, state, reason]) => {
     const items = [
       event('ApplyingManifest', '03:00:01'),
       { ...event('ApplyManifestFailed', '03:00:01'), message },
@@ -149,13 +149,13 @@ describe('when muster checks whether k0s has applied an app’s manifest,', () =
     expect(await server.at(9)).toEqual(['refused', expect.stringMatching(/^ConfigMap hours: .*no namespace/)])
   })
 
-  it('the UTF-16 encoding of a downloaded manifest is reported as the cause of the failure', async () => {
+  it('muster reports a UTF-16 manifest as refused, and names the encoding as the reason', async () => {
     const server = serverWith('k0s', Buffer.from(`\uFEFF${MAP}`, 'utf16le'), {})
     expect(await server.at(0)).toEqual(['refused', expect.stringContaining('it is in UTF-16')])
   })
 })
 
-describe('muster redacts the values of an app’s Secrets', () => {
+describe('muster redacts Secret values', () => {
   const SECRET =
     'apiVersion: v1\nkind: Secret\nmetadata: {name: a}\ndata: {a: c2VzYW1l}\nstringData: {b: "open\\nsimsim"}\n'
   it.for([
@@ -165,7 +165,7 @@ describe('muster redacts the values of an app’s Secrets', () => {
     [SECRET, 'an answer that is cut: "sesa'],
     ['stringData: {a: sesame}', `Object 'Kind' is missing in '{"stringData":{"a":"sesame"}}'`],
     ['kind: Secret\nstringData: {a: *sesame}', "yaml: unknown anchor 'sesame' referenced"],
-  ])('in the Kubernetes error "$1"', async ([text = '', reason = '']) => {
+  ])('from the sample error message "$1"', async ([text = '', reason = '']) => {
     const shown = shownReason(reason, await contentOf(Buffer.from(text), manifestObjects))
     expect(shown).not.toMatch(/sesa|c2Vz|simsim/)
     expect(shown).toContain(reason.slice(0, 6))
@@ -183,15 +183,15 @@ it('a Kubernetes error about an app’s invalid Secret is shortened to the Secre
 it.for([
   ['intact', 'k3s', { annotations: { 'objectset.rio.cattle.io/owner-name': 'shop' } }, []],
   [
-    'taken by another app',
+    'owned by another app',
     'k3s',
     { annotations: { 'objectset.rio.cattle.io/owner-name': 'till' } },
     ['taken'],
   ],
-  ['taken by another app', 'k0s', { labels: { 'k0s.k0sproject.io/stack': 'till' } }, ['taken']],
+  ['owned by another app', 'k0s', { labels: { 'k0s.k0sproject.io/stack': 'till' } }, ['taken']],
   ['deleted', 'k3s', { deletionTimestamp: '2026-01-02T03:00:00Z' }, ['deleted']],
 ] as const)(
-  'muster classifies a ConfigMap of an app named "shop" as %s on %s if the ConfigMap’s metadata is %j',
+  'muster reports a ConfigMap of the app "shop" as %s if %s stores the ConfigMap with the metadata %j',
   async ([, kind, marks, outcomes]) => {
     const stored = {
       'GET /api/v1/namespaces/shop/configmaps/hours': { metadata: { name: 'hours', ...marks } },

@@ -72,15 +72,15 @@ describe('the readiness check of an app', () => {
     ['Job', { jobs: [{ metadata: named('till') }] }, 'it has not completed'],
     ['Service', { services: [service('till', { type: 'LoadBalancer' })] }, 'no address'],
     ['Ingress', { ingresses: [ingress('till', 'nginx')] }, 'no Ingress controller for the class nginx'],
-  ] as const)('waits until the app’s %s is ready', async ([kind, lists, reason]) => {
+  ] as const)('says why the app’s %s is not ready yet', async ([kind, lists, reason]) => {
     expect(await reasons(lists, kind)).toContain(reason)
   })
 
   it.for([
-    ['can determine', 'v1', false],
-    ['cannot determine', 'postgresql.cnpg.io/v1', true],
+    ['understands built-in kinds, so it can tell', 'v1', false],
+    ['does not evaluate custom resources, so it cannot tell', 'postgresql.cnpg.io/v1', true],
   ] as const)(
-    '%s the readiness of a Helm chart whose only object has the apiVersion %s',
+    '%s whether a Helm release is ready if its only object has the apiVersion %s',
     async ([, apiVersion, isUnknown]) => {
       const manifest = JSON.stringify({ apiVersion, kind: 'Cluster', metadata: { name: 'db' } })
       const release = btoa(gzipSync(JSON.stringify({ manifest })).toString('base64'))

@@ -3,9 +3,9 @@ import { replaceStuckPods } from '../../../src/features/apps/rollback-pods.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 
 it.for([
-  ['of the currentRevision is kept if the keepCurrent option is set', 'old', 'new', true, []],
+  ['is kept if it has the currentRevision and keepCurrent is requested', 'old', 'new', true, []],
   [
-    'of a rolled-back revision is deleted even if the keepCurrent option is set',
+    'is deleted if it has the abandoned revision, even if the caller asks to keep the currentRevision',
     'new',
     'old',
     true,
@@ -13,7 +13,7 @@ it.for([
   ],
   ['is deleted by default, even if it has the currentRevision', 'old', 'new', undefined, ['db-0']],
 ] as const)(
-  'when muster replaces stuck StatefulSet pods, an unready, outdated pod %s',
+  'during an app rollback, a StatefulSet’s outdated and unready pod %s',
   async ([, hash, updateRevision, keepCurrent, pods]) => {
     const owner = {
       apiVersion: 'apps/v1',

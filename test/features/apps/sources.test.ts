@@ -54,7 +54,7 @@ describe('a folder passed to `app apply`', () => {
     ['kustomization.yaml', 'resources: [a.yaml]', 'neither kubectl nor kustomize is installed'],
     ['README.md', 'Shop', 'contains no .yaml, .yml or .json files'],
   ] as const)(
-    'that contains only %s is rejected with an error that says why it yields no manifest',
+    'is rejected with an explanation if no manifest can be built from its only file, %s',
     async ([name, text, message]) => {
       await expect(read({ [name]: text })).rejects.toThrow(message)
     },
@@ -90,7 +90,7 @@ describe('app apply --namespace', () => {
     `${map('a')}  namespace: ''`,
     `${map('a')}  namespace: "no"`,
     `apiVersion: v1\nkind: List\nitems:\n- ${json('a')}\n- ${json('a')}`,
-  ])('sets metadata.namespace in the manifest %j', (text) => {
+  ])('sets metadata.namespace and changes no other field if the manifest text is %j', (text) => {
     const expected = { apiVersion: 'v1', kind: 'ConfigMap', metadata: { name: 'a', namespace: 'no' } }
     expect(valuesOf(inNamespace(text, 'no').text)).toEqual(valuesOf(text).map(() => expected))
   })

@@ -44,7 +44,7 @@ describe('a datastore backup from an earlier release', () => {
 
 describe('a datastore backup file', () => {
   it.each([15, 16])(
-    'at format level %i stores the settings and a large manifest encrypted, and returns them unchanged',
+    'written at format level %i encrypts the cluster settings and a large manifest, and both are read back unchanged',
     async (level) => {
       const directory = testDirectory()
       const packed = randomBytes(400_000).toString('base64')

@@ -172,7 +172,7 @@ describe('a server’s datastore backups', () => {
     await eventually(() => expect(existsSync(join(folder, 'first.backup.verified'))).toBe(true))
   })
 
-  it('are refused for a restore if their temporary decrypted copy has been deleted in the meantime', async () => {
+  it('cannot be restored if the temporary copy that was decrypted for the restore has been deleted', async () => {
     const { backups, directory } = setUp()
     await backups.save('first')
     const { id } = await backups.open('first', null)
@@ -184,7 +184,7 @@ describe('a server’s datastore backups', () => {
     expect(await prepareRestore(command, here, backups)).toMatchObject({ ok: false })
   })
 
-  it('include the app manifests, which a restore in another cluster applies by default', async () => {
+  it('include the app manifests, which by default replace another cluster’s manifests when restored there', async () => {
     const old = setUp({}, 'k3s', testDirectory(), { shop: 'version two' })
     await old.backups.save('last')
     const { backups, adopted } = setUp({}, 'k3s', testDirectory(), { shop: 'version one' })
@@ -302,7 +302,7 @@ describe('backups of uploaded container images', () => {
     expect(storedIn(folder)).not.toEqual(stored)
   })
 
-  it('must be present in a backup folder for that folder’s copy of the datastore backup to count as complete', async () => {
+  it('are required for a complete backup: a folder that has the datastore backup but not the images counts as incomplete', async () => {
     const folder = testDirectory()
     const { backups } = setUp({ folder }, 'k3s', testDirectory(), { images: ['image:1'] })
     writeFileSync(join(folder, 'images'), 'a file in place of the directory')

@@ -157,7 +157,7 @@ describe('the `muster snapshot` subcommand', () => {
     )
   })
 
-  it('`save` or `restore` fails if the datastore, the named backup or the user’s confirmation is missing', async () => {
+  it('`save` fails without a datastore, and `restore` fails for an unknown backup or without confirmation', async () => {
     expect((await run(at('save'))).stderr).toContain('there is no datastore here')
     expect((await run(at('restore', 'second', '--yes'))).stderr).toContain('no backup is called second')
     expect((await run(at('restore', 'first'))).code).toBe(2)

@@ -69,7 +69,7 @@ describe.each([
     expect((await listBackups([place, other], [])).unreadable).toEqual([])
   })
 
-  it('downloads a corrupted backup file without raising an error', async () => {
+  it('returns a corrupted backup file as it is, and leaves verification to the caller', async () => {
     const { place, corrupt } = await make()
     const { path, ...backup } = await backupIn(testDirectory())
     await place.put(backup, path)

@@ -76,7 +76,7 @@ it('if an off-site destination already has a different backup with the same name
   rmSync(directory, { recursive: true })
 })
 
-it('if a server is unreachable, the first reachable server copies that server’s datastore backups off site', () => {
+it('an unreachable server’s datastore backups are copied off site by the reachable server whose name sorts first', () => {
   const servers = [
     { name: 'rack-3', alive: true },
     { name: 'rack-2', alive: true },

@@ -32,7 +32,7 @@ describe('a k3s server’s data', () => {
     return { server, path, undo, data: () => readFileSync(join(server, 'db/data'), 'utf8') }
   }
 
-  it('is reverted to its pre-restore copy after an interrupted snapshot restore, even if a newer restore has been requested since', async () => {
+  it('is rolled back after an interrupted snapshot restore, even if another restore has been requested since', async () => {
     const { server, undo, data } = setUp({ genesis: OWN, epoch: 1 })
     await copyAside(server, copyNameBeforeRestore({ genesis: OWN, epoch: 2 }))
     putFile(join(server, 'db/data'), 'half of a backup')
@@ -40,7 +40,7 @@ describe('a k3s server’s data', () => {
     expect(data()).toBe('of before')
   })
 
-  it('is not reverted to its pre-restore copy if the snapshot restore finished or that copy belongs to another cluster', async () => {
+  it('is not rolled back if the snapshot restore finished, or if the copy saved before the restore belongs to another cluster', async () => {
     const { server, path, undo, data } = setUp({ genesis: OWN, epoch: 1 })
     await copyAside(server, copyNameBeforeRestore({ genesis: OWN, epoch: 2 }))
     putFile(join(server, 'db/data'), 'of today')

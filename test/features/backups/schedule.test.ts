@@ -23,7 +23,7 @@ const backup = (time: string, more: Partial<BackupSeen> = {}): BackupSeen => ({
 })
 
 describe('a scheduled datastore backup', () => {
-  it('is scheduled for the configured time of day, and at multiples of the configured interval from that time', () => {
+  it('is due at the configured time of day, and then repeats at the configured interval', () => {
     expect(lastDue(NIGHTLY, at('20T02:59'))).toBe(at('19T03:00'))
     expect(lastDue(NIGHTLY, at('20T03:00'))).toBe(at('20T03:00'))
     const sixHourly = { everyMs: 6 * HOUR, atMs: 21 * HOUR }

@@ -17,7 +17,7 @@ describe('restoring a datastore backup in another cluster', () => {
     [['--secrets-encryption'], [], '--secrets-encryption=true'],
     [[], ['--secrets-encryption'], '--secrets-encryption=false'],
   ])(
-    'is refused if the backup’s cluster was created with the k3s arguments %j, and the target cluster with %j',
+    'is refused if an immutable k3s flag differs (arguments in the backup: %j, in the target cluster: %j)',
     (then, now, fix) => {
       expect(() => takeoverOf(saved(...then), cluster(...now), 'last')).toThrow(
         expect.objectContaining({ hint: expect.stringContaining(`again with ${fix} in distribution.args`) }),

@@ -283,7 +283,7 @@ describe('muster bundle make', () => {
 })
 
 describe('muster bundle load', () => {
-  it('keeps a bundle’s file on the machine until two newer bundles without that file have been loaded', async () => {
+  it('keeps a file from a bundle cached until two newer bundles that lack the file have been loaded', async () => {
     await lab().start()
     const config = configure()
     await make(config)
@@ -334,7 +334,7 @@ describe('muster bundle load', () => {
     ['that is not a bundle', 'is not a muster bundle', () => writeFileSync(bundlePath(), PROGRAM)],
     ['that is empty', 'is not a muster bundle', () => writeFileSync(bundlePath(), '')],
     ['that does not exist', 'cannot be read', () => execFileSync('rm', [bundlePath()])],
-  ])('exits with 1, as does `bundle check`, for a file %s', async (_, why, corrupt) => {
+  ])('and `bundle check` both exit with 1 for a file %s', async (_, why, corrupt) => {
     await lab().start()
     const config = configure()
     await make(config)

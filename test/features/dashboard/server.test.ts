@@ -44,7 +44,7 @@ describe('the unauthenticated dashboard that the daemon serves', () => {
     await closed('127.0.0.2', port)
   })
 
-  it('also listens on the configured addresses', async () => {
+  it('listens on the configured addresses in addition to the machine’s mesh address', async () => {
     const port = await freePort()
     open(port, ['127.0.0.3']).follow('127.0.0.1')
     await opened('127.0.0.3', port)

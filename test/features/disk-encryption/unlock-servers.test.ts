@@ -47,7 +47,7 @@ describe('an encrypted disk', () => {
     expect(wanted.map(({ id }) => id)).toEqual(['b', '5', '2', '3'])
   })
 
-  it('uses a configured Tang server instead of cluster members as its unlock server, unless its machine is revoked', () => {
+  it('uses only the configured Tang server as its unlock server, and uses none once the disk’s machine is revoked', () => {
     expect(wantedUnlockServers(around({ tang: [TANG] }), [B])).toEqual([TANG])
     expect(wantedUnlockServers(around({ tang: [TANG], ...left('a', 'revoked') }), [])).toEqual([])
   })
@@ -69,7 +69,7 @@ describe('an encrypted disk', () => {
       [],
       false,
     ],
-    ['stays bound to an unlock server that is merely unreachable', {}, [B, C], [B], [], false],
+    ['keeps the LUKS key slot of an unreachable unlock server', {}, [B, C], [B], [], false],
     [
       'keeps its LUKS key slots unchanged while its machine is in no cluster',
       { others: [] },
@@ -78,7 +78,7 @@ describe('an encrypted disk', () => {
       [],
       false,
     ],
-    ['drops a binding that was made under the machine’s previous identity', {}, [OLD, B], [B], [OLD], false],
+    ['loses a LUKS key slot created under its machine’s previous identity', {}, [OLD, B], [B], [OLD], false],
     [
       'stops using a revoked unlock server, even if its only other unlock server is unreachable',
       left('c', 'revoked'),
@@ -89,16 +89,16 @@ describe('an encrypted disk', () => {
     ],
     ['gets a plain-text key if its last unlock server is revoked', left('b', 'revoked'), [B], [], [B], true],
     [
-      'drops its bindings to all unlock servers when its machine is revoked',
+      'stops using all unlock servers when the disk’s machine is revoked',
       left('a', 'revoked'),
       [B, C],
       [B],
       [B, C],
       false,
     ],
-    ['gets no plain-text key after leaving the cluster', left('a', 'removed'), [], [], [], false],
+    ['gets no plain-text key once its machine is removed', left('a', 'removed'), [], [], [], false],
     [
-      'stays bound to other cluster members while the configured Tang server cannot unlock the disk yet',
+      'keeps using members as unlock servers until the configured Tang server works',
       { tang: [TANG] },
       [B],
       [],
@@ -106,7 +106,7 @@ describe('an encrypted disk', () => {
       false,
     ],
     [
-      'drops its bindings to machines once a configured Tang server works',
+      'stops using members as unlock servers once a configured Tang server works',
       { tang: [TANG] },
       [B, ROUTER],
       [ROUTER],
@@ -114,7 +114,7 @@ describe('an encrypted disk', () => {
       false,
     ],
     [
-      'drops a binding that uses an outdated key of an unlock server',
+      'loses the LUKS key slot for an unlock server’s old key once the new key works',
       {},
       [B, bound(12, 'b')],
       [bound(12, 'b')],
@@ -178,7 +178,7 @@ it.each([
   ],
   ['is refused if machine A is off and no other machine has a key for its disk', null, ['a'], [], 'vetoed'],
   [
-    'is refused as unverifiable if machine A is off, even though a third machine has a key for its disk',
+    'is refused while A is off, because muster cannot test A’s other unlock server',
     null,
     ['a'],
     ['a'],
@@ -186,29 +186,26 @@ it.each([
   ],
   ['is allowed if machine B is already unreachable', report({ b: true }), null, [], 'allowed'],
   [
-    'is refused as unverifiable if machine A is about to delete its plain-text disk key',
+    'is refused while the only other way to unlock the disk is a temporary plain-text key',
     report({ b: true }, true),
     ['a'],
     [],
     'unknown',
   ],
   [
-    'is refused as unverifiable if machine A cannot reach B, its only unlock server',
+    'is refused if A has no other unlock server, even while A cannot reach B',
     report({ b: false }),
     ['a'],
     [],
     'unknown',
   ],
-])(
-  'removing machine B, an unlock server for the encrypted disk of machine A, %s',
-  (_, ofA, keptByB, keptByC, verdict) => {
-    const refusal = lockOutRefusal({ id: 'b', name: 'b', report: null, keeps: keptByB }, [
-      { id: 'a', name: 'a', report: ofA, keeps: ofA && [] },
-      { id: 'c', name: 'c', report: null, keeps: keptByC },
-    ])
-    expect((refusal && (refusal.isUnknown ? 'unknown' : 'vetoed')) ?? 'allowed').toBe(verdict)
-  },
-)
+])('removing machine B, an unlock server for machine A’s disk, %s', (_, ofA, keptByB, keptByC, verdict) => {
+  const refusal = lockOutRefusal({ id: 'b', name: 'b', report: null, keeps: keptByB }, [
+    { id: 'a', name: 'a', report: ofA, keeps: ofA && [] },
+    { id: 'c', name: 'c', report: null, keeps: keptByC },
+  ])
+  expect((refusal && (refusal.isUnknown ? 'unknown' : 'vetoed')) ?? 'allowed').toBe(verdict)
+})
 
 it.each([
   ['warns', 'only B', report({ b: true }), 'disk of a UNPROTECTED'],
@@ -216,9 +213,9 @@ it.each([
   ['warns', 'B and a Tang server that fails', report({ b: true, [TANG.id]: false }), 'disk of a UNPROTECTED'],
   ['does not warn', 'B and a machine that is down', report({ b: true, c: false }), null],
   ['does not warn', 'only a Tang server', report({ [TANG.id]: false }), null],
-  ['warns', 'unknown machines', 'unknown', 'disk of a could not be checked'],
+  ['warns', 'servers that muster cannot determine', 'unknown', 'disk of a could not be checked'],
 ] as const)(
-  'when machine B is removed, muster %s about another machine’s encrypted disk whose unlock servers are %s',
+  'the removal of machine B %s about machine A’s encrypted disk if the disk is unlocked by %s',
   (_outcome, _servers, disk, warning) => {
     const remaining = [
       { id: 'a', name: 'a', disk },

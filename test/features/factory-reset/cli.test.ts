@@ -44,7 +44,7 @@ describe('muster node reset', () => {
     ])
   })
 
-  it('sends the factory reset request’s ID in the `reset` field of the node removal request at format level 16', async () => {
+  it('includes the factory reset’s ID in its request to remove the machine if the cluster is at format level 16', async () => {
     const { daemon } = lab()
     daemon.current = { ...daemon.current, cluster: { ...daemon.current.cluster, level: 16 } }
     await reset(['rack-2', '--yes'])

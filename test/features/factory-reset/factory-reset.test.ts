@@ -76,7 +76,7 @@ async function tokenOfNewMachine(configured = CONFIGURED): Promise<string | null
 
 describe('a machine with a pending factory reset', () => {
   it.each([null, MARK_FORGOTTEN, '12345678'])(
-    'erases nothing if it is removed from the cluster with a reset ID (%j) that does not match the pending reset',
+    'erases nothing if it is removed from the cluster for another reason (reset ID in the removal: %j)',
     async (why) => {
       const reset = await start(OWN)
       await reset.prepare(MARK)
@@ -129,7 +129,7 @@ describe('a machine with a pending factory reset', () => {
 })
 
 it.each([
-  ['a package-based system', [], /no factory reset.*deletes nothing/],
+  ['a package-based Linux distribution', [], /no factory reset.*deletes nothing/],
   ['an OS image from muster 0.1', ['run/cos/active_mode'], /upgrade the machine/],
   ['a machine that runs the recovery system', [...OWN, 'run/cos/recovery_mode'], /boot menu/],
   [
@@ -137,7 +137,7 @@ it.each([
     [...KAIROS, 'run/initramfs/cos-state/grub.cfg'],
     /reinstall the machine/,
   ],
-])('%s refuses a factory reset, and suggests an alternative', async (_, files, expected) => {
+])('muster refuses a factory reset on %s, and suggests an alternative', async (_, files, expected) => {
   const refusal = await (await start(files)).prepare(MARK).catch(({ message, hint }) => `${message}: ${hint}`)
   expect(refusal).toMatch(expected)
   expect(existsSync(join(stateDirectory(), 'factory-reset'))).toBe(false)

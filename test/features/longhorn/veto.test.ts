@@ -61,7 +61,7 @@ beforeEach(async () => {
 })
 
 it.each([REMOVE, REPLACE, ERASE])(
-  'muster’s API refuses the command %j for a machine with a volume’s last Longhorn replica, even with --allow-unchecked',
+  'muster’s API refuses the request %j even with --allow-unchecked if rack-2 has a volume’s last Longhorn replica',
   async (command) => {
     replicasOn('rack-2', 'removed-long-ago')
     expect((await post(command, { allowUnchecked: true })).message).toContain(
@@ -85,7 +85,7 @@ it.each(['remove rack-2', 'replace rack-2 rack-4', 'reset rack-2'])(
   },
 )
 
-it('if the Kubernetes API does not respond, muster allows the removal of a machine that never ran Longhorn, but refuses a factory reset of that machine', async () => {
+it('while the Kubernetes API is down, a machine that never ran Longhorn can be removed but not factory-reset', async () => {
   await post(REMOVE)
   answers.longhorn = [false]
   await post(ERASE)

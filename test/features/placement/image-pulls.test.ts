@@ -59,7 +59,7 @@ it.each([
   ],
   ['is skipped for an app with a volume', tillWith('IfNotPresent', claiming('data')), 'none', undefined],
   [
-    'starts, without a warning, for a Node whose status lists only some of its images',
+    'starts without a missing-image warning if a Node’s image list is truncated',
     { ...TILL, nodes: [nodeWith('rack-1'), crowdedNode] },
     'begin',
     undefined,
@@ -80,7 +80,7 @@ it.each([
   ['ends if its machine is unreachable', waiting('ContainerCreating'), true, ['rack-3'], 'end'],
   ['is cancelled during a rollout', waiting('ContainerCreating'), false, [], 'end'],
 ])(
-  'a running pre-pull of a container image, even one that a previous leader started, %s',
+  'a pre-pull of a container image that is already in progress %s',
   async (_, status, mayPull, unreachable, kind) => {
     const pulling = pod('pull', 'rack-3', { status, metadata: { name: PULL_POD, ownerReferences: [] } })
     const index = await indexOf({ ...TILL, pods: [...TILL.pods, pulling] }, ...unreachable)

@@ -53,7 +53,7 @@ describe('when it configures k3s’ bundled Traefik, muster', () => {
     expect(api.objects.get(CONFIG)).toMatchObject({ spec: { valuesContent: '' } })
   })
 
-  it('adds a readiness probe delay to Helm values from muster 0.3.0 only when the replica count changes', async () => {
+  it('leaves the Helm values written by muster 0.3.0 unchanged until the replica count changes, and then adds a readiness probe delay', async () => {
     const api = withChart()
     const values = () => (api.objects.get(CONFIG) as { spec: { valuesContent: string } }).spec.valuesContent
     await spreadIngress(api, nodes(3))
@@ -78,22 +78,19 @@ describe('when it configures k3s’ bundled Traefik, muster', () => {
   })
 
   it.each([
-    ['is not', 'dedicated', 'NoSchedule', false],
-    ['is not', CONTROL_PLANE, 'NoExecute', false],
-    ['is', CONTROL_PLANE, 'NoSchedule', true],
-    ['is', 'CriticalAddonsOnly', 'NoExecute', true],
-    ['is', 'dedicated', 'PreferNoSchedule', true],
-    ['is', 'node.kubernetes.io/unreachable', 'NoExecute', true],
-    ['is', 'muster.dev/lost', 'NoSchedule', true],
-    ['is', 'node.cloudprovider.kubernetes.io/uninitialized', 'NoSchedule', true],
-  ])(
-    'decides that Traefik %s restricted to the servers if the servers have the taint %s:%s',
-    async (_, key, effect, isBound) => {
-      const api = withChart()
-      await spreadIngress(api, [...tainted(nodes(2), key, effect), ...nodes(1, 2)])
-      expect(api.objects.has(CONFIG)).toBe(isBound)
-    },
-  )
+    ['does not pin', 'dedicated', 'NoSchedule', false],
+    ['does not pin', CONTROL_PLANE, 'NoExecute', false],
+    ['pins', CONTROL_PLANE, 'NoSchedule', true],
+    ['pins', 'CriticalAddonsOnly', 'NoExecute', true],
+    ['pins', 'dedicated', 'PreferNoSchedule', true],
+    ['pins', 'node.kubernetes.io/unreachable', 'NoExecute', true],
+    ['pins', 'muster.dev/lost', 'NoSchedule', true],
+    ['pins', 'node.cloudprovider.kubernetes.io/uninitialized', 'NoSchedule', true],
+  ])('%s Traefik to the servers if they have the taint %s:%s', async (_, key, effect, isBound) => {
+    const api = withChart()
+    await spreadIngress(api, [...tainted(nodes(2), key, effect), ...nodes(1, 2)])
+    expect(api.objects.has(CONFIG)).toBe(isBound)
+  })
 
   it('sets the HelmChartConfig’s failurePolicy to retry, unless the user has set it to abort', async () => {
     const api = withChart()
@@ -145,7 +142,7 @@ describe('CoreDNS', () => {
     expect(await spreadDns(withDns(1), tainted(nodes(3), CONTROL_PLANE))).toMatchObject([{ replicas: 2 }])
   })
 
-  it('gets a topology spread constraint with matchLabelKeys: pod-template-hash from muster', async () => {
+  it('is patched by muster so that its topology spread constraint counts only pods of the same revision (pod-template-hash)', async () => {
     const earlier = withDns(2)
     earlier.change(COREDNS, { metadata: { annotations: { 'muster.dev/written': '2' } } })
     for (const api of [withDns(1), earlier]) {

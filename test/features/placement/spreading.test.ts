@@ -89,29 +89,29 @@ const selecting = {
 }
 
 it.each<[string, Lists, string]>([
-  ['has only one replica', { deployments: [workload('shop')], pods: [replica('shop', 1)] }, 'a second one'],
-  ['is missing a replica', { deployments: [workload('shop', 3)] }, 'not ready'],
+  ['there is only one pod', { deployments: [workload('shop')], pods: [replica('shop', 1)] }, 'a second one'],
+  ['one of the app’s replicas is missing', { deployments: [workload('shop', 3)] }, 'not ready'],
   [
-    'has a local volume',
+    'the app has a local volume',
     { pods: pair('shop', { spec: claiming('data') }), persistentvolumes: [localVolume('data', 'rack-1')] },
     'its volume',
   ],
   [
-    'mounts a host path',
+    'the app mounts a host path',
     { pods: pair('shop', { spec: { volumes: [{ name: 'v', hostPath: {} }] } }) },
     'does not move',
   ],
   [
-    'tolerates unreachable Nodes',
+    'the app tolerates unreachable Nodes',
     { pods: pair('shop', { spec: { tolerations: [UNREACHABLE] } }) },
     'does not move',
   ],
   [
-    'is a StatefulSet',
+    'the app is a StatefulSet',
     { deployments: [], statefulsets: [workload('shop', 2)], pods: pair('shop', { kind: 'StatefulSet' }) },
     'does not move',
   ],
-  ['its selector fits no other Node', { deployments: [selecting] }, 'no other machine'],
+  ['the app’s node selector matches no other Node', { deployments: [selecting] }, 'no other machine'],
   [
     'all other machines are cordoned',
     { nodes: othersWith('node.kubernetes.io/unschedulable') },
@@ -119,7 +119,7 @@ it.each<[string, Lists, string]>([
   ],
   ['all other machines have failed', { nodes: othersWith('muster.dev/lost') }, 'no other machine'],
 ])(
-  'if an app runs on a single machine and %s, muster evicts none of its pods to spread it, and the app’s status hint says why',
+  'muster does not spread an app’s pods across machines, and says why in a hint, if %s',
   async (_, lists, hint) => {
     expect(await new Leader().sees(600, lists)).toEqual([])
     const apps = judgeApps(await indexOf({ ...CROWDED, ...lists }), Date.now())

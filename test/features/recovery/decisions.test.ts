@@ -37,7 +37,7 @@ describe('in a disaster recovery, the cluster settings', () => {
     expect(merge(one, {}, one).wanted).toStrictEqual(CLUSTER)
   })
 
-  it('are not restored from the backup where the user has configured a new value or the backup’s value is unusable', () => {
+  it('do not take a value from the backup if the user has configured a new value or the old value is unusable', () => {
     expect(merge(one, one, two)).toMatchObject({
       wanted: two,
       missing: [{ what: 'the setting address (192.0.2.1)' }],
@@ -66,11 +66,11 @@ describe('after a disaster recovery, the authorized operator keys', () => {
   })
 
   it.each([
-    ['the backup is not the newest', merge({}, keys('anna'), {}, { mayBeOutdated: true })],
-    ['the backup is from this cluster', merge({}, keys('anna'), {}, { isInPlace: true })],
+    ['that backup may be outdated', merge({}, keys('anna'), {}, { mayBeOutdated: true })],
+    ['the cluster is restoring its own backup', merge({}, keys('anna'), {}, { isInPlace: true })],
     ['that key was deleted from the configuration file', merge(keys('anna'), keys('anna'), keys())],
     ['that key is now configured as a reader key', merge({}, keys('anna'), { readers: [nodeId('anna')] })],
-  ])('do not include a key that the backup lists if %s', (_, { wanted, missing }) => {
+  ])('omit a key found in the restored backup if %s', (_, { wanted, missing }) => {
     expect(wanted.operators).toEqual([])
     expect(missing[0]?.why).toContain('`muster operator add anna`')
   })
@@ -86,7 +86,7 @@ it.each([
     'b2',
   ],
   [
-    'offers both clusters if the original kept making backups after a copy was recovered from it',
+    'offers both the original cluster and a clone when the original kept making backups after the cloning',
     'b2<a1 a2 b1 a1',
     'b2 a2',
   ],
@@ -97,12 +97,12 @@ it.each([
     'b2 a2',
   ],
   [
-    'offers both clusters if one with another token was recovered from the original’s last backup',
+    'offers both the original cluster and its recovered successor when their network tokens differ',
     'x2<a2 a2 a1',
     'x2 a2',
   ],
   [
-    'also offers a cluster with only one backup if that backup is much newer than the rest',
+    'offers a cluster’s only backup as an extra choice when it is much newer than all other backups',
     'b99 a2 a1',
     'b99 a2',
   ],
@@ -111,41 +111,38 @@ it.each([
     'x99 x98 a2 a1',
     'a2',
   ],
-])(
-  'when it chooses among the datastore backups of several clusters, disaster recovery %s',
-  (_, listed, expected) => {
-    const backups = listed.split(' ').map((word) => {
-      const [id = '', restoredFrom] = word.split('<')
-      return {
-        id,
-        about: {
-          at: Number(id.slice(1)) * 3_600_000,
-          network: id.charAt(0),
-          cluster: id.charAt(0),
-          isScheduled: true,
-          restoredFrom,
-        },
-      }
-    })
-    expect(
-      recoveryCandidates(backups, 'z', ({ about }) => about.cluster !== 'x').map(({ id }) => id),
-    ).toEqual(expected.split(' '))
-  },
-)
+])('if several clusters have datastore backups, disaster recovery %s', (_, listed, expected) => {
+  const backups = listed.split(' ').map((word) => {
+    const [id = '', restoredFrom] = word.split('<')
+    return {
+      id,
+      about: {
+        at: Number(id.slice(1)) * 3_600_000,
+        network: id.charAt(0),
+        cluster: id.charAt(0),
+        isScheduled: true,
+        restoredFrom,
+      },
+    }
+  })
+  expect(recoveryCandidates(backups, 'z', ({ about }) => about.cluster !== 'x').map(({ id }) => id)).toEqual(
+    expected.split(' '),
+  )
+})
 
 it.each([
-  ['is undefined if no restore was ever started', 'recovered restored', undefined],
-  ['is running if its start is recorded but its end is not', 'restore restored restore', 'running'],
-  ['is done if it ended before a user broke the disruption lock', 'restore restored act-broken', 'done'],
-  ['is cancelled if a user broke its disruption lock midway', 'restore act-broken restored', 'cancelled'],
-])('according to the cluster history, the latest datastore restore %s', (_, causes, state) => {
+  ['undefined if no restore was ever started', 'recovered restored', undefined],
+  ['"running" if the history has its start but not its end', 'restore restored restore', 'running'],
+  ['"done" if it ended before a forced disruption lock release', 'restore restored act-broken', 'done'],
+  ['"cancelled" if its disruption lock was forcibly released', 'restore act-broken restored', 'cancelled'],
+])('muster reports the state of the last datastore restore as %s', (_, causes, state) => {
   const history = causes
     .split(' ')
     .map((cause, index) => ({ cause, index, term: 1, node: null, at: 0, by: null }))
   expect(lastRestore({ history, settings: CLUSTER })?.state).toBe(state)
 })
 
-it('disaster recovery treats a backup dated hours in the future as misdated, unless all backups of the same cluster are dated in the future', () => {
+it('disaster recovery distrusts a backup’s date that is hours in the future, unless all of that cluster’s backups have future dates', () => {
   const dated = (minutes: number, cluster = 'lost') => ({
     id: '',
     about: { at: minutes * 60_000, cluster, isScheduled: true },
@@ -155,7 +152,7 @@ it('disaster recovery treats a backup dated hours in the future as misdated, unl
   expect(isMisdated(dated(600), [dated(600), dated(300), dated(0, 'new')], 0)).toBe(false)
 })
 
-it('disaster recovery recognises from the date in a backup’s name that the backup is much newer than the one being restored', () => {
+it('disaster recovery uses the timestamps in backup names to detect a backup that is a day newer than the chosen backup', () => {
   const names = ['shop-20261221-073018', 'shop-20261220-080000', 'last']
   expect(names.filter((name) => isNamedMuchNewer(name, Date.UTC(2026, 11, 20, 7)))).toEqual([names[0]])
 })

@@ -364,7 +364,7 @@ it('a rendezvous with --operator registers the servers of that operator’s clus
   expect(await status()).toMatchObject(failure(3, /last seen/))
 })
 
-it('a rendezvous that has reached --max-connections still accepts connections of the key given in --operator, at the expense of other clients', async () => {
+it('a rendezvous at its --max-connections limit disconnects other clients to admit the key given in --operator', async () => {
   const { startServer, connect, at, operators, me } = await setUp({ maxConnections: 5 })
   operators.push(me.id)
   const stranger = await newIdentity()
@@ -410,7 +410,7 @@ it.each([
   [1, 'warns about but trusts', { code: 0, stderr: expect.stringContaining('now trusts these machines') }],
   [2, 'does not trust', failure(3, /shop is offline/)],
 ])(
-  'a CLI context from an `image serve` run that installed %i servers %s an unknown server that has the network token',
+  'after `image serve` has installed %i server(s), its CLI context %s an unknown server that has the network token',
   async (count, _, result) => {
     const { startServer, status, type, person, access } = await setUp()
     await type(['context', 'remove', 'shop'])
