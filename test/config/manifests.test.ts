@@ -19,8 +19,8 @@ const configOf = (list: string, kind?: string) => read([write(list, kind)])
 const manifestsOf = (list: string, kind?: string) => configOf(list, kind).settings.cluster.k3s?.manifests
 const errorsIn = (list: string) => errorsOf([write(list)]).map(short)
 
-describe('a Kubernetes manifest in distribution.manifests', () => {
-  it('can be a URL, a relative file path or inline content', () => {
+describe('the `distribution.manifests` setting', () => {
+  it('accepts a manifest as a URL, a relative file path or inline content', () => {
     files.write('shop.yaml', SHOP)
     const hello = SHOP.replace('shop', 'hello')
     const { settings, manifests } = configOf(
@@ -37,7 +37,7 @@ describe('a Kubernetes manifest in distribution.manifests', () => {
     ])
   })
 
-  it('is not mistaken for a configuration file if the manifest is stored in /etc/muster', () => {
+  it('can name a manifest in /etc/muster, which muster does not mistake for a configuration file', () => {
     const places = makeFiles()
     const keys = `muster: {token: ${TOKEN}, distribution: {manifests: [{file: shop.yaml}]}}\n`
     const own = places.write('etc/muster/muster.yaml', keys)
@@ -54,12 +54,12 @@ describe('a Kubernetes manifest in distribution.manifests', () => {
     expect(manifestsOf(`[{name: shop, content: ${JSON.stringify(SHOP)}}]`, 'k0s')).toHaveLength(1)
   })
 
-  it('is decoded correctly if its file is UTF-16 with CRLF line endings', () => {
+  it('accepts a manifest file in UTF-16 with CRLF line endings', () => {
     files.write('shop.yaml', Buffer.from(`\ufeff${SHOP.replaceAll('\n', '\r\n')}`, 'utf16le'))
     expect(configOf('[{file: shop.yaml}]').manifests[0]?.text).toContain('kind: Namespace')
   })
 
-  it('is optional, and an empty list adds no `manifests` key to the cluster settings', () => {
+  it('is left out of the cluster settings if it is an empty list', () => {
     expect(Object.keys(configOf('[]').settings.cluster.k3s ?? {})).not.toContain('manifests')
   })
 
@@ -75,12 +75,12 @@ describe('a Kubernetes manifest in distribution.manifests', () => {
     ['[{name: a, content: "a: [1"}]', 'the content of a is not valid YAML at line 1'],
     ['[{name: a, content: "# nothing"}]', 'is empty'],
     ['[{file: lost.yaml}]', 'lost.yaml does not exist'],
-  ] as const)('given as %s is rejected with the error "%s"', ([list, message]) => {
+  ] as const)('rejects the value `%s` with an error that contains `%s`', ([list, message]) => {
     files.write('shop.yaml', SHOP)
     expect(errorsIn(list)).toEqual([expect.stringContaining(message)])
   })
 
-  it('can be given as a plain file name instead of a map with a `file` key', () => {
+  it('accepts a plain file name in place of a map with a `file` key', () => {
     files.write('shop.yaml', SHOP)
     expect(manifestsOf('[shop.yaml]')).toEqual([{ name: 'shop', url: null, sha256: sumOf(SHOP) }])
     expect(errorsIn('["https://get.example/shop.yaml"]')).toEqual([
@@ -88,7 +88,7 @@ describe('a Kubernetes manifest in distribution.manifests', () => {
     ])
   })
 
-  it('that has CRLF line endings is accepted with the checksum of either its CRLF or its LF form', () => {
+  it('accepts the checksum of either the CRLF or the LF form of a manifest that has CRLF line endings', () => {
     const saved = SHOP.replaceAll('\n', '\r\n')
     files.write('shop.yaml', saved)
     for (const text of [saved, SHOP])
@@ -98,7 +98,7 @@ describe('a Kubernetes manifest in distribution.manifests', () => {
     ])
   })
 
-  it('that has a duplicate YAML key causes a warning in `config check`, but not at daemon startup', () => {
+  it('causes a warning in `muster config check`, but not at daemon startup, if a manifest has a duplicate YAML key', () => {
     files.write('shop.yaml', `${SHOP}kind: Namespace\n`)
     const told = (mayBeMember: boolean) =>
       read([write('[shop.yaml]')], { mayBeMember }).warnings.filter(({ code }) => code === 'config.manifest')
@@ -108,21 +108,21 @@ describe('a Kubernetes manifest in distribution.manifests', () => {
     expect(told(true)).toEqual([])
   })
 
-  it('is rejected with a hint to split the file if the file exceeds 8 MiB', () => {
+  it('rejects a manifest over 8 MiB with a hint to split the file', () => {
     files.write('shop.yaml', Buffer.alloc(8 * 1024 ** 2 + 1, '#'))
     expect(errorsOf([write('[shop.yaml]')])).toMatchObject([
       { hint: expect.stringContaining('split the file') },
     ])
   })
 
-  it('is rejected if another manifest in the list has the same name', () => {
+  it('rejects two manifests with the same name', () => {
     const item = `{name: shop.yaml, checksum: ${HASH}}`
     expect(errorsIn(`[${item}, ${item}]`)).toEqual([
       expect.stringContaining('lists the manifest name "shop" twice'),
     ])
   })
 
-  it('stays in the cluster settings when another setting is edited, even if the manifest’s content is not available locally', () => {
+  it('stays unchanged when another setting is edited, even if the content of its manifests is not available locally', () => {
     const { cluster } = configOf(`[{name: shop, content: ${JSON.stringify(SHOP)}}]`).settings
     expect(clusterText(cluster)).toContain('manifests:')
     const { settings, manifests } = applyEdits(cluster, [{ kind: 'set', key: 'servers', value: '3' }])

@@ -27,7 +27,7 @@ describe('mesh CIDR validation', () => {
     ['127.0.0.0/8', /^overlaps with 127\.0\.0\.0\/8/],
     ['169.254.7.0/24', /^overlaps with 169\.254\.0\.0\/16/],
     ['224.1.0.0/16', /^overlaps with 224\.0\.0\.0\/4/],
-  ])('rejects the unusable value %s', (cidr, error) => {
+  ])('rejects %j as the address range of the mesh', (cidr, error) => {
     expect(cidrError(cidr)).toMatch(error)
   })
 

@@ -35,7 +35,7 @@ items:
     ['does not warn', 'after a leading `---` line', '---\n', null],
     ['does not warn', 'after a comment', '# a comment\n', null],
   ])(
-    '%s that k3s would misread a YAML document in braces as JSON if the document is %s',
+    '%s about a flow-style YAML document ({…}), which k3s can misread as JSON, if the document is %s',
     ([, , before, line]) => {
       expect(read(`${before}{apiVersion: v1, kind: Secret, metadata: {name: till}}`)).toMatchObject({
         warnings: line === null ? [] : [{ message: expect.stringContaining(`{ at line ${line}:`) }],
@@ -84,7 +84,7 @@ items:
     ['apiVersion: v1\nkind: Pod\n', 'has a Pod without a name'],
   ] as const
   it.for(questionable.map(([text, message]) => [message, text] as const))(
-    'succeeds with a warning if the file %s',
+    'accepts a file with a likely mistake, and warns that the file `%s`',
     ([message, text]) => {
       expect(read(text)).toMatchObject({
         warnings: [{ message: expect.stringContaining(`app.yaml ${message}`) }],
@@ -111,11 +111,15 @@ items:
       `${HEAD}  namespace: {{ .Release.Namespace }}\n`,
       /folder or archive.*muster app apply/,
     ],
-    ['a non-Helm template', `${HEAD}  namespace: {{ site }}\n`, /template’s \{\{ … \}\} at line 5/],
+    [
+      'an unrendered {{ … }} placeholder',
+      `${HEAD}  namespace: {{ site }}\n`,
+      /template’s \{\{ … \}\} at line 5/,
+    ],
     ['a compressed file', gzipSync(HEAD), /gzip/],
     ['a YAML alias bomb', `${HEAD}a0: &a0 [x]\n${bomb((a) => `[${a}, ${a}]`)}`, /more than 10000 times/],
     ['a YAML merge bomb', `${HEAD}a0: &a0 {a: b}\n${bomb((a) => `{<<: [${a}, ${a}]}`)}`, /more than 10000/],
-  ] as const)('refuses %s, and names the file', ([, text, cause]) => {
+  ] as const)('rejects %s, and names the file in the error', ([, text, cause]) => {
     const reading = read(text)
     expect(reading).toMatchObject({ kind: 'error', message: expect.stringMatching(/^app\.yaml /) })
     expect(JSON.stringify(reading)).toMatch(cause)

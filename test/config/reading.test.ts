@@ -106,7 +106,7 @@ describe('several configuration files', () => {
     ['token', `token: ${tokenFor(3, 'other')}`],
     ['expect', 'expect: 4'],
     ['token_file', 'token_file: /other'],
-  ])('are rejected if they disagree on %s, which identifies the cluster', (key, line) => {
+  ])('are rejected if they have different values for `%s`', (key, line) => {
     const files = testFiles()
     const first = files.write('1.yaml', muster('expect: 3', 'token_file: token'))
     const second = files.write('2.yaml', `muster:\n  ${line}\n`)
@@ -131,7 +131,7 @@ describe('the `expect` setting (the expected number of machines)', () => {
     expect(read([testFiles().write('muster.yaml', muster('expect: 3'))]).settings.expect).toBe(3)
   })
 
-  it('makes a machine search for peers for 30 s by default before bootstrap if its value is 1', () => {
+  it('makes bootstrap wait 30 s for peers by default if only one machine is expected', () => {
     const files = testFiles()
     const token = `muster: {token: ${tokenFor(1)}, distribution: {kind: etcd}}`
     expect(read([files.write('alone.yaml', token)]).settings.settleMs).toBe(30_000)
@@ -153,7 +153,7 @@ describe('the `expect` setting (the expected number of machines)', () => {
   it.each([
     ['muster', tokenFor(null)],
     ['EdgeVPN', EDGEVPN],
-  ])('is required if the %s token does not encode a cluster size', (_whose, token) => {
+  ])('is required if the network token (in %s format) does not encode a cluster size', (_whose, token) => {
     const files = testFiles()
     const without = files.write('without.yaml', muster().replace(TOKEN, token))
     expect(errorsOf([without]).map(short)).toEqual([
@@ -198,7 +198,7 @@ describe('reading the network token from a file', () => {
     ['missing', undefined, /does not exist$/],
     ['empty', '\n# nothing\n', /^contains no token$/],
     ['too long', 'x'.repeat(20_000), /has more than 16384 bytes$/],
-    ['from another program', 'hello', /^the value is not a network token: /],
+    ['text that is not a network token', 'hello', /^the value is not a network token: /],
   ])('fails if the file is %s', (_what, text, message) => {
     const files = testFiles()
     if (text !== undefined) files.write('token', text)
@@ -225,19 +225,22 @@ describe('reading the network token from a file', () => {
   })
 })
 
-describe('a network token given in the wrong setting', () => {
+describe('a network token in the wrong place in the configuration', () => {
   it.each([
     ['a muster', 'token_file', `token_file: ${TOKEN}`],
     ['a muster', 'discovery.peers.0', `discovery: {peers: [${TOKEN}]}`],
     ['a muster', 'state', `state: /${TOKEN}`],
     ['an EdgeVPN', 'state', `state: ${EDGEVPN}`],
-  ])('is rejected without being printed if it is %s token under `%s`', (_kind, key, line) => {
-    const [error] = errorsOf([testFiles().write('muster.yaml', muster(line))])
-    expect(error).toMatchObject({
-      key: `muster.${key}`,
-      message: 'is a network token: only `token` may hold it',
-    })
-  })
+  ])(
+    'causes an error that does not reveal the token if %s token is the value of `%s`',
+    (_kind, key, line) => {
+      const [error] = errorsOf([testFiles().write('muster.yaml', muster(line))])
+      expect(error).toMatchObject({
+        key: `muster.${key}`,
+        message: 'is a network token: only `token` may hold it',
+      })
+    },
+  )
 
   it('is rejected without being printed if MUSTER_TOKEN_FILE contains the token instead of a path', () => {
     const file = testFiles().write('muster.yaml', 'muster: {distribution: {kind: none}}')
@@ -366,7 +369,7 @@ describe('reading a machine’s local settings', () => {
     ['10MB/s', 10_000_000],
     ['500kB/s', 500_000],
     ['1GB/s', 1_000_000_000],
-  ])('accepts the transfer rate %s', (text, bytes) => {
+  ])('accepts %j as the transfer rate limit `content.rate`', (text, bytes) => {
     const files = testFiles()
     const given = read([files.write('muster.yaml', muster(`content: {rate: ${text}}`))])
     expect(given.contentRate).toBe(bytes)
@@ -374,7 +377,7 @@ describe('reading a machine’s local settings', () => {
   })
 
   it.each(['10MB', '10kB/s', '0MB/s', '5Mbit/s', '7'])(
-    'rejects the malformed or too low rate limit %s',
+    'rejects %j as the transfer rate limit `content.rate`',
     (text) => {
       const file = testFiles().write('muster.yaml', muster(`content: {rate: "${text}"}`))
       expect(() => read([file])).toThrow(/content\.rate.*64kB\/s/)
@@ -502,7 +505,7 @@ describe('the `os` configuration block', () => {
     ['{slots: rauc, exec: /bin/sh}', /muster\.os\.exec: has no effect: os\.slots is rauc/],
     ['{slots: exec, exec: /bin/sh, talos_node: 192.0.2.1}', /muster\.os\.talos_node: has no effect/],
     ['{drain_timeout: 2h}', /must be a duration from 0s to 15m/],
-  ])('rejects the invalid value %s', (keys, message) => {
+  ])('is rejected with an explanation if its value is `%s`', (keys, message) => {
     expect(() => osOf(keys)).toThrow(message)
   })
 })

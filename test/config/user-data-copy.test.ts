@@ -23,7 +23,7 @@ describe('a top-level muster block in cloud-init’s cached user data', () => {
     expect(read()).toMatchObject({ sources, settings: { expect: 3 }, warnings: [] })
   })
 
-  it.each(['etc/muster/a.yaml', 'oem/a.yaml'])('is ignored if %s exists', (name) => {
+  it.each(['etc/muster/a.yaml', 'oem/a.yaml'])('is ignored if the configuration file /%s exists', (name) => {
     writeCopy()
     const sources = [files.write(name, `#cloud-config\nmuster: {token: ${tokenFor(5)}}`)]
     expect(read()).toMatchObject({ sources, settings: { expect: 5 } })
@@ -39,7 +39,7 @@ describe('a top-level muster block in cloud-init’s cached user data', () => {
     ['muster.conf', `muster: {token: ${tokenFor(5)}}`, 'does not end in .yaml'],
     ['extra.yaml', 'muster: {discovery: {mdns: false}}', 'cloud-config.txt: muster: is ignored, because'],
   ])(
-    'does not prevent a configuration error if /etc/muster/%s exists but is unusable',
+    'is not used as a fallback if /etc/muster/%s exists but is unusable, so loading the configuration fails',
     (name, text, message) => {
       writeCopy()
       files.write(`etc/muster/${name}`, text)
@@ -52,7 +52,7 @@ describe('a top-level muster block in cloud-init’s cached user data', () => {
     expect(read).toThrow(`${copy}:8: muster.tokn`)
   })
 
-  it('is required if the machine has no other configuration: without the block, loading fails with "no configuration found"', () => {
+  it('must be present on a machine without configuration files, or loading fails with "no configuration found"', () => {
     writeCopy('k3s:\n    enabled: true\n')
     expect(read).toThrow('no configuration found')
   })

@@ -24,7 +24,7 @@ describe('a duration in the configuration', () => {
     ['30min', 1_800_000],
     ['1d', 86_400_000],
     ['Never', 0],
-  ] as const)('can be written as %s', ([text, ms]) => {
+  ] as const)('can be written as %j in the `replace_after` setting', ([text, ms]) => {
     expect(configOf(`replace_after: ${text}`).settings.cluster.replaceAfterMs).toBe(ms)
   })
 })
@@ -40,7 +40,7 @@ describe('the configured shared address', () => {
     ['address: 10.52.0.9, distribution: {args: [--cluster-cidr=10.52.0.0/16]}', '10.52.0.0/16'],
     ['address: 10.96.0.9, distribution: {kind: k0s}', '10.96.0.0/12'],
   ] as const)(
-    'in `%s` is rejected because it lies in the Kubernetes pod or service range',
+    'is rejected for being inside the Kubernetes pod or service range if the settings are `%s`',
     ([keys, range]) => {
       expect(refusal(write(keys))).toContain(`muster.address: this address is in ${range}`)
       expect(read([write(keys)], { mayBeMember: true }).newcomerErrors).toHaveLength(1)
@@ -70,7 +70,7 @@ describe('cloud-init user data', () => {
     ],
     ['gzip', gzipSync(BLOCK)],
   ] as const)(
-    'that uses a feature that muster cannot read (%s) is rejected with an error that names the feature',
+    'is rejected with an error that mentions "%s" if it uses that unsupported cloud-init feature',
     ([cause, text]) => {
       expect(refusal(files.write('user-data', text))).toContain(cause)
     },
@@ -131,7 +131,7 @@ describe('editing a setting with `muster config`', () => {
     },
   )
 
-  it('adds a manifest given by file path, and lists the existing manifests in the error if asked to remove an unknown manifest', () => {
+  it('can add a manifest by its file path, and refuses to remove a manifest that is not listed', () => {
     const key = 'distribution.manifests'
     expect(() => edited({ kind: 'remove', key, value: 'shoe' })).toThrow('it contains shop, till')
     expect(edited({ kind: 'add', key, value: files.write('app.yaml', SHOP) }).k3s?.manifests).toHaveLength(3)
@@ -144,7 +144,7 @@ it('a manifest in /etc/muster is exempt from the size limit for configuration fi
   expect(read([], { root: files.directory }).manifests).toHaveLength(1)
 })
 
-it('relative manifest paths in a disk image’s cloud-config are rewritten to their paths on the machines', () => {
+it('preparing the cloud-config for a disk image rewrites relative manifest paths to paths under /oem/manifests', () => {
   files.write('app.yaml', SHOP)
   const list = (...entries: string[]): string =>
     `#cloud-config\n${BLOCK}  distribution:\n    manifests:\n${entries.map((entry) => `      - ${entry}\n`).join('')}  servers: 3\n`
@@ -206,7 +206,7 @@ describe('an EdgeVPN token with e-mail line wrapping', () => {
     }
   })
 
-  it('still identifies an existing cluster that was formed with only the token’s first line', () => {
+  it('keeps the network ID of an existing cluster that derived its ID from only the token’s first line', () => {
     const lines = mailed(tokenOf(0), '\n').split('=\n')
     const founded = configWith(lines[0] ?? '').settings.networkId
     expect(asBootstrapped(configWith(lines.join('= ')), founded).settings.networkId).toBe(founded)

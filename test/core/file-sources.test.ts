@@ -43,7 +43,7 @@ describe('when choosing a peer to download a file from, a node', () => {
     expect(choose(0, [whole(1), holder(2, { bytes: 2_000 })])).toEqual(from(1))
   })
 
-  it('never picks a peer that has no more of the file than itself, so that nodes cannot wait for each other', () => {
+  it('picks only a peer that has more of the file than the node has, so that two nodes cannot wait for each other', () => {
     const behind = [holder(1, { bytes: 50 }), holder(2, { bytes: 49 })]
     expect(choose(0, behind, { bytes: 50, originAt: null }).kind).toBe('none')
   })
@@ -59,7 +59,7 @@ describe('when choosing a peer to download a file from, a node', () => {
     expect(choose(0, [busy, next], { ...half, isPatient: false })).toEqual(from(1, 1))
   })
 
-  it('keeps its current peer even if both have the same number of bytes, unless that peer’s own download has stalled', () => {
+  it('stays with its current peer after catching up with that peer, unless the peer’s own download has stalled', () => {
     const source = holder(1, { bytes: 50, asks: true })
     const following = { bytes: 50, source: at(1) }
     expect(choose(0, [source], following)).toEqual(from(1))

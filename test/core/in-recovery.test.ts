@@ -88,7 +88,7 @@ describe('a machine that has booted its recovery system', async () => {
   })
 })
 
-test('the status on other members shows a machine that has booted its recovery system as in recovery until the machine is repaired', async () => {
+test('other members show a machine as "in recovery" from the time it boots its recovery system until it is repaired', async () => {
   const { world, machine, other, repair } = await withStandIn('boot.recovery')
   expect(eventsOn(world, other)).toEqual([`problem.appeared: ${machine.claim.name} says: it fell`])
   for (const member of [leaderOf(world), other]) {

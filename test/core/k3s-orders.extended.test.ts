@@ -218,7 +218,7 @@ describe('k3s agents', () => {
     expect(logged(newcomer, 'secret.received')).toHaveLength(1)
   })
 
-  test('that are not cluster members do not get the k3s join secret from any server', async () => {
+  test('do not get the k3s join secret from any server until they are cluster members', async () => {
     const world = await running({ count: 4, expect: 3, off: (i) => i === 3 })
     const stranger = world.actor(3)
     const { era } = planIn(world.actor(0)).plan

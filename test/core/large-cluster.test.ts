@@ -38,7 +38,7 @@ describe('a large cluster', () => {
     expect(leader.outbox.at(-1)).toMatchObject({ to: agent.id, message: { kind: 'plan.share' } })
   })
 
-  test('has an agent apply an incremental plan update only if the update builds on the agent’s current plan', () => {
+  test('uses plan diffs, which an agent applies only if the diff builds on the agent’s current plan', () => {
     const patch = defined(sent(leader, 'plan.patch').at(-1))
     const { certified } = agent.state.durable
     const former = defined(agent.state.formerPlans.find(({ index }) => index === patch.patch.baseIndex))

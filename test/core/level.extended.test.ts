@@ -108,7 +108,7 @@ describe('after a power cut between bootstrap and the first Raft log entry,', ()
   }
 
   test.each(['present', 'previous', '0.3.0'] as const)(
-    'the cluster still sets its initial format level and volume backup settings even if a member with the %s muster release stays off',
+    'the cluster still gets its initial format level and settings, even if a member that runs the %s muster release stays powered off',
     async (release) => {
       const world = await cutPower([PRESENT, PRESENT, coreOf(release)])
       expect(planOf(world)).toMatchObject({ level: coreOf(release).level, settings: BACKUPS })
@@ -125,10 +125,10 @@ describe('after a power cut between bootstrap and the first Raft log entry,', ()
 
   test.each([
     ['a member that stays off runs muster 0.2.0', [PRESENT, PRESENT, OLDEST], false],
-    ['the level that a powered-off member supports stays unknown', [], true],
-    ['muster 0.3.0 left it at that level', Array<Core>(3).fill(coreOf('0.3.0')), false],
+    ['the leader cannot learn which level a powered-off member supports', [], true],
+    ['all machines ran muster 0.3.0 at the time', Array<Core>(3).fill(coreOf('0.3.0')), false],
   ])(
-    'the cluster stays at format level 15 until an operator raises it, if %s',
+    'the cluster keeps the old format level 15 until an operator raises the level, if %s',
     async (_, cores, losesLevels) => {
       const world = await cutPower(cores, { losesLevels })
       world.pass(90_000)
@@ -205,7 +205,7 @@ describe('a cluster formed by muster 0.2.0', () => {
   })
 
   test.each(['etcd', 'k3s'] as const)(
-    'with the distribution %s and mixed muster releases raises the etcd heartbeat interval to 1000 ms at 700 ms of latency',
+    'adapts the etcd heartbeat interval to high latency even with mixed muster releases, if the distribution is %s',
     async (distribution) => {
       const k3s = distribution === 'k3s' ? plainKubernetes() : null
       const world = await createWorld({
@@ -243,7 +243,7 @@ describe('a cluster formed by muster 0.2.0', () => {
   })
 })
 
-test('muster refuses to raise the format level during an OS rollout, and to roll back to an OS image that is too old for the raised level', async () => {
+test('the format level cannot be raised during an OS rollout, and once raised, it prevents a rollback to an OS image whose muster is too old', async () => {
   const world = await slotted({ count: 3, core: () => OLDEST })
   install(world, world.actors)
   const tellSlots = (fallback: number): void => {
@@ -296,7 +296,7 @@ describe('the record that a machine was removed for a factory reset', () => {
   test.each([
     ['kept after old history is pruned if the format level was raised', true, MARK],
     ['lost when old history is pruned if the format level was not raised', false, MARK_FORGOTTEN],
-  ])('is, if muster 0.2.0 wrote it, %s', async (_, isRaised, mark) => {
+  ])('in a cluster upgraded from muster 0.2.0 is %s', async (_, isRaised, mark) => {
     const world = await formed({ count: 4, core: () => OLDEST })
     const [{ id } = world.actor(0)] = agentsOf(world)
     give(world, { verb: 'remove', node: id }, `factory reset ${MARK}: full`)
@@ -369,7 +369,7 @@ test.each([
     ],
   ],
 ] as const)(
-  'every message or state field added since the %s muster release has a minimum format level or is explicitly exempt',
+  'each message or state field that the %s muster release does not know declares the format level that it needs, apart from known harmless fields',
   (release, unlisted) => {
     const earlier = coreOf(release)
     const known = ({ messageSchema: message, durableSchema: state }: Core): string[] =>
@@ -386,7 +386,7 @@ test.each([
   },
 )
 
-test('agents receive the list of an app’s uploaded container image archives without a rollout', async () => {
+test('the list of container image archives uploaded for an app reaches the agents without a rollout', async () => {
   const world = await running({ count: 4 })
   const add = { sha256: 'a'.repeat(64), size: 1, images: ['shop:1'], architectures: ['amd64'] }
   for (const app of ['shop', 'till', 'shop'])

@@ -69,7 +69,7 @@ describe('a network token', () => {
     )
   })
 
-  test('is encoded as a known reference string if its secret, cluster size and network name are fixed', () => {
+  test('is always encoded as the same expected string for a fixed secret, cluster size and network name', () => {
     expect(encodeToken(token())).toBe(
       'muster1UxaSmnpDSo2RwC3PYK4VWBK38eLakvmRmtob4EeTmK1K1SXxSam3Xjxu3yJcFSc',
     )
@@ -136,7 +136,7 @@ describe('network token validation', () => {
   test.each<[string, string, TokenIssue]>([
     ['an empty string', '', 'not-a-token'],
     ['a token of another program', 'b3RwOgogIGRodDo=', 'not-a-token'],
-    ['the placeholder from an example', 'muster1', 'truncated'],
+    ['the bare prefix "muster1"', 'muster1', 'truncated'],
     ['an overlong token', `muster1${'z'.repeat(600)}`, 'not-a-token'],
     ['a token with an invalid character', `${encodeToken(token())}0`, 'not-a-token'],
     ['a token without its last character', encodeToken(token()).slice(0, -1), 'checksum'],
@@ -146,7 +146,7 @@ describe('network token validation', () => {
     ['a token truncated inside the network name', textOf(bodyOf(1, 3, 'shop').slice(0, -1)), 'truncated'],
     ['a token truncated before the network name', textOf(bodyOf(1, 3, '').slice(0, -1)), 'truncated'],
     ['a token with a truncated cluster ID', textOf(bodyOf(1, 3, 'shop', new Uint8Array(16))), 'truncated'],
-  ])('reports the reason for rejecting %s', (_what, text, issue) => {
+  ])('rejects %s, and gives the reason', (_what, text, issue) => {
     expect(errorOf(() => parseToken(text))).toBe(issue)
   })
 

@@ -22,7 +22,7 @@ const lastOf = <K extends Message['kind']>(actor: Actor, kind: K): MessageOf<K> 
   return last
 }
 
-describe('the quorum of machines needed to form a new cluster', () => {
+describe('the number of machines that must agree to form a new cluster', () => {
   test.each([
     [1, 1],
     [2, 2],
@@ -32,11 +32,11 @@ describe('the quorum of machines needed to form a new cluster', () => {
     [6, 4],
     [7, 5],
     [10, 6],
-  ])('of %i expected machines is %i', (expected, quorum) => {
+  ])('with `expect: %i` is %i', (expected, quorum) => {
     expect(bootstrapQuorum(expected)).toBe(quorum)
   })
 
-  test('is large enough that any two quorums share a machine, even if one more machine than expected is present', () => {
+  test('is so large that two separate groups cannot both reach it, even if one more machine than expected is present', () => {
     for (let machines = 2; machines <= 512; machines++) {
       expect(2 * bootstrapQuorum(machines)).toBeGreaterThan(machines + 1)
       expect(bootstrapQuorum(machines)).toBeLessThanOrEqual(machines)
@@ -46,7 +46,7 @@ describe('the quorum of machines needed to form a new cluster', () => {
 
 describe('bootstrap', () => {
   test.each([1, 2, 3, 4, 5, 6, 9])(
-    'of a %i-machine cluster gives every machine the same genesis',
+    'gives every machine of a %i-machine cluster the same genesis',
     async (count) => {
       const world = await createWorld({ count })
       world.until(() => world.actors.every(({ state }) => state.genesisId !== null))
@@ -309,7 +309,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     expect(terms[0]).toBeLessThan(terms[1] ?? 0)
   })
 
-  test('with the highest term is chosen if the Paxos promises report several accepted proposals', async () => {
+  test('is preferred over other already accepted proposals if it has the highest term', async () => {
     const world = await quiet()
     const [a, b] = [world.actor(0), world.actor(1)]
     world.hear(a, b.id, prepare(9))

@@ -76,7 +76,7 @@ describe('despite a malicious node, bootstrap', () => {
   })
 
   test.each([3, 4, 5])(
-    'of %i machines completes within a minute if that node keeps starting new Paxos rounds',
+    'completes within a minute with %i machines if the malicious node keeps starting new Paxos rounds',
     async (count) => {
       for (const leap of [1, 1_000]) {
         for (const reach of [1, 2, count]) {

@@ -123,7 +123,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     })
   })
 
-  test('that a node has accepted makes the node send no promise for a later prepare request in the same term', async () => {
+  test('stops a node from sending further Paxos promises in that term once the node has accepted the proposal', async () => {
     const { world, candidate, acceptor, message } = await caught()
     world.hear(acceptor, candidate.id, message)
     expect(sent(acceptor, 'accepted')).toHaveLength(1)
@@ -171,7 +171,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     )
   })
 
-  test('is rejected if its genesis or term differs from what the attached promises report as already accepted', async () => {
+  test('is rejected if it does not carry over the genesis that, according to its Paxos promises, was already accepted', async () => {
     const { world, candidate, acceptor, message } = await caught()
     const { genesis, layers } = message.proposal
     const first = defined(layers[0])
@@ -253,7 +253,7 @@ describe('a Paxos promise during bootstrap', () => {
     expect(counts(node, promised)).toBe(true)
   })
 
-  test('that claims to have accepted a genesis is valid only if the matching proposal is attached', async () => {
+  test('can report an already accepted genesis only if the matching proposal is attached as proof', async () => {
     const { world, acceptor, message } = await caught()
     const { proposal } = message
     const step = stepOf(world, acceptor)

@@ -15,7 +15,7 @@ async function three(count = 3): Promise<TestWorld> {
 
 describe('bootstrap with failed preflight checks', () => {
   test.each(['k3s.range-overlap', 'k0s.range-overlap', 'mesh.range-overlap', 'datastore.port-taken'])(
-    'waits while a machine reports %s, shows that machine on all nodes, and continues after the fix',
+    'waits until the problem %s is fixed, and every node’s status names the affected machine',
     async (code) => {
       const world = await three()
       find(world, world.actor(1), code, 'disk.small')

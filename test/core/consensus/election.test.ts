@@ -167,7 +167,7 @@ describe('in Raft leader elections, a node', () => {
     expect(isGranted(voter)).toBe(false)
   })
 
-  test('answers vote requests even as an agent, unless it is blocked or is still checking whether its disk is an old copy', async () => {
+  test('replies to pre-vote requests even if it is an agent, but not while it is blocked or is checking whether its disk is an old copy', async () => {
     const world = await formed({ count: 4 })
     const { voters } = planIn(world.actor(0)).plan
     const agent = defined(world.actors.find(({ id }) => !voters.includes(id)))
@@ -266,7 +266,7 @@ describe('in Raft leader elections, a node', () => {
     expect(voter.state.replication.electionAt).toBe(soon)
   })
 
-  test('that receives a plan from a later term follows the leader of that term at the first heartbeat reply', async () => {
+  test('drops its old leader when it receives a plan from a later term, and follows the new leader once that leader answers a heartbeat', async () => {
     const world = await formed({ count: 4 })
     const agent = world.actors.find(({ id, state }) => !state.durable.certified?.plan.voters.includes(id))
     const former = leaderOf(world)
@@ -388,7 +388,7 @@ describe('a leader', () => {
     expect(leaderOf(world)).toBe(leader)
   })
 
-  test('whose process was paused reads its queued messages before it concludes that the quorum is lost', async () => {
+  test('does not step down after a pause of its process if a follower’s reply is waiting in its message queue', async () => {
     const world = await formed({ count: 3 })
     const leader = leaderOf(world)
     const voter = defined(followersOf(world)[0])

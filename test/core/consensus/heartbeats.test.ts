@@ -29,7 +29,7 @@ async function beside() {
   return { world, leader, server, other, agent, leaderTerm, answer }
 }
 
-test('a voter that restarts under the same leader receives the state of all nodes, not only the changes', async () => {
+test('a restarted server learns the state of all nodes from the leader, even if no node’s state has changed', async () => {
   const world = await formed({ count: 5 })
   world.until(() => world.actors.every((actor) => planIn(actor).plan.members.length === 5))
   world.pass(30_000)

@@ -100,7 +100,7 @@ describe('the DHT record that announces the elected leader', () => {
     expect(decodeLeaderRecord(new Uint8Array(65 * 1024))).toBeNull()
   })
 
-  test('with the highest term is preferred over older and unreadable records', async () => {
+  test('is chosen by highest Raft term if a lookup returns several records, and unreadable records are skipped', async () => {
     const { record } = await published()
     const values = [3, 9, 5].map((n) => encodeLeaderRecord({ ...record, term: term(n) }))
     expect(newestLeaderRecord([new Uint8Array([7]), ...values])).toBe(2)

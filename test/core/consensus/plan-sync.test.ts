@@ -36,8 +36,8 @@ async function agentBeside(): Promise<{ world: TestWorld; agent: Actor; server: 
   return { world, agent, server }
 }
 
-describe('a majority-signed plan that a node receives', () => {
-  test('is adopted and persisted if it is newer, whoever sends it', async () => {
+describe('a majority-signed plan', () => {
+  test('is adopted and saved by a node that has an older plan, whoever sends it', async () => {
     const { world, agent } = await agentBeside()
     const base = planIn(agent)
     const next = certify(world, base, { index: base.index + 5, plan: { ...base.plan, acts: 1 } })
@@ -46,7 +46,7 @@ describe('a majority-signed plan that a node receives', () => {
     expect(agent.disk?.certified?.index).toBe(base.index + 5)
   })
 
-  test('is ignored if it is older than the current plan, even after a restart', async () => {
+  test('is ignored by a node that has a newer plan, even after that node restarts', async () => {
     const { world, agent, server } = await agentBeside()
     const base = planIn(agent)
     const older = certify(world, base, { index: base.index, plan: { ...base.plan, acts: 1 } })
@@ -71,7 +71,7 @@ describe('a majority-signed plan that a node receives', () => {
     expect(logged(agent, 'message.refused').at(-1)?.fields.what).toBe('plan')
   })
 
-  test('makes the node check that its disk is not an old copy before voting, if the plan promotes the node to server', async () => {
+  test('makes a newly promoted server check that its disk is not an old copy before the server votes', async () => {
     const { world, agent, server } = await agentBeside()
     world.drop = () => true
     const base = planIn(agent)
@@ -87,7 +87,7 @@ describe('a majority-signed plan that a node receives', () => {
     expect(agent.state.replication.role).not.toBe('idle')
   })
 
-  test('stops the node with the problem plan.conflict if it differs from the node’s own plan at the same Raft log index', async () => {
+  test('blocks a node with the problem plan.conflict if the node has a different plan at the same Raft log index', async () => {
     const { world, agent, server } = await agentBeside()
     const base = planIn(agent)
     const twin = certify(world, base, { plan: { ...base.plan, acts: 7 } })

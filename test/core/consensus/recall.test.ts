@@ -65,7 +65,7 @@ describe('a server whose disk was restored from an old copy', () => {
     expect(sent(voter, 'poll.answer')).toHaveLength(votes)
   })
 
-  test('stays detectable because a peer never overwrites that server’s newest Raft signature with an older signature', async () => {
+  test('can be detected because its peers remember the newest Raft log entry that it signed, even if an older entry arrives later', async () => {
     const { world, voter } = await backup()
     const [other] = atLeast(1, followersOf(world))
     const known = defined(other?.state.recall.entries.get(voter.id))
@@ -76,7 +76,7 @@ describe('a server whose disk was restored from an old copy', () => {
     expect(other.state.recall.entries.has(other.id)).toBe(false)
   })
 
-  test('still answers a peer that asks which Raft log entry that peer last signed', async () => {
+  test('still helps a peer to check the peer’s own disk, by sending the last Raft log entry that the peer signed', async () => {
     const { world, voter, copy } = await backup()
     const newest = planIn(voter)
     const other = defined(newest.signatures.find(({ node }) => node !== voter.id)?.node)
@@ -191,7 +191,7 @@ describe('a starting server’s check that its disk is not an old copy', () => {
     expect(voter.state.replication.role).not.toBe('idle')
   })
 
-  test('fails if the leader shows that the server signed an uncommitted Raft log entry that is missing from the disk', async () => {
+  test('fails if the leader has an uncommitted Raft log entry that the server signed but no longer has on disk', async () => {
     const world = await formed({ count: 6, expect: 5, off: (i) => i >= 5, cluster: { servers: 5 } })
     world.pass(2_000)
     const leader = leaderOf(world)
@@ -224,7 +224,7 @@ describe('a starting server’s check that its disk is not an old copy', () => {
     expect(elector.state.blocked?.code).toBe('state.restored')
   })
 
-  test('fails if a peer shows that the server cast a vote in the current Raft term that is missing from the disk', async () => {
+  test('fails if a peer has the server’s signed vote for the current Raft term, and the disk records a different vote', async () => {
     const world = await formed({ count: 3 })
     const [voter, other] = atLeast(2, followersOf(world))
     const { era } = planIn(voter).plan
@@ -243,7 +243,7 @@ describe('a starting server’s check that its disk is not an old copy', () => {
     expect(voter.state.blocked?.code).toBe('state.restored')
   })
 
-  test('relies on peers that keep the server’s vote with the highest Raft term, even if an older vote arrives later', async () => {
+  test('uses the server’s newest Raft vote, which a peer keeps even if an older vote arrives later', async () => {
     const world = await formed({ count: 3 })
     const [voter, other] = atLeast(2, followersOf(world))
     const signature = new Uint8Array(1)
@@ -297,7 +297,7 @@ describe('a server with an up-to-date disk', () => {
     expect(voter.state.blocked).toBeNull()
   })
 
-  test('is not blocked by a plan or Raft vote that carries a forgery of its signature', async () => {
+  test('is not blocked with state.restored if a plan or Raft vote carries a forgery of its signature', async () => {
     const { world, voter, copy } = await backup()
     const other = defined(world.actors.find((actor) => actor !== voter))
     world.switchOff(voter)

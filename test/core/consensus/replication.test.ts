@@ -179,7 +179,7 @@ describe('a Raft log entry', () => {
     expect(agent.state.durable.voting.accepted).toBeNull()
   })
 
-  test('that promotes an agent to server makes the agent write the entry’s Raft term to disk when signing the entry', async () => {
+  test('updates the Raft term on an agent’s disk when the agent signs the entry to be promoted to server', async () => {
     const world = await formed({ count: 4, cluster: { distribution: 'none', servers: 3 } })
     world.pass(2_000)
     const leader = leaderOf(world)
@@ -193,7 +193,7 @@ describe('a Raft log entry', () => {
     expect(agent.disk?.voting).toMatchObject({ term: later.term, accepted: { term: later.term } })
   })
 
-  test('is not signed at an index below one that the voter has already signed', async () => {
+  test('is not signed by a voter that has already signed an entry with a higher index', async () => {
     const { world, leader, voter, other } = await three()
     const count = sent(voter, 'signed').length
     world.drop = (_from, _to, message) => message.kind === 'signed'
@@ -248,7 +248,7 @@ describe('a Raft log entry', () => {
     expect(planIn(leader).index).toBe(index - 1)
   })
 
-  test('that builds on a plan that a server lacks makes the server request that plan', async () => {
+  test('makes a server request a newer plan if the server lacks the plan that the entry builds on', async () => {
     const { world, leader, voter } = await three()
     world.isolate(voter)
     proposeInitialise(world, leader, voter)
@@ -394,7 +394,7 @@ describe('a new Raft leader', () => {
     expect(planIn(leader).index).toBe(planIn(voter).index)
   })
 
-  test('that missed the previous leader’s last commit catches up and commits an entry in its own term within a second', async () => {
+  test('catches up and commits an entry within a second, even if it missed the previous leader’s last commit', async () => {
     const { world, leader, voter, other } = await three()
     // `voter` signed the entry, and becomes leader without knowing that it is certified.
     world.drop = (_from, to, message) =>

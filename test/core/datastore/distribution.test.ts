@@ -206,7 +206,7 @@ describe('a server with existing datastore data', () => {
     expect(planIn(world.actor(0)).plan.datastore.epoch).toBe(1)
   })
 
-  test('starts its datastore without a leader or quorum, after a bounded wait for peers to confirm that its disk is up to date', async () => {
+  test('starts its datastore after a short wait for peers, even if all other servers stay powered off', async () => {
     const { world } = await begun()
     completeAll(world)
     for (const actor of world.actors) world.switchOff(actor)
@@ -250,7 +250,7 @@ describe('a server that joins the datastore', () => {
     expect(doneCount()).toBe(2)
   })
 
-  test('keeps the disruption lock even if the timeout of an earlier lock holder has expired', async () => {
+  test('does not lose the disruption lock because of an expired timer left over from an earlier lock holder', async () => {
     const { world, joiner } = await joining()
     const leader = leaderOf(world)
     const at = millis(world.now - 10 * JOIN_DEADLINE_MS)
@@ -304,7 +304,7 @@ describe('a server that joins the datastore', () => {
     return order?.kind === 'etcd' ? order.evict : []
   }
 
-  test('has its etcd learner removed if the server leaves the cluster after an aborted join, unless another machine has taken its name', async () => {
+  test('is removed from etcd if it leaves the cluster after an aborted join, unless another machine has taken its name', async () => {
     const { world, first, joiner } = await joining()
     world.until(() => planIn(first).plan.datastore.aborted.includes(joiner.id))
     const { plan } = planIn(first)
@@ -323,7 +323,7 @@ describe('a server that joins the datastore', () => {
     expect(evicted(left.name)).toEqual([])
   })
 
-  test('has its etcd learner removed if its join was aborted and a different server joins next', async () => {
+  test('is removed from etcd after an aborted join if a different server is next to join', async () => {
     const { world, first, joiner } = await joining()
     world.until(() => planIn(first).plan.datastore.aborted.includes(joiner.id))
     const { plan } = planIn(first)

@@ -38,7 +38,7 @@ describe('with high latency between servers, the etcd heartbeat interval', () =>
     expect(planIn(world.actor(0)).plan.history.filter(({ cause }) => cause === 'upgrade')).toEqual([])
   })
 
-  test('of a running cluster is raised by a rollout, and only if the latency persists', async () => {
+  test('is raised through a rollout in a running cluster, but only if the latency persists', async () => {
     const world = await running({ count: 3, cluster: K0S }, {})
     const [far = world.actor(0)] = serversOf(world)
     const past = (ms: number): void => {
@@ -94,7 +94,7 @@ test('muster omits its automatic etcd heartbeat interval if adding it would make
   expect(planIn(world.actor(0)).plan.settings.k3s?.server.env).toEqual(filled(most).server.env)
 })
 
-test('high latency between machines is reported before bootstrap', async () => {
+test('the status reports the problem founding.far if machines that wait to form a cluster have high latency between them', async () => {
   const world = await createWorld({ count: 3, expect: 5, cluster: K0S })
   world.pass(3_000)
   apart(world, world.actor(2), 180)
@@ -140,7 +140,7 @@ test('a machine that is slow to measure the latency to its peers during bootstra
   expect(genesisIn(world.actor(0)).genesis.members).toHaveLength(4)
 })
 
-test('an agent with high latency to the servers is reported with that latency, and an operator can still promote it to server', async () => {
+test('the status warns about an agent’s high latency to the servers, but an operator can still promote that agent to server', async () => {
   const world = await running({ count: 4, cluster: { servers: 3 } })
   const [agent] = agentsOf(world)
   if (agent === undefined) throw new Error('no agent')

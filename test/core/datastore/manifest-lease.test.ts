@@ -108,7 +108,7 @@ describe('a server’s lease to apply Kubernetes manifests', async () => {
     },
   )
 
-  test('covers a newly added manifest only after a delay', () => {
+  test('allows the server to apply a newly added manifest only after a delay', () => {
     const own = server()
     own.plan([shop('1'), { ...shop('1'), name: 'till' }])
     own.state.heartbeats.indexes.clear()

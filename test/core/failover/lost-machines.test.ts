@@ -89,7 +89,7 @@ describe('an unreachable machine', () => {
     expect(own.effects.filter(({ kind }) => kind === 'log')).toMatchObject([{ event: 'failover.begun' }])
   })
 
-  test('is probed, at the leader’s request, every three seconds by the servers and once by the agents', () => {
+  test('is probed every three seconds by the servers, but only once by the agents', () => {
     const own = without(agent)
     own.after(27_000)
     expect([own.rounds.length, own.sentTo(agents[1].id).length]).toEqual([3, 1])
@@ -171,18 +171,18 @@ describe('servers’ reports that a machine is unreachable', () => {
   })
 })
 
-describe('pod failover, which requires at least half of the machines to be reachable,', () => {
+describe('the rule that failover needs at least half of the machines to be reachable', () => {
   test('counts the leader among the reachable machines', () => {
     expect([without(...agents.slice(1)).after(21_000), without(...agents).after(21_000)]).toEqual([3, 0])
   })
 
-  test('leaves machines that have been down for ten minutes out of the count', () => {
+  test('ignores machines that have already been down for ten minutes', () => {
     const own = without(...agents)
     own.failingRequests(agent, FAILOVER_FORGET_MS)
     expect(own.after(21_000)).toBe(3)
   })
 
-  test('does not start for a previously failed-over machine that goes down again together with most other machines', () => {
+  test('also applies to a machine that was failed over earlier, came back and went down again', () => {
     const own = without(agent)
     expect(own.after(21_000)).toBe(1)
     own.unanswered.clear()
@@ -193,7 +193,7 @@ describe('pod failover, which requires at least half of the machines to be reach
   })
 })
 
-test('a new leader fails over the unreachable previous leader sooner than other unreachable machines, whose timeout starts only at the election', () => {
+test('a new leader fails over the previous leader first, because the timeout for other unreachable machines starts only at the election', () => {
   const own = without(third, agent)
   const { replication } = own.state
   const leadership = replication.leadership ?? expect.fail('it leads')
@@ -210,9 +210,12 @@ test.each<[string, (actor: Actor) => unknown]>([
   ['is found to be a clone', ({ state }) => Object.assign(state, { blocked: { code: 'node.cloned' } })],
   ['is shutting down', ({ state }) => Object.assign(state, { shutdown: 'going' })],
   ['has failover disabled', (actor) => amend(actor, { settings: { ...plan.settings, failoverAfterMs: 0 } })],
-  ['runs no Kubernetes', (actor) => amend(actor, { settings: { ...plan.settings, k3s: null } })],
-  ['has no plan', ({ state }) => Object.assign(state.durable, { certified: null })],
-])('a leader that %s stops the failover of an unreachable machine', (_, change) => {
+  [
+    'has cluster settings without Kubernetes',
+    (actor) => amend(actor, { settings: { ...plan.settings, k3s: null } }),
+  ],
+  ['no longer has a stored plan', ({ state }) => Object.assign(state.durable, { certified: null })],
+])('the failover of an unreachable machine is cancelled if the leader %s', (_, change) => {
   const own = without(agent)
   expect([own.after(21_000), failoverDeadlines(own.state).length]).toEqual([1, 1])
   change(own.actor)
@@ -231,7 +234,7 @@ test.each([
   ['released if an agent', agent, third.claim.name],
   ['kept if another server', second, null],
 ])(
-  'in a failover, the Kubernetes Leases under the failed server’s host name are %s has the same host name',
+  'during a failover, the failed server’s Kubernetes Leases are %s has the same host name as the failed server',
   (_, twin, hostName) => {
     const own = without(third)
     const { record } = own.state.gossip.records.get(twin.id)?.signed ?? expect.fail('no record')

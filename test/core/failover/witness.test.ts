@@ -42,28 +42,25 @@ test('a server that is asked to probe a machine reports it as unreachable only i
 })
 
 test.each([
-  ['the request is about the asked machine itself', { nodes: [second.id] }],
+  ['the request is about the machine itself', { nodes: [second.id] }],
   ['the request does not come from the leader', { from: third.id }],
-  ['the asked machine is an agent', { who: agents[1] }],
-  ['the asked machine’s mesh is down', { before: loseMesh }],
-])(
-  'a machine that is asked to confirm a peer’s failure before failover does not confirm it if %s',
-  (_, how) => {
-    const own = asked(how)
-    own.knocked()
-    expect(own.answers()).toEqual([null])
-  },
-)
+  ['the machine that got the request is an agent', { who: agents[1] }],
+  ['its own mesh is down', { before: loseMesh }],
+])('a machine refuses a request to confirm that a node is unreachable if %s', (_, how) => {
+  const own = asked(how)
+  own.knocked()
+  expect(own.answers()).toEqual([null])
+})
 
-describe('a machine ignores a request to probe an unreachable peer', () => {
-  test('if the request comes from a non-member, or if the machine has not joined a cluster', () => {
+describe('a request to probe an unreachable peer', () => {
+  test('is ignored if it comes from a non-member, or if the receiver has not joined a cluster', () => {
     const before = (state: NodeState): void => {
       state.durable = { ...state.durable, certified: null }
     }
     expect([...asked({ from: 'stranger' as NodeId }).effects, ...asked({ before }).effects]).toEqual([])
   })
 
-  test('if, during the probe, the probing machine loses its mesh, has its process paused or receives a newer request', () => {
+  test('gets no reply if the probing machine loses its mesh, is paused or receives a newer request during the probe', () => {
     const [meshless, frozen, overtaken] = [asked({}), asked({}), asked({})]
     loseMesh(meshless.state)
     meshless.knocked()

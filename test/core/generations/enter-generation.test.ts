@@ -66,7 +66,7 @@ describe('when a peer advertises a different cluster generation, a node', () => 
     expect(asked()).toBe(2)
   })
 
-  test('that has just left that generation reports a conflict only after a grace period', async () => {
+  test('reports era.conflict only after a grace period if the peer is still in the node’s previous generation', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     expect(recover(world, left, proposed(survey(world, left)).id)).toBe(true)
@@ -197,7 +197,7 @@ describe('a node that enters a new cluster generation', () => {
 })
 
 describe('a cluster generation signed by an operator', () => {
-  test('is adopted by a blocked machine only once the machine is no longer blocked', async () => {
+  test('is not adopted by a machine while that machine is blocked, but is adopted afterwards', async () => {
     const { id: operator } = (await createWorld({ count: 2, off: () => true })).actor(1)
     const { world, left, gone } = await lostQuorum({ cluster: { operators: [operator] } })
     const [other] = gone

@@ -67,12 +67,12 @@ const WORDS: Readonly<
     const fields = { term: inTerm, index: index + 1, plan: ELSEWHERE, signatures: [] }
     return [leader, voter, { kind: 'certify', era, ...fields }]
   },
-  'a peer’s query about what that peer last signed': ({ voter, other }, era) => [
+  'a peer’s query for the peer’s last Raft signature': ({ voter, other }, era) => [
     other,
     voter,
     { kind: 'recall', era },
   ],
-  'a report of what the node last signed': ({ voter, other }, era) => {
+  'a message that reports the node’s last Raft signature': ({ voter, other }, era) => {
     // The voter signed this in that generation, but its disk has no record of it.
     const { crypto } = voter.keys
     const { voters } = planIn(voter).plan
@@ -84,7 +84,7 @@ const WORDS: Readonly<
 }
 
 test.each(Object.entries(WORDS))(
-  'a node acts on %s only if the message comes from the node’s own cluster generation',
+  'a node ignores %s if it comes from another cluster generation',
   async (_kind, wordsOf) => {
     const here = await fixture()
     const isMovedBy = (era: Digest): boolean => {

@@ -91,7 +91,7 @@ describe('`muster recover`', () => {
     expect(proposed(found()).dropped).toEqual(['host-1', 'host-2'])
   })
 
-  test('refuses recovery if a quorum of servers can vote, or soon will', async () => {
+  test('refuses recovery if a majority of the servers responds, even if one of them is still checking its disk after a restart', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     const found = (word: NonNullable<Parameters<typeof replyTo>[1]>) =>
@@ -163,7 +163,7 @@ describe('`muster recover`', () => {
 })
 
 describe('in a quorum recovery, the datastore', () => {
-  test('is kept without a rebuild only if it is healthy and has only survivors as members', async () => {
+  test('is rebuilt unless it is healthy and all its members are surviving servers', async () => {
     const { world, left, datastore } = await etcdWithoutQuorum()
     const alone = { members: [left.id] }
     const source = (facts: Partial<DistributionFacts>, changes: Partial<Plan['datastore']>) => {
@@ -210,7 +210,7 @@ describe('in a quorum recovery, the datastore', () => {
     expect(survey(world, left, 'host-0').refused?.message).toMatch(/^--from .* the datastore works/)
   })
 
-  test('gets all surviving servers as candidate sources for its rebuild, ordered from newest to oldest data', async () => {
+  test('can be rebuilt from any surviving server, and servers with newer data are preferred', async () => {
     const { world, left, gone } = await etcdWithoutQuorum()
     const [second, third] = gone
     find(world, left, { healthy: false, logIndex: 9 })
@@ -287,7 +287,7 @@ describe('the preview of a quorum recovery', () => {
 })
 
 describe('confirming a quorum recovery', () => {
-  test('is accepted only for one of the last eight recovery proposals', async () => {
+  test('fails for a recovery proposal once eight newer proposals have been made', async () => {
     const { world, left } = await lostQuorum()
     const ids = Array.from({ length: 9 }, () => proposed(survey(world, left)).id)
     const [first = ELSEWHERE, second = ELSEWHERE] = ids

@@ -208,7 +208,7 @@ describe('the sequence number of a node’s gossip record', () => {
     expect(recordOf(world.actor(1).state, a.id)?.session).toBe(a.state.session)
   })
 
-  test('is raised above that of a record from the node’s earlier daemon run if a peer presents such a record', async () => {
+  test('jumps ahead if a peer has a higher-numbered record from an earlier run of the node', async () => {
     const world = await createWorld({ count: 2, expect: 9 })
     const [a, b] = [world.actor(0), world.actor(1)]
     world.hear(a, b.id, records(alter(a, { seq: 7 * RECORD_SEQ_BLOCK })))
@@ -267,7 +267,7 @@ describe('the detection of two machines with the same node identity', () => {
     expect(statusIn(world, server).problems).toEqual([])
   })
 
-  test('reports a clone on a third machine that receives gossip from two daemons under one node ID', async () => {
+  test('makes a third machine report a clone if it receives gossip from two daemons with the same node ID', async () => {
     const world = await formed({ count: 3 })
     const [a, b] = [world.actor(0), world.actor(1)]
     const { seq } = recordOf(a.state, a.id) ?? { seq: 0 }

@@ -22,7 +22,7 @@ describe('a server', () => {
   test.each([
     ['the same format level as', 0],
     ['a format level one higher than', 1],
-  ])('whose muster release supports %s the other servers counts towards the quorum', async (_level, step) => {
+  ])('counts towards the quorum if it supports %s the other servers do', async (_level, step) => {
     const { world, one, others } = await withOne(LEVEL + step)
     const [a, b] = atLeast(2, others)
     world.switchOff(a)
@@ -35,7 +35,7 @@ describe('a server', () => {
     ['one lower', -1, 'release.below-level', 'there'],
     ['two higher', 2, 'release.too-new', 'here'],
   ])(
-    'whose supported format level is %s than that of the other servers does not count towards the quorum',
+    'does not count towards the quorum if the format level that it supports is %s than that of the other servers',
     async (_level, step, code, where) => {
       const { world, one, others } = await withOne(LEVEL + step)
       const [a, b] = atLeast(2, others)

@@ -245,7 +245,7 @@ describe('a guarded command (`muster run`)', () => {
     expect(askFor(world, b)).toMatchObject({ ok: true })
   })
 
-  test('on an agent releases the disruption lock when the agent is revoked', async () => {
+  test('loses the disruption lock if the agent that runs it is revoked', async () => {
     // Test keys are deterministic, so this node's key can also serve as the operator key.
     const { id } = (await createWorld({ count: 1, off: () => true })).actor(0)
     const { world, leader } = await three({ count: 4, cluster: { servers: 3, operators: [id] } })
@@ -310,7 +310,7 @@ describe('a guarded command (`muster run`)', () => {
     expect(askFor(world, agent).message).toMatch(/not run on a server/)
   })
 
-  test('on a machine that has gone down keeps the disruption lock indefinitely, until an operator breaks the lock', async () => {
+  test('keeps the disruption lock after its machine goes down, until an operator breaks the lock', async () => {
     const { world, a, leader } = await running()
     world.switchOff(a)
     world.pass(3 * 3_600_000)
@@ -347,7 +347,7 @@ describe('a guarded command (`muster run`)', () => {
     expect(errorOf(bare.voters)).toBe('a lost server is being replaced')
   })
 
-  test('gets a reply from the local daemon within a timeout even if the servers’ permission to start never arrives', async () => {
+  test('does not hang if the servers never answer its request for permission to start', async () => {
     const { world, a } = await three()
     expect(askFor(world, a).ok).toBe(true)
     world.until(() => planIn(a).plan.act !== null)
@@ -392,7 +392,7 @@ describe('a machine that holds the disruption lock', () => {
 })
 
 describe('a reboot that muster did not coordinate', () => {
-  test('is detected at boot by a server that does not hold the disruption lock for a reboot or an upgrade', async () => {
+  test('is detected at boot: a server treats every reboot as uncoordinated unless it held the disruption lock for a reboot or an upgrade', async () => {
     const { world, a, b } = await three()
     const isTold = (kind: 'join' | 'reset' | 'reboot' | 'upgrade', { id: node }: Actor): boolean => {
       world.drop = () => true
@@ -444,7 +444,7 @@ describe('a reboot that muster did not coordinate', () => {
   })
 })
 
-describe('voters’ validation of a guarded command’s result', () => {
+describe('the reported result of a guarded command', () => {
   test('releases the disruption lock only if the lock holder signed the result and the result names the current lock', async () => {
     const { world, a, b } = await running()
     const { plan, index } = planIn(a)

@@ -19,7 +19,7 @@ const settingsOf = (distribution: ClusterSettings['distribution']): ClusterSetti
   k3s: distribution === 'k3s' || distribution === 'k0s' ? plainKubernetes() : null,
 })
 
-describe('the etcd heartbeat interval that muster chooses', () => {
+describe('the automatic choice of the etcd heartbeat interval', () => {
   test.each([
     ['k0s', 1, 100],
     ['k0s', 80, 100],
@@ -30,13 +30,13 @@ describe('the etcd heartbeat interval that muster chooses', () => {
     ['k3s', 650, 1_000],
     ['k3s', 4_000, 1_000],
   ] as const)(
-    'for the distribution %s with %i ms of latency between servers is %i ms',
+    'gives %s servers with %i ms of latency between them an interval of %i ms',
     (kind, longestMs, heartbeatMs) => {
       expect(heartbeatFor(kind, longestMs, heartbeatsOf(kind)[0] ?? 0)).toBe(heartbeatMs)
     },
   )
 
-  test('keeps its current value while the latency lies between the thresholds for lowering and raising the interval', () => {
+  test('keeps the current interval while the latency lies between the thresholds for lowering and raising it', () => {
     expect(heartbeatFor('k0s', 95, 250)).toBe(250)
     expect(heartbeatFor('k0s', 45, 250)).toBe(100)
     fc.assert(
@@ -52,7 +52,7 @@ describe('the etcd heartbeat interval that muster chooses', () => {
 
 describe('the automatic etcd heartbeat interval', () => {
   test.each(['k3s', 'k0s', 'etcd'] as const)(
-    'for the distribution %s is read back unchanged from the cluster settings',
+    'can be stored in the cluster settings and read back unchanged if the distribution is %s',
     (kind) => {
       const plain = settingsOf(kind)
       const tuned = withHeartbeat(plain, 1_000)

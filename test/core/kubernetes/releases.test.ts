@@ -15,7 +15,7 @@ describe('the table of k3s and k0s features', () => {
     ['pods-on-mesh', 'not supported in', 'v1.28.15+k0s.0', false],
     ['pods-on-mesh', 'supported in', 'v1.36.1+k0s.0', true],
     // An unknown version is assumed to be recent.
-    ['registry', 'assumed to be supported in the unknown', null, true],
+    ['registry', 'assumed to be supported given the missing', null, true],
     ['registry', 'assumed to be supported in the unknown', 'a build of my own', true],
   ])('says that the feature "%s" is %s version %j', (feature, _result, version, hasIt) => {
     expect(releasesWith(feature, version) === null).toBe(hasIt)
@@ -35,11 +35,14 @@ describe('the check that a Kubernetes upgrade can safely move to etcd 3.6', () =
     ['v1.32.10+k3s1', 'v1.33.13+k3s1', 'v1.33.10+k3s1'],
     ['v1.33.4+k3s1', 'v1.33.13+k3s1', 'v1.33.10+k3s1'],
     ['v1.33.8+k0s.0', 'v1.34.1+k0s.0', 'v1.33.13+k0s.1'],
-  ])('rejects going from %s to %s, and names an intermediate version', (before, wanted, between) => {
-    expect(etcdError(before, wanted)).toContain(`to ${between} first`)
-    expect(etcdError(before, between)).toBeNull()
-    expect(etcdError(between, wanted)).toBeNull()
-  })
+  ])(
+    'rejects a direct upgrade from %s to %s, and names a version to install first',
+    (before, wanted, between) => {
+      expect(etcdError(before, wanted)).toContain(`to ${between} first`)
+      expect(etcdError(before, between)).toBeNull()
+      expect(etcdError(between, wanted)).toBeNull()
+    },
+  )
 
   it.each([
     ['v1.33.7+k3s3', 'v1.34.1+k3s1'],
@@ -48,7 +51,7 @@ describe('the check that a Kubernetes upgrade can safely move to etcd 3.6', () =
     ['v1.34.1+k3s1', 'v1.35.0+k3s1'],
     ['v1.30.0+k3s1', 'v1.31.2+k3s1'],
     ['a build of my own', 'v1.34.1+k3s1'],
-  ])('allows going from %s to %s', (before, wanted) => {
+  ])('allows an upgrade from version %j to version %j', (before, wanted) => {
     expect(etcdError(before, wanted)).toBeNull()
   })
 })

@@ -56,11 +56,11 @@ describe('k3s settings', () => {
         server: { ...plainKubernetes().server, args: Array.from({ length: 60 }, () => 'x'.repeat(500)) },
       },
     ],
-  ])('with %s are rejected', (_what, settings) => {
+  ])('are rejected if they contain %s', (_what, settings) => {
     expect(kubernetesSettingsSchema.safeParse(settings).success).toBe(false)
   })
 
-  test('in a machine’s configuration that differ from the cluster’s are reported field by field', () => {
+  test('are compared between a machine’s configuration and the cluster, and each differing field is reported', () => {
     const other = { ...plainKubernetes(), version: 'v1.33.10+k3s1', registry: true }
     expect(sameKubernetes(plainKubernetes(), plainKubernetes())).toBe(true)
     expect(sameKubernetes(other, plainKubernetes())).toBe(false)
@@ -87,9 +87,9 @@ describe('a node label rule', () => {
 
   test.each([
     ['without a name or role filter applies to an agent', null, null, 'rack-1', true],
-    ['for the names rack-* applies to the node rack-1', ['rack-*'], null, 'rack-1', true],
-    ['for the names rack-? does not apply to the node rack-12', ['rack-?'], null, 'rack-12', false],
-    ['for the name rack does not apply to the node rack-1', ['rack'], null, 'rack-1', false],
+    ['with the name pattern "rack-*" matches the node rack-1', ['rack-*'], null, 'rack-1', true],
+    ['with the name pattern "rack-?" skips the node rack-12', ['rack-?'], null, 'rack-12', false],
+    ['with the name pattern "rack" skips the node rack-1', ['rack'], null, 'rack-1', false],
     ['for all servers does not apply to an agent', ['*'], 'server', 'rack-1', false],
     [
       'for agents named shelf or rack-1 applies to the agent rack-1',
@@ -98,7 +98,7 @@ describe('a node label rule', () => {
       'rack-1',
       true,
     ],
-    ['for the name rack.1 does not apply to the node rack-1', ['rack.1'], null, 'rack-1', false],
+    ['with the name pattern "rack.1" skips the node rack-1', ['rack.1'], null, 'rack-1', false],
   ] as const)('%s', (_, names, role, name, isFor) => {
     expect(matchesRule(rule(names === null ? null : [...names], role), name, 'agent')).toBe(isFor)
   })

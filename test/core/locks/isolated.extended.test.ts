@@ -68,7 +68,7 @@ describe('a server that is cut off from the cluster during the trial boot of a n
     ['it still reaches peers over the mesh and its datastore does not respond', { path: 'direct' }],
     ['its datastore has a leader', { path: 'direct', datastore: { healthy: false, voter: true } }],
     ['the datastore’s quorum depends on it', { path: 'direct', datastore: { healthy: true }, others: 1 }],
-  ])('does not fall back, and suggests a manual reboot, if %s', async (_, seen) => {
+  ])('stays on the new image, and suggests a manual reboot, if %s', async (_, seen) => {
     const { world, server } = await cutOff(seen)
     world.pass(2 * ISOLATED_MS)
     expect(stepOf(server)).toEqual({ kind: 'wait' })
@@ -76,13 +76,13 @@ describe('a server that is cut off from the cluster during the trial boot of a n
     expect(problems.find(({ code }) => code === 'os.kept-on-trial')?.hint).toContain('`reboot` here')
   })
 
-  test('falls back if the datastore has a quorum without it', async () => {
+  test('falls back to the previous image if the datastore has a quorum without this server', async () => {
     const { world, server } = await cutOff({ path: 'direct', datastore: { healthy: true } })
     world.pass(2 * ISOLATED_MS)
     expect(stepOf(server)?.kind).toBe('rollback')
   })
 
-  test('falls back if it reaches some peers but no leader', async () => {
+  test('falls back to the previous image if it reaches some peers but no leader', async () => {
     const { world, server } = await cutOff()
     const other = defined(world.actors.filter((actor) => actor !== server)[0])
     world.tell(server, { kind: 'connected', peer: other.id })
@@ -93,7 +93,7 @@ describe('a server that is cut off from the cluster during the trial boot of a n
     })
   })
 
-  test('falls back if its datastore reports no leader, whatever the mesh state', async () => {
+  test('falls back to the previous image if its datastore has no leader, even if the mesh still works', async () => {
     const { world, server } = await cutOff({
       path: 'direct',
       datastore: { healthy: false, leaderless: true },
