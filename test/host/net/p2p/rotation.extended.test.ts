@@ -50,7 +50,7 @@ describe('after a rotation of the network token, the p2p network', () => {
     await vi.waitFor(() => expect(a.received).toHaveLength(1), SOON)
   })
 
-  it('accepts only members on a machine that is still waiting for the new token', async () => {
+  it('rejects non-members on a machine that has not received the new token yet', async () => {
     const known = new Set<string>()
     const a = await peers.start({ token: OLD, isOutdated: true, isMember: (peer) => known.has(peer) })
     const stranger = await peers.stranger({ token: OLD })

@@ -66,7 +66,7 @@ it('a machine learns its public UDP port from the rendezvous that relays its tra
   expect(own.heard).toEqual([])
 })
 
-it('a machine asks a rendezvous for the machine’s public UDP port once per connection, and only while its mesh traffic is relayed', async () => {
+it('a machine looks up its own public UDP port once per connection to a rendezvous, and only while its mesh traffic is relayed', async () => {
   const [other, ending] = [nodeId('other'), new AbortController()]
   const now = { path: 'direct' as PathKind, connections: ['first'], looks: 0 }
   const ports = vi.fn(async () => new Map([['a rendezvous', `${HOME}:40001`]]))
@@ -108,7 +108,7 @@ async function ask(observer: PortObserver, key: Uint8Array, source = HOME) {
   return { near: near as Stream, frames, served, word: await frames.receive(textSchema, signal) }
 }
 
-it('a rendezvous reports a client’s public UDP port only from a WireGuard handshake for the key that the client specified', async () => {
+it('a rendezvous takes a client’s public UDP port from the WireGuard handshake that uses the key in the client’s request, and ignores other packets', async () => {
   const observer = new PortObserver()
   const [one, other] = [await ask(observer, RECEIVER), await ask(observer, randomBytes(32))]
   expect([one.word, other.word]).toEqual(['yes', 'yes'])

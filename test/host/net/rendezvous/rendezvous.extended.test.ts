@@ -42,7 +42,7 @@ describe('machines with the same rendezvous', () => {
     expect(other.network.connected()).toEqual([])
   })
 
-  it('report the address and the reason if the rendezvous is unreachable', async () => {
+  it('report rendezvous.unreached with the address and the reason if the rendezvous refuses the connection', async () => {
     const id = addressOf(await points.open())
       .split('/')
       .at(-1)

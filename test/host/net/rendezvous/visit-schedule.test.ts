@@ -53,7 +53,7 @@ describe('the interval at which a machine looks up its cluster’s peers at a re
     return minutes
   }
 
-  it('is shortened for one lookup if an inbound peer becomes unreachable or the machine’s IP address changes', () => {
+  it('is cut short once if the machine’s IP address changes, or if a peer that had connected to the machine becomes unreachable', () => {
     expect(visits(3, () => ({}))).toEqual([0, 60, 120])
     const isGone = (minute: number): Partial<Reachability> => ({
       callers: minute < 10 ? ['a', 'b'] : ['b'],

@@ -14,7 +14,7 @@ test.each([
     '10.1.1.1',
   ],
 ])(
-  'muster announces the shared address with ARP requests for the nearest IPs in its subnet if the shared address is %s',
+  'the ARP requests that announce the shared address target the nearest IPs in its subnet, given a shared address that is %s',
   (_where, address, own, first, second) => {
     expect(neighboursOf(address, own).slice(0, 2)).toEqual([first, second])
   },

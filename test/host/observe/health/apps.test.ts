@@ -120,7 +120,7 @@ describe('a pod on an unreachable machine', () => {
     expect(await till({ pods, leases: lease(8) }, 'rack-1')).toMatchObject({ ready: 1, why: null })
   })
 
-  it('is shown with the time until Kubernetes reschedules the pod only if the pod tolerates the Node’s taint for a limited time', async () => {
+  it('is shown with the time until Kubernetes reschedules it, but only if its toleration has a time limit', async () => {
     const why = async (options = {}) =>
       (await till({ nodes: tainted, pods: [pod('till', 'rack-1', options)] }, 'rack-1'))?.why
     expect(await why()).toBe('on rack-1, which is unreachable; Kubernetes starts it elsewhere in 4 min')
@@ -188,7 +188,7 @@ describe('the health of an app with a local volume', () => {
     })
   })
 
-  it('is computed without tying NFS volumes to a machine or Released volumes to a PersistentVolumeClaim', async () => {
+  it('is based on a volume list in which an NFS volume has no machine and a Released volume has no claim', async () => {
     const own = localVolume('data', 'rack-1')
     const shared = { ...own, spec: { claimRef: own.spec.claimRef, nfs: {} } }
     const volumes = await readVolumes(
@@ -283,7 +283,7 @@ describe('the check for apps that are unreachable from outside', () => {
     )
   })
 
-  it('reports a NodePort if kube-proxy is disabled, or uses nftables without the --kube-proxy-arg that serves NodePorts on the shared address', async () => {
+  it('reports a NodePort Service if kube-proxy is disabled, or if kube-proxy’s nftables mode does not serve NodePorts on the shared address', async () => {
     const nftables = ['--kube-proxy-arg', 'proxy-mode=nftables']
     const [hint = ''] = await findings(PORT, nftables)
     const [cure = ''] = /--kube-proxy-arg=[^`]+/.exec(hint) ?? []
@@ -344,7 +344,7 @@ describe('the app health check', () => {
     expect(risksOf(index)).toHaveLength(4)
   })
 
-  it('lists pods in its lightweight mode only if an app has no ready replica', async () => {
+  it('skips listing pods when asked for a brief result, unless an app has no ready replica', async () => {
     const healthy = apiOf(SHOP)
     await readWorkloads(healthy, true)
     expect(healthy.asked).not.toContain('pods')
@@ -359,7 +359,7 @@ it.each([
   ['is reported as up 60 s after the restart', 60, 'Error', true],
   ['is reported as up if a reboot caused the exit', 10, 'Unknown', true],
 ])(
-  'on a machine whose clock is behind, an app whose container exited after 25 s and is ready again %s',
+  'even if its machine’s clock is behind, an app whose container exited and was restarted %s',
   async (_, age, reason, expected) => {
     const at = (seconds: number) => ago(7_200 + seconds)
     const terminated = { reason, exitCode: 3, startedAt: at(age + 35), finishedAt: at(age + 10) }

@@ -67,7 +67,7 @@ it.each([
   'once all servers have the new token: see `muster rollout status`',
   'make a new token: `muster token new`',
 ])(
-  'secret redaction removes the word after "token:" from a problem’s message but not from its hint, for the text: %s',
+  'the word after "token:" in %j is redacted if that text is a problem’s message, but kept if it is a hint',
   (text) => {
     expect(shown(text)).toMatchObject({ hint: text, message: expect.stringContaining('token: [secret] ') })
   },
@@ -80,9 +80,6 @@ it.each([
   ['use the token: hunter', 'use the token: [secret]'],
   ['run it with --password=hunter again', 'run it with --password=[secret] again'],
   ['check https://me:hunter@example.org/k3s', 'check https://me:[secret]@example.org/k3s'],
-])(
-  'secrets and secret-like values are redacted from the suggested fix of a problem report (text: %s)',
-  (text, hint) => {
-    expect(shown(text)?.hint).toBe(hint)
-  },
-)
+])('the secret in a problem’s hint is replaced with "[secret]" if the hint is `%s`', (text, hint) => {
+  expect(shown(text)?.hint).toBe(hint)
+})

@@ -14,10 +14,10 @@ it('a peer’s preflight report is parsed correctly even if it arrives in severa
 })
 
 it.for([
-  ['exceeding the size limit', 'x'.repeat(17_000)],
-  ['invalid JSON', '{"name": "rack-2"'],
-  ['an invalid machine name', JSON.stringify({ ...WORD, name: 'rack\u001b[2J' })],
-  ['too many problems', JSON.stringify({ ...WORD, problems: Array(9).fill({}) })],
-] as const)('a peer’s preflight report is rejected for %s', async ([, text]) => {
+  ['exceeds the size limit', 'x'.repeat(17_000)],
+  ['is invalid JSON', '{"name": "rack-2"'],
+  ['has an invalid machine name', JSON.stringify({ ...WORD, name: 'rack\u001b[2J' })],
+  ['lists too many problems', JSON.stringify({ ...WORD, problems: Array(9).fill({}) })],
+] as const)('a peer’s preflight report is rejected if it %s', async ([, text]) => {
   await expect(readReport(pieces(text, 4_096))).rejects.toThrow()
 })

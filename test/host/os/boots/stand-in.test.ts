@@ -23,7 +23,7 @@ const noted = (env: Record<string, string>) => ({
   [`${STATE}/boot_assessment`]: formatEnvBlock(new Map(Object.entries(env))),
 })
 
-it('a boot from the passive slot is reported as an unexpected fallback only if neither the user nor a failed trial boot caused it', () => {
+it('a boot from the passive slot is reported as a problem if GRUB could not load the active slot, unless that happened in a trial boot', () => {
   expect([standIn('active'), standIn('passive'), standIn('passive', 'upgrade_failure')]).toEqual([
     null,
     null,

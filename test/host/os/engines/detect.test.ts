@@ -58,16 +58,16 @@ describe('detecting the OS update mechanism', () => {
       'kairos-agent',
     ],
     [
-      'muster’s GRUB without Kairos',
+      'a non-Kairos OS that boots with muster’s GRUB configuration',
       { '/proc/cmdline': 'root=LABEL=COS_ACTIVE cos-img/filename=/cOS/active.img' },
       [],
       'kairos',
     ],
-    ['RAUC', { '/etc/rauc/system.conf': '[system]' }, ['rauc'], 'rauc'],
+    ['a RAUC system', { '/etc/rauc/system.conf': '[system]' }, ['rauc'], 'rauc'],
     ['a machine that has the rauc program but no RAUC system configuration', {}, ['rauc'], 'none'],
-    ['rpm-ostree', ostree, ['rpm-ostree', 'ostree'], 'rpm-ostree'],
+    ['an rpm-ostree system', ostree, ['rpm-ostree', 'ostree'], 'rpm-ostree'],
     ['Atomic Host', ostree, ['atomic', 'ostree'], 'atomic'],
-    ['OSTree', ostree, ['ostree'], 'ostree'],
+    ['a plain OSTree system', ostree, ['ostree'], 'ostree'],
     ['a machine that has ostree installed but did not boot from it', {}, ['ostree', 'rpm-ostree'], 'none'],
     ['Flatcar', {}, ['flatcar-update', 'cgpt'], 'flatcar'],
     ['MicroOS', {}, ['transactional-update', 'snapper'], 'transactional-update'],
@@ -76,7 +76,7 @@ describe('detecting the OS update mechanism', () => {
     ['k3OS', { '/etc/os-release': 'ID=k3os' }, ['k3os'], 'k3os'],
     ['RancherOS', {}, ['ros'], 'ros'],
     ['Debian', { '/proc/cmdline': 'root=UUID=1' }, ['apt-get'], 'none'],
-  ] as const)('selects the upgrade backend $3 for %s', async (_, files, programs, kind) => {
+  ] as const)('returns "$3" for %s', async (_, files, programs, kind) => {
     expect(await detectSlots(machine(shellOf(files, programs)), AUTO)).toBe(kind)
   })
 
@@ -124,7 +124,7 @@ describe('detecting the OS update mechanism', () => {
     expect(await detectSlots(machine(shell), { ...AUTO, exec: '/opt/slots' })).toBe('exec')
   })
 
-  it('selects a tool that receives OS images in its own form: a container reference for bootc, a downloaded file for RAUC', async () => {
+  it('determines how an OS image is handed over: as a container reference for bootc, and as a downloaded file for RAUC', async () => {
     const digest = 'a'.repeat(64)
     const target = (source: string | null) => ({
       version: 'v2',

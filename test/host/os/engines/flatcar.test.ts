@@ -9,14 +9,14 @@ import { realProgram } from './real.ts'
 
 const cgpt = realProgram('CGPT_BIN')
 const disks: readonly (readonly [string, () => Disk])[] = [
-  ['a disk', () => new FakeDisk()],
-  ['NVMe', () => new FakeDisk('/dev/nvme0n1')],
-  ...(cgpt === null ? [] : [['the real cgpt', () => new RealDisk(cgpt)] as const]),
+  ['a fake disk', () => new FakeDisk()],
+  ['a fake NVMe disk', () => new FakeDisk('/dev/nvme0n1')],
+  ...(cgpt === null ? [] : [['the real cgpt partition tool', () => new RealDisk(cgpt)] as const]),
 ]
 
 if (cgpt === null) leaveOut('Flatcar OS upgrades work with the real cgpt partition tool', 'CGPT_BIN')
 
-describe.each(disks)('an OS upgrade of Flatcar on %s', (name, make) => {
+describe.each(disks)('a Flatcar OS upgrade with %s', (_, make) => {
   const made: FlatcarFake[] = []
   afterEach(async () => {
     for (const machine of made.splice(0)) await machine.remove()
@@ -27,7 +27,7 @@ describe.each(disks)('an OS upgrade of Flatcar on %s', (name, make) => {
     return machine
   }
 
-  slotContract({ name: `Flatcar on ${name}`, death: 'died', machine: async () => new FlatcarFake(make()) })
+  slotContract({ name: 'Flatcar', death: 'died', machine: async () => new FlatcarFake(make()) })
 
   it('reports the slot USR-B as "empty" if no image has ever been written to that partition', async () => {
     const { slots, next } = await (await start().engine()).status()

@@ -14,15 +14,15 @@ import { FakeSnapshots, RealSnapshots, type Snapshots } from './snapshots.ts'
 const hasBtrfs = /\bbtrfs$/m.test(readFileSync('/proc/filesystems', 'utf8'))
 const snapper = realProgram('SNAPPER_BIN') ?? (hasBtrfs ? installedProgram('snapper') : null)
 const kinds: readonly (readonly [string, () => Snapshots])[] = [
-  ['fake snapshots', () => new FakeSnapshots()],
-  ...(snapper === null ? [] : [['the real snapper', () => new RealSnapshots(snapper)] as const]),
+  ['fake Btrfs snapshots', () => new FakeSnapshots()],
+  ...(snapper === null ? [] : [['the real snapper tool', () => new RealSnapshots(snapper)] as const]),
 ]
 
 if (snapper === null) leaveOut('on the real snapper', 'SNAPPER_BIN, or a kernel with btrfs')
 
-describe.each(kinds)('with snapper-based OS upgrades on %s,', (name, make) => {
+describe.each(kinds)('on openSUSE with %s,', (_, make) => {
   slotContract({
-    name: `transactional-update with health-checker, on ${name}`,
+    name: 'transactional-update',
     death: 'died',
     machine: async () => new SnapperFake(make()),
   })

@@ -85,7 +85,7 @@ describe('the process of a guarded command', () => {
   })
 
   it.each(['run/systemd/shutdown/scheduled', 'run/openrc/rc.stopping'])(
-    'does not count as finished while %s exists',
+    'does not count as finished while the file /%s shows that a shutdown is pending',
     async (file) => {
       mkdirSync(join(root, file, '..'), { recursive: true })
       writeFileSync(join(root, file), '')

@@ -30,7 +30,7 @@ function refusesOnlySo(parse: () => unknown): void {
   }
 }
 
-describe('the container image reference', () => {
+describe('the parser of container image references', () => {
   it.each([
     ['ubuntu', 'registry-1.docker.io', 'library/ubuntu', 'latest'],
     ['kairos/ubuntu:24.04', 'registry-1.docker.io', 'kairos/ubuntu', '24.04'],
@@ -40,7 +40,7 @@ describe('the container image reference', () => {
     ['localhost/os', 'localhost', 'os', 'latest'],
     ['registry.shop:5000/a/b/c', 'registry.shop:5000', 'a/b/c', 'latest'],
     [`quay.io/a:v1@sha256:${HEX}`, 'quay.io', 'a', `sha256:${HEX}`],
-  ])('%s is parsed into registry, repository and tag or digest', (text, registry, repository, target) => {
+  ])('finds the registry, repository and tag or digest for %j', (text, registry, repository, target) => {
     expect(parseReference(text)).toMatchObject({ registry, repository, target })
   })
 
@@ -56,11 +56,11 @@ describe('the container image reference', () => {
     'a b',
     'x:1/y:2:3',
     '.x/y',
-  ])('%j is invalid', (text) => {
+  ])('rejects %j', (text) => {
     expect(parseReference(text)).toBeNull()
   })
 
-  it('parser accepts no input that would make the manifest URL point outside the repository’s path', () => {
+  it('accepts no input that would make the manifest URL point outside the repository’s path', () => {
     fc.assert(
       fc.property(fc.string({ unit: fc.constantFrom(...'ab./:@-_?#%0A\\ ') }), (text) => {
         const reference = parseReference(text)
@@ -74,7 +74,7 @@ describe('the container image reference', () => {
   })
 })
 
-describe('the OS image source', () => {
+describe('the parser of OS image sources', () => {
   it.each([
     ['oci:quay.io/a/b:1', 'registry'],
     ['docker://quay.io/a/b:1', 'registry'],
@@ -84,18 +84,18 @@ describe('the OS image source', () => {
     ['dir:/root', 'directory'],
     ['file:/a.img', 'file'],
     ['https://shop.test/a.img', 'address'],
-  ])('%s is parsed as a source of the type "%s"', (text, kind) => {
+  ])('assigns %j the source type "%s"', (text, kind) => {
     expect(parseSource(text).kind).toBe(kind)
   })
 
   it.each(['quay.io/a/b', 'file:a.img', 'dir:', 'oci:', 'ftp://x/y', 'constructor:/x'])(
-    '%s is rejected',
+    'rejects %j',
     (text) => {
       expect(() => parseSource(text)).toThrow(/is not an image/)
     },
   )
 
-  it('parser throws nothing but muster’s own OS upgrade error for arbitrary text', () => {
+  it('throws nothing but muster’s own OS upgrade error for arbitrary text', () => {
     fc.assert(fc.property(fc.string(), (text) => refusesOnlySo(() => parseSource(text))))
   })
 })
@@ -117,7 +117,7 @@ describe('parsing OCI documents', () => {
       { config: { ...descriptor, digest: 'sha512:00' }, layers: [descriptor] },
     ],
     ['a digest that is a path', { config: descriptor, layers: [{ digest: 'sha256:../../etc', size: 1 }] }],
-    ['a negative size', { config: descriptor, layers: [{ ...descriptor, size: -1 }] }],
+    ['a layer with a negative size', { config: descriptor, layers: [{ ...descriptor, size: -1 }] }],
     ['a manifest without layers', { config: descriptor, layers: [] }],
     ['a Docker schema 1 manifest', { schemaVersion: 1, fsLayers: [] }],
   ])('rejects %s', (_, value) => {
@@ -188,7 +188,7 @@ describe('extracting a container image layer over its lower layers', () => {
     ['by being absolute', [file('/etc/passwd')]],
     ['through a symlink in the same layer', [link('a'), file('a/b')]],
     ['through a link of a lower layer', [file('out/passwd')]],
-    ['as a whiteout behind a symlink', [file('out/.wh.passwd')]],
+    ['through a symlink, even if the entry is a whiteout (a deletion)', [file('out/.wh.passwd')]],
     ['through a directory that the layer replaces with a symlink', [link('etc'), file('etc/passwd')]],
   ])('rejects a path that escapes the root %s', async (_, entries) => {
     await expect(planLayer(entries, below({ out: 'symlink', etc: 'directory' }))).rejects.toThrow(
@@ -211,7 +211,7 @@ describe('extracting a container image layer over its lower layers', () => {
     expect((await planLayer(entries, below({ out: 'symlink' }))).remove).toEqual(['out'])
   })
 
-  it('takes less than three times as much CPU time to check a 60,000-file layer if the number of whiteouts rises from 1 to 3,000', async () => {
+  it('scales well: checking a layer with 3,000 whiteouts takes under three times as much CPU time as with one whiteout', async () => {
     const names = (count: number, name: string): LayerEntry[] =>
       Array.from({ length: count }, (_, i) => file(`usr/share/doc/${i % 500}/${name}${i}`))
     const cpuTime = async (whiteouts: number): Promise<number> => {

@@ -52,7 +52,7 @@ it('kured and the Flatcar update operator are detected by image, regardless of n
 })
 
 it.each(['muster run', 'muster act run'])(
-  'kured is not reported as a source of uncoordinated reboots if it reboots through %s',
+  'kured is not reported as a source of uncoordinated reboots if its reboot command uses `%s`',
   async (run) => {
     const command = ['/usr/bin/kured', `--reboot-command=${run} -- systemctl reboot`]
     expect(await foundIn([], daemonSet('kured', { image: 'kured', command }))).toEqual([])

@@ -49,14 +49,14 @@ const unitsOf = async (made: Made): Promise<string[]> =>
 describe('the search for services that reboot the machine on their own', () => {
   it.each([
     ['Flatcar', 'locksmithd.service'],
-    ['Flatcar that updates itself', 'update-engine.service'],
+    ['Flatcar with automatic updates', 'update-engine.service'],
     ['MicroOS', 'transactional-update.timer'],
     ['a bootc host', 'bootc-fetch-apply-updates.timer'],
     ['Fedora CoreOS', 'zincati.service'],
     ['a host with rebootmgr', 'rebootmgr.service'],
     ['a host with systemd-sysupdate', 'systemd-sysupdate-reboot.timer'],
     ['openSUSE with os-update', 'os-update.timer'],
-  ])('on %s finds %s', async (_, unit) => {
+  ])('detects the reboot service of %s, which is %s', async (_, unit) => {
     expect(await unitsOf({ active: [unit, 'sshd.service'] })).toEqual([unit])
   })
 

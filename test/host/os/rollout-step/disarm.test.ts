@@ -12,7 +12,7 @@ const startWithoutNode = (): void => {
 }
 beforeEach(startWithoutNode)
 
-test('if a rollout rejects an OS image that a machine booted ahead of schedule, muster selects the previous image for the next boot without rebooting', async () => {
+test('if a machine boots a new OS image too early and the rollout then rejects that image, muster selects the previous image for the next boot but does not reboot', async () => {
   machine.armed = { attempt: 7, digest: NEW }
   await expectFacts({ armed: 7, trial: null })
   machine.boot()
@@ -66,7 +66,7 @@ test('after an OS upgrade is cancelled, the machine reports that the new image s
   expect(machine.calls).toEqual([])
 })
 
-test('between OS upgrades, each poll runs the update tool only twice', async () => {
+test('while no OS upgrade is running, muster queries the OS update tool only twice per status poll', async () => {
   await slots.stop()
   const status = vi.spyOn(machine, 'status')
   const polled = Promise.withResolvers<unknown>()

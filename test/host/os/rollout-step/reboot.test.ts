@@ -13,7 +13,7 @@ it.each([
   ['OpenRC', 'run/openrc', 'reboot'],
   ['neither systemd nor OpenRC, as on RancherOS', 'run', 'reboot'],
 ])(
-  'rebooting uses the init system’s own command, and reports if that fails, on a machine with %s',
+  'on a machine with %s, muster runs the matching reboot command, and reports an error if that command fails',
   async (_, sign, command) => {
     mkdirSync(join(root, sign), { recursive: true })
     const machine = new RaucFake(false)

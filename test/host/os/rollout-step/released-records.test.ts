@@ -57,22 +57,19 @@ const keysOf = (value: unknown, path = ''): string[] =>
     ? []
     : Object.entries(value).flatMap(([key, inner]) => [`${path}.${key}`, ...keysOf(inner, `${path}.${key}`)])
 
-describe.each(recorded)(
-  'the OS upgrade progress file that an older muster (commit $release) saved',
-  ({ turns }) => {
-    const known = new Set(turns.flatMap(({ files }) => keysOf(files)))
+describe.each(recorded)('the OS upgrade progress file of an older muster (commit $release)', ({ turns }) => {
+  const known = new Set(turns.flatMap(({ files }) => keysOf(files)))
 
-    it.each(turns)(
-      'in the upgrade state "$state" is read correctly by the current muster, which adds no key that the older muster does not know',
-      async (turn) => {
-        for (const [name, content] of Object.entries(turn.files))
-          writeFileSync(join(directory, name), JSON.stringify(content))
-        expect(await openedHere(turn)).toMatchObject(turn.told)
-        // The rewritten file must give the same result, and contain no key that the release does not know.
-        expect(await openedHere(turn)).toMatchObject(turn.told)
-        const rollout = JSON.parse(readFileSync(join(directory, 'rollout.json'), 'utf8'))
-        expect(keysOf(rollout, '.rollout.json').filter((key) => !known.has(key))).toEqual([])
-      },
-    )
-  },
-)
+  it.each(turns)(
+    'is read correctly, and stays compatible with that older muster, if it was saved in the state "$state"',
+    async (turn) => {
+      for (const [name, content] of Object.entries(turn.files))
+        writeFileSync(join(directory, name), JSON.stringify(content))
+      expect(await openedHere(turn)).toMatchObject(turn.told)
+      // The rewritten file must give the same result, and contain no key that the release does not know.
+      expect(await openedHere(turn)).toMatchObject(turn.told)
+      const rollout = JSON.parse(readFileSync(join(directory, 'rollout.json'), 'utf8'))
+      expect(keysOf(rollout, '.rollout.json').filter((key) => !known.has(key))).toEqual([])
+    },
+  )
+})

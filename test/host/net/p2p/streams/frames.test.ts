@@ -41,7 +41,7 @@ describe('a p2p frame', () => {
   it.each([
     ['oversized', Buffer.from([0xff, 0x7f, 0])],
     ['malformed', Buffer.alloc(64, 0xff)],
-  ] as const)('is rejected with the matching error if it is %s', async (kind, bytes) => {
+  ] as const)('is rejected with a FrameError if it is %s', async (kind, bytes) => {
     const [one, other] = await streamPair()
     one.send(bytes)
     await expect(new Frames(other, LIMITS).read()).rejects.toEqual(new FrameError(kind))

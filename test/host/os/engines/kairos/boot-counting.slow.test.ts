@@ -95,41 +95,41 @@ describe('a power cut while muster records a successful boot', () => {
     ['active', upgraded, 0],
     ['passive', upgraded, 3],
     ['recovery', fresh, 3],
-  ] as const)(
-    'of the %s image does not stop the machine from booting a working image afterwards',
-    async (slot, install, before) => {
-      for (const isBroken of slot === 'active' ? [false] : [false, true]) {
-        for (let step = 0, isCut = true; isCut; step++) {
-          await using machine = await install()
-          await cuts(machine, before)
-          expect(await machine.grub()).toBe(slot)
-          isCut = await machine.files.isCut(step, false, () => machine.engine().cameUp())
-          await machine.files.isCut(Number.POSITIVE_INFINITY, false, async () => undefined)
-          if (step === 0) expect(isCut).toBe(true)
-          if (isBroken) machine.broken.add('active')
-          expect((await machine.powerOn()).split(' ').at(-1)).toBe(isBroken ? slot : 'active')
-        }
+  ] as const)('leaves the machine bootable if it was running the %s image', async (slot, install, before) => {
+    for (const isBroken of slot === 'active' ? [false] : [false, true]) {
+      for (let step = 0, isCut = true; isCut; step++) {
+        await using machine = await install()
+        await cuts(machine, before)
+        expect(await machine.grub()).toBe(slot)
+        isCut = await machine.files.isCut(step, false, () => machine.engine().cameUp())
+        await machine.files.isCut(Number.POSITIVE_INFINITY, false, async () => undefined)
+        if (step === 0) expect(isCut).toBe(true)
+        if (isBroken) machine.broken.add('active')
+        expect((await machine.powerOn()).split(' ').at(-1)).toBe(isBroken ? slot : 'active')
       }
-    },
-  )
+    }
+  })
 })
 
 describe('`muster boot restore`', () => {
   it.each([
     ['before', false],
     ['during', true],
-  ])('repairs the active slot when repeated after a power cut %s any step', async (_, isTorn) => {
-    for (let step = 0, isCut = true; isCut; step++) {
-      await using machine = await fresh()
-      writeFileSync(machine.files.layout.active, Buffer.alloc(4_096))
-      await machine.grub()
-      isCut = await machine.files.isCut(step, isTorn, () => machine.engine().restore())
-      await machine.files.isCut(Number.POSITIVE_INFINITY, false, async () => undefined)
-      if ((await machine.grub()) === 'recovery') await machine.engine().restore()
-      expect(await machine.powerOn()).toBe('active')
-      expect(await machine.files.loads('active')).toEqual({ name: 'v1', behaviour: 'healthy' })
-    }
-  })
+  ])(
+    'repairs the active slot if rerun after a power cut %s a step (each step is tried)',
+    async (_, isTorn) => {
+      for (let step = 0, isCut = true; isCut; step++) {
+        await using machine = await fresh()
+        writeFileSync(machine.files.layout.active, Buffer.alloc(4_096))
+        await machine.grub()
+        isCut = await machine.files.isCut(step, isTorn, () => machine.engine().restore())
+        await machine.files.isCut(Number.POSITIVE_INFINITY, false, async () => undefined)
+        if ((await machine.grub()) === 'recovery') await machine.engine().restore()
+        expect(await machine.powerOn()).toBe('active')
+        expect(await machine.files.loads('active')).toEqual({ name: 'v1', behaviour: 'healthy' })
+      }
+    },
+  )
 
   it('is refused unless the machine is running its recovery system', async () => {
     await using machine = await fresh()
@@ -166,7 +166,7 @@ describe('for compatibility with muster 0.1.0,', () => {
     ['old', RELEASED_GRUB],
     ['new', GRUB_CONFIG],
   ])(
-    'the %s grub.cfg boots the active slot after an upgrade from a 0.1.0 OS image and after a downgrade back to it',
+    'the %s version of muster’s grub.cfg boots the active slot both after an upgrade from a 0.1.0 OS image and after a downgrade to it',
     async (_, config) => {
       await using machine = await GrubMachine.installed({ active: old, passive: null, recovery: old, config })
       for (const [i, next] of [v1, old, null].entries()) {

@@ -17,28 +17,28 @@ it.each([
     { muster_active: null, muster_passive: null, muster_stood_in: null },
   ],
   [
-    'reboots to retry the active slot after failed boots first cause a fallback to the passive slot',
+    'reboots to retry the active slot the first time that GRUB falls back to the passive slot after failed boots',
     { slot: 'passive', fell: 'boots' },
     null,
     true,
     STANDS_IN,
   ],
   [
-    'does not reboot from the passive slot if the machine had already fallen back to the recovery system',
+    'stays on the passive slot, without retrying the active slot, if an earlier boot fell back to the recovery system',
     { slot: 'passive', fell: 'boots' },
     'recovery',
     false,
     STANDS_IN,
   ],
   [
-    'does not reboot from the passive slot if GRUB could not read the active slot',
+    'stays on the passive slot, without a reboot, if GRUB could not read the active slot',
     { slot: 'passive', fell: 'unreadable' },
     null,
     false,
     { muster_passive: null, muster_stood_in: null },
   ],
   [
-    'reboots to retry the OS slots after failed boots first cause a fallback to the recovery system',
+    'reboots to retry the OS slots the first time that GRUB falls back to the recovery system after failed boots',
     { slot: 'recovery', fell: 'boots' },
     'passive',
     true,
@@ -51,8 +51,8 @@ it.each([
     false,
     { muster_stood_in: 'recovery' },
   ],
-  ['leaves GRUB’s counters alone after a manual recovery boot', { slot: 'recovery' }, null, false, {}],
-  ['leaves GRUB’s counters alone in an unknown slot', { slot: null, fell: 'boots' }, null, false, {}],
+  ['keeps GRUB’s boot counters after a manual recovery boot', { slot: 'recovery' }, null, false, {}],
+  ['keeps GRUB’s counters if the slot is unknown', { slot: null, fell: 'boots' }, null, false, {}],
 ] as const)('at boot, muster %s', (_, booted, stoodIn, isAgain, changes) => {
   const env = new Map(stoodIn === null ? [] : [['muster_stood_in', stoodIn]])
   expect(afterBoot(booted, env)).toEqual({ changes, isAgain })
@@ -67,6 +67,6 @@ it.each([
   expect(triesLeft(new Map([['muster_tries', count]]), isBooted)).toBe(left)
 })
 
-it('muster_why=unreadable in grubenv is not reported as the reason why a machine booted its recovery system', () => {
+it('a boot of the recovery system does not count as a fallback merely because a GRUB variable says that an image was unreadable', () => {
   expect(fallbackTriggerOf({ slot: 'recovery' }, new Map([['muster_why', 'unreadable']]))).toBeUndefined()
 })

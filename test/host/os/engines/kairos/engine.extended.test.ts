@@ -114,7 +114,7 @@ describe.each<Grub>(['muster', 'kairos'])('a Kairos OS upgrade with the GRUB con
   })
 })
 
-it('a Kairos machine boots a working image after a power cut during any step of an upgrade', () =>
+it('a Kairos machine boots a working image whichever step of an upgrade a power cut interrupts', () =>
   cutInEveryStep(() => machineOn('muster'), { image: v2, good: v2, isTorn: true }))
 
 describe('the recovery image of a Kairos machine', () => {

@@ -47,7 +47,7 @@ const ways: Readonly<Record<string, (machine: KairosTestMachine) => Promise<void
 describe.each<readonly [Grub, string, boolean]>([
   ['muster', 'before', false],
   ['kairos', 'in the middle of', true],
-])('with the GRUB configuration of %s, a power cut %s any step of an OS upgrade', (grub, _, isTorn) => {
+])('with the GRUB configuration of %s, a power cut %s each step of an OS upgrade', (grub, _, isTorn) => {
   it.each(Object.entries(ways))(
     'leaves the machine bootable if an earlier image was rolled back %s',
     async (_way, prepare) => {

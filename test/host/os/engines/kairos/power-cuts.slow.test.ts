@@ -26,7 +26,7 @@ describe.each<readonly [Grub, string, PreparedImage, readonly boolean[]]>([
   ['kairos', 'an image that GRUB cannot load', unreadable, [false, true]],
 ])('with the GRUB configuration of %s, an upgrade to %s', (grub, _, image, halves) => {
   it.each(halves.map(cut))(
-    'leaves the machine bootable and upgradable after a power cut %s any step',
+    'leaves the machine bootable and upgradable after a power cut %s each step',
     (_, isTorn) => cutInEveryStep(() => machineOn(grub), { image, good: v2, isTorn }),
   )
 })
@@ -39,7 +39,7 @@ describe('a rollback to the image in the passive slot', () => {
     return machine.boot()
   }
 
-  it.each([false, true].map(cut))('can be completed after a power cut %s any step', async (_, isTorn) => {
+  it.each([false, true].map(cut))('can be completed after a power cut %s each step', async (_, isTorn) => {
     for (let step = 0; ; step++) {
       const machine = await machineOn('muster')
       for (const [i, image] of [v2, v1].entries()) {
@@ -64,7 +64,7 @@ describe('a rollback to the image in the passive slot', () => {
 })
 
 describe('updating the recovery image', () => {
-  it.each([false, true].map(cut))('can be completed after a power cut %s any step', async (_, isTorn) => {
+  it.each([false, true].map(cut))('can be completed after a power cut %s each step', async (_, isTorn) => {
     for (let step = 0; ; step++) {
       const machine = await machineOn('muster')
       await upgrade(machine, v2)

@@ -58,7 +58,7 @@ const get = async (accesses: Parameters<typeof reach>[0]): Promise<string> =>
   Buffer.from(await reach(accesses).root()).toString()
 
 it.each([
-  ['tokens', 'Bearer', ['Bearer realm="REALM",service="registry",scope="repository:os/test:pull"']],
+  ['only Bearer', 'Bearer', ['Bearer realm="REALM",service="registry",scope="repository:os/test:pull"']],
   [
     'Bearer and Basic, like Gitea',
     'Bearer',
@@ -68,7 +68,7 @@ it.each([
   ['only Basic, like ECR', 'Basic', ['Basic realm="https://ecr.example/",service="ecr.amazonaws.com"']],
   ['Basic, and Bearer without a usable realm', 'Basic', ['Bearer realm="http://a.example/token"', 'Basic']],
   ['Basic and an unknown scheme', 'Basic', ['Negotiate', 'Digest realm="a, b"', 'BASIC realm="c"']],
-])('the registry client logs in to a registry that offers %s', async (_, scheme, logins) => {
+])('the registry client logs in if the registry’s login challenge offers %s', async (_, scheme, logins) => {
   registry.logins = logins
   expect(await get({ [registry.host]: as(ROBOT) })).toBe('{}')
   expect(registry.asked.at(-1)).toBe(`/v2/os/test/manifests/v1 ${scheme}`)
@@ -93,7 +93,7 @@ it('the registry client fails with the reason if a registry offers only Negotiat
 })
 
 it.each([[['Basic realm="a"']], [['Bearer realm="REALM"']]])(
-  'the registry client fails with an error that names the registry if a login is required (%s) and no credentials are configured',
+  'the registry client fails, and names the registry, if it gets the login challenge `%s` and has no credentials',
   async (logins) => {
     registry.logins = logins
     await expect(get({})).rejects.toThrow(`os.registries has none for ${registry.host}`)
@@ -109,7 +109,7 @@ it('the registry client requests a new access token if its current token has exp
 })
 
 it.each([['Basic realm="mirror"'], ['Bearer realm="REALM"']])(
-  'the registry client never sends the registry’s password to a mirror (challenge: %s)',
+  'the registry client does not send the registry’s password to a mirror that replies with the login challenge `%s`',
   async (login) => {
     Object.assign(mirror, { credentials: { username: 'other', password: 'other' }, logins: [login] })
     expect(await get({ [registry.host]: { ...as(ROBOT), mirror: mirror.host } })).toBe('{}')

@@ -55,7 +55,7 @@ it.each([
     [['basic', { realm: 'Sonatype Nexus' }]],
   ],
   [
-    'extracts the scheme and parameters from a challenge next to a token68 challenge',
+    'extracts the scheme and parameters from a challenge next to one that carries a bare base64 token',
     'Negotiate YII+/==, Basic realm = lab',
     [
       ['negotiate', {}],
