@@ -75,11 +75,14 @@ describe('the architecture check of imports', () => {
     ],
     ['src/host/daemon.ts', "import '../tools/pxe/serve.ts'", 'daemon must not import src/tools/pxe/serve.ts'],
     ['src/planted/planted.ts', 'export const a = 1', 'belongs to no component'],
-  ] as const)('rejects the file %s containing `%s` with the error "%s"', ([path, text, message]) => {
-    const violations = errorsOf(importErrors, path, text)
-    expect(violations).toHaveLength(1)
-    expect(violations[0]?.message).toContain(message)
-  })
+  ] as const)(
+    'reports the file %s if it contains `%s`, with an error that includes "%s"',
+    ([path, text, message]) => {
+      const violations = errorsOf(importErrors, path, text)
+      expect(violations).toHaveLength(1)
+      expect(violations[0]?.message).toContain(message)
+    },
+  )
 
   it('reports nothing for files that import only from the directories that they may depend on', () => {
     const core = "import * as z from 'zod'\nimport { sha256 } from '@noble/hashes/sha2.js'\nimport './ids.ts'"
@@ -90,7 +93,7 @@ describe('the architecture check of imports', () => {
   })
 })
 
-describe('the check that no layer of src/core imports a higher layer', () => {
+describe('the check that each file in src/core is in a known layer and imports no higher layer', () => {
   it.for([
     [
       'src/core/consensus/planted.ts',
@@ -176,7 +179,7 @@ describe('the code style check reports', () => {
     ])
   })
 
-  it('compatibility code for an unsupported release', () => {
+  it('compatibility code whose `@until` comment names a release that is no longer supported', () => {
     const found = (text: string): string[] =>
       errorsOf((source) => compatibilityErrors(14, source), 'src/core/planted.ts', text).map(
         ({ message }) => message,
@@ -210,7 +213,7 @@ describe('the check for broken references in comments and docs', () => {
     ['// decided in changes/os.ts', 'this repository has no file changes/os.ts'],
     ['/** One vote (rule 3). */', 'has no rule 3'],
     ['/** Both (rules 1\n * and 4). */', 'has no rule 4'],
-  ] as const)('reports the missing target of the comment %j', ([text, message]) => {
+  ] as const)('reports that the comment %j cites a nonexistent file or protocol rule', ([text, message]) => {
     const violations = errorsOf((source) => mentionErrors(known, source), 'src/core/planted.ts', text)
     expect(violations.map((violation) => violation.message)).toEqual([expect.stringContaining(message)])
     expect(violations[0]?.at).toBe('src/core/planted.ts:2')
@@ -224,7 +227,7 @@ describe('the check for broken references in comments and docs', () => {
     ])
   })
 
-  it('reports unknown paths and identifiers in docs', () => {
+  it('reports a docs page that mentions a source path or an identifier that does not exist', () => {
     const text =
       '`src/core/plan/os.ts`, `plan/lost.ts`, `src/lost`, `/etc/muster`, `countVotes` and `whyDenied`'
     expect(pageErrors(known, { path: 'docs/protocol.md', text })).toEqual([
@@ -261,7 +264,7 @@ it.for([
   ['const { nodes, self } = context.status()', 'context.members()'],
   ['const a = ({ nodes }: StatusDocument) => nodes', 'context.members()'],
 ] as const)(
-  'the architecture check reports %s in a feature’s daemon code, but not in its CLI code',
+  'the architecture check rejects `%s` in daemon code under src/features, but allows it in CLI code',
   ([text, fix]) => {
     expect(errorsOf(featureErrors, 'src/features/a/planted.ts', text)).toMatchObject([
       { message: expect.stringContaining(fix) },
@@ -280,7 +283,7 @@ it.for([
   ],
   ['setInterval(poll, 1)', 'context.clock', 'features/backups/peers.ts'],
 ] as const)(
-  'the architecture check rejects the code `%s` and suggests using %s instead, but allows that code in the exempted file %s',
+  'the architecture check rejects `%s` in favour of muster’s wrapper `%s`, except in exempt files such as src/%s',
   ([text, fix, exempt]) => {
     expect(errorsOf(sharedToolErrors, 'src/features/a/planted.ts', text)).toMatchObject([
       { message: expect.stringContaining(fix) },

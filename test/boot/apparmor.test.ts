@@ -12,7 +12,7 @@ beforeAll(async () => {
 })
 
 it.each(['host', 'container'])(
-  'if AppArmor stops WireGuard’s `wg` from reading a key file on the %s, muster’s error names AppArmor',
+  'muster’s error names AppArmor if AppArmor denies `wg` access to a key file (muster runs in the %s environment)',
   (node) => {
     expect(linesOf('profile'), output).toContain('wg (enforce)')
     expect(linesOf(`${node}: key file`).join(), output).toMatch(

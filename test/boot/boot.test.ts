@@ -129,7 +129,7 @@ itIfLong('an OS rollback persists across reboots', async () => {
 })
 
 itIfLong(
-  'a machine with a damaged active slot boots the passive slot, and if that is damaged too, a recovery system that can install an OS image',
+  'a machine boots the passive slot if the active slot is damaged, and boots the recovery system if both slots are damaged',
   async () => {
     await using on = await machine()
     await on.order({ verb: 'spoil', slot: 'active', how: 'unreadable' })
@@ -195,10 +195,10 @@ const STEPS = [
 const PASSIVE = [9, 12] as const
 const RISKIEST_STEP = 12
 
-describe('an OS upgrade that a power cut interrupts', () => {
+describe('a power cut during an OS upgrade', () => {
   const chosen = STEPS.map((step, i) => ({ step, i })).filter(({ i }) => TEST_LONG || i === RISKIEST_STEP)
 
-  it.each(chosen)('before step $i ($step) leaves the machine able to boot and upgrade', async ({ i }) => {
+  it.each(chosen)('leaves the machine bootable if it happens just before step $i ($step)', async ({ i }) => {
     await using on = await machine()
     const seen = await upgradeUntil(on, i)
     expect(seen).toEqual(STEPS.slice(0, i + 1))
@@ -215,7 +215,7 @@ describe('an OS upgrade that a power cut interrupts', () => {
     }
   })
 
-  itIfLong('while the image is being written can be repeated after the old OS has booted', async () => {
+  itIfLong('leaves the old OS bootable if the new image was only partly written', async () => {
     await using on = await machine()
     await upgradeUntil(on, 5)
     await on.limitWrites(Math.round(v2.size / 40))

@@ -28,7 +28,7 @@ beforeAll(async () => {
 })
 afterAll(() => site?.[Symbol.asyncDispose]())
 
-describe('a machine whose network interfaces are listed in the cloud-config', () => {
+describe('a machine booted with a cloud-config', () => {
   beforeAll(async () => {
     await site.bootWith('named')
     name = await site.waitFor('until test -s /run/cloud-init/result.json; do sleep 5; done; hostname')
@@ -57,7 +57,7 @@ describe('a machine whose network interfaces are listed in the cloud-config', ()
     expect(screen).toContain(`${name} login:`)
   })
 
-  it('sends mDNS queries on its VLAN, and from a link-local address without DHCP', async () => {
+  it('sends mDNS queries on its configured VLAN, and from a link-local address on a network that has no DHCP server', async () => {
     await expect
       .poll(() => site.captured('src net 169.254.0.0/16 and udp port 5353'), {
         timeout: SLOW_MS,
@@ -107,7 +107,7 @@ describe('a machine whose network interfaces are listed in the cloud-config', ()
   })
 })
 
-describe('a machine rebooted with a network interface that its cloud-config does not list', () => {
+describe('a machine rebooted with an edited cloud-config and an unconfigured network interface', () => {
   beforeAll(async () => {
     await site.ssh("sed -i '/name: bob/d; s/^hostname: shop/hostname: other/' /oem/90_custom.yaml && sync")
     await site.bootWith('unnamed')

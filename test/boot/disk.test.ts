@@ -98,7 +98,7 @@ it('sfdisk can grow the disk image’s persistent partition to fill a larger dis
   expect(((last?.start ?? 0) + (last?.size ?? 0)) * 512).toBeGreaterThan(8 * 1024 ** 3 - 1024 ** 2)
 })
 
-it('`image make` rejects slots that are too small for the system, and leaves no output file', async () => {
+it('`image make` fails and leaves no output file if the size in --slot is too small for the OS image', async () => {
   const output = join(directory, 'small.img')
   const ran = await make('--output', output, '--slot', '2MB')
   expect(ran.code).toBe(1)

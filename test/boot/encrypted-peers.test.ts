@@ -168,7 +168,7 @@ step(
 )
 
 step(
-  'a machine added to an existing cluster sets up two unlock servers for its encrypted disk, also after a factory reset',
+  'an encrypted machine gets two unlock servers when it joins an existing cluster, and again when it rejoins after a factory reset',
   async () => {
     c = await site.install('c', 'shop', { time })
     const joins = async (): Promise<string> => {

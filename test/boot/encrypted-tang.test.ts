@@ -72,7 +72,7 @@ step(
   },
 )
 
-step('the recovery system accepts the recovery key if no unlock server is reachable', async () => {
+step('the recovery key unlocks the disk in the recovery system if the Tang server is down', async () => {
   await endTang()
   await bootOnce('recovery')
   await a.powerOn()

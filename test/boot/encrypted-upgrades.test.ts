@@ -35,7 +35,7 @@ beforeAll(async () => {
 afterAll(() => site[Symbol.asyncDispose]())
 
 step(
-  'an encrypted machine rejects an OS image whose embedded cloud-config would store a private file unencrypted',
+  'an encrypted machine refuses an upgrade if the unencrypted OS image embeds a `write_files` entry that is not world-readable',
   async () => {
     const system = site.path('private.img')
     await site.person.muster('image', 'extract', site.path('shop.img'), system)

@@ -65,7 +65,7 @@ async function rolledOut(...command: readonly string[]): Promise<StatusDocument>
 }
 
 it(
-  'a machine installed by 0.1.0 upgrades to the current OS image and rolls back, keeping its data and name',
+  'a machine installed with muster 0.1.0 keeps its data and name through an upgrade to the current OS image and a rollback',
   async () => {
     onTestFailed(() => void process.stderr.write(rack.screens))
     await rack.powerOn()

@@ -126,7 +126,7 @@ it('the installer prompts on the machine’s screen, and erases Windows only aft
   await answers('(2 GB). Delete it? [y/N]', 'y\n', IS_UP)
 })
 
-it('the USB installer reinstalls only once with --wipe, although the USB stick remains first in the boot order', async () => {
+it('a USB installer made with --wipe reinstalls a machine only once, even if the stick stays first in the boot order', async () => {
   await using machine = await machineWith(image, await stickFor('anew', '--wipe', NIC))
   await machine.powerOn()
   await onScreen(machine, IS_UP)
@@ -162,7 +162,7 @@ async function switchedOn(lan: InstallLan, disk: string, devices: readonly strin
   return machine
 }
 
-it('BIOS and UEFI machines install over the network, alongside an existing DHCP server', async () => {
+it('`image serve` installs the OS on BIOS and UEFI machines in a LAN that already has a DHCP server', async () => {
   await using lan = await InstallLan.of(directory, 3)
   await using laptop = await lan.serve(image)
   const disk = await zeros('empty', '2G')

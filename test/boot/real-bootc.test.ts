@@ -127,7 +127,7 @@ function runScenario(base: string): void {
     expect(await shell.run('cat /usr/share/shop/version')).toBe(version)
   }
 
-  it('forms a single-node cluster at first boot, and reports the version of the running OS image in the status', async () => {
+  it('the first boot of a bootc image forms a single-node cluster whose status shows the OS version', async () => {
     await machine.powerOn()
     await listener.hear(/slots\.found/)
     formed = await statusWhen(
@@ -137,19 +137,19 @@ function runScenario(base: string): void {
     expect(formed.nodes).toMatchObject([{ role: 'server', os: { version: 'v1' } }])
   })
 
-  it('runs the new OS version after an upgrade to an image from a container registry', async () => {
+  it('`muster upgrade` boots a bootc machine into a new OS image from a container registry', async () => {
     await shell.run(`muster upgrade docker://${REGISTRY}/os/test:v2 ${ORDER}`)
     await listener.endOfRolloutStep()
     await expectToRun('v2')
   })
 
-  it('runs the previous OS image after `muster rollout rollback`', async () => {
+  it('`muster rollout rollback` returns a bootc machine to its previous OS image', async () => {
     await shell.run(`muster rollout rollback ${ORDER}`)
     await listener.endOfRolloutStep()
     await expectToRun('v1')
   })
 
-  it('halts an OS upgrade, and leaves no image staged in bootc, if the new OS image would not start muster', async () => {
+  it('an OS upgrade halts, and leaves no image staged in bootc, if the new OS image would not start muster', async () => {
     await shell.run(`muster upgrade docker://${REGISTRY}/os/test:idle ${ORDER}`)
     await listener.endOfRolloutStep()
     const { rollout } = await ended()
@@ -167,7 +167,7 @@ function runScenario(base: string): void {
   })
 
   // OSTree puts what is staged in front of a queued rollback, and bootc goes on showing both.
-  it('upgrades the OS from an image archive even if the user has queued a rollback with `bootc rollback`', async () => {
+  it('`muster upgrade` installs an OS image archive even if the user has queued a rollback with `bootc rollback`', async () => {
     await shell.run('bootc rollback')
     await shell.run(`muster upgrade /var/data/v3.tar --named v3 ${ORDER}`)
     await listener.endOfRolloutStep()

@@ -16,7 +16,7 @@ function defineTests(base: string): void {
   const machine = useKairosMachine(base)
   let initial: StatusDocument
 
-  it('returns to the previous OS image and halts the rollout if the kernel of the new OS image panics', async () => {
+  it('Kairos falls back to the previous OS image, and the rollout halts, if the new image’s kernel panics', async () => {
     await machine.powerOn()
     initial = await machine.untilBooted()
     const status = await machine.upgradeTo('v3')
@@ -27,7 +27,7 @@ function defineTests(base: string): void {
   })
 
   // `muster node reset` refuses the only server of a cluster, so the test gives the same order.
-  it('gets a new node ID after the Kairos boot entry `statereset` has erased the machine’s data', async () => {
+  it('a machine gets a new node ID after the Kairos boot entry `statereset` has erased its data', async () => {
     await machine.run(
       `echo ${Buffer.from(KAIROS_ORDER_TEXT).toString('base64')} | base64 -d >/${KAIROS_ORDER}`,
     )

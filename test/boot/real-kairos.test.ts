@@ -15,7 +15,7 @@ function defineTests(base: string): void {
   const machine = useKairosMachine(base)
   let initial: StatusDocument
 
-  it('forms a single-node cluster from the `p2p:` block of a Kairos cloud-config, with /usr/local grown to fill the disk', async () => {
+  it('the first boot with a `p2p:` block in the Kairos cloud-config forms a single-node cluster', async () => {
     await machine.powerOn()
     initial = await machine.untilBooted()
     expect(initial.nodes).toMatchObject([
@@ -30,7 +30,7 @@ function defineTests(base: string): void {
     expect(freeKiB).toBeGreaterThan((SPARE_GIB - 1) * 2 ** 20)
   })
 
-  it('runs the cloud-config’s before-upgrade and after-upgrade-chroot hooks during an OS upgrade', async () => {
+  it('an OS upgrade runs the before-upgrade and after-upgrade-chroot hooks of the Kairos cloud-config', async () => {
     const status = await machine.upgradeTo('v2')
     expect(status.rollout).toMatchObject({ state: 'done', reason: null })
     expect(status.nodes).toMatchObject([{ os: { slot: 'active', version: 'v2' } }])

@@ -101,7 +101,7 @@ it('`image serve --unsigned` reports that its boot loader is not signed when a S
   await laptop.until('That program is not signed')
 })
 
-it('the installer installs arm64 machines from a USB stick and over the network with Secure Boot', async () => {
+it('the installer installs the OS on arm64 Secure Boot machines, both from a USB stick and over the network', async () => {
   const board: Board = { ...AS_SOLD, arch: 'arm64' }
   const arm = await makeImage('arm64')
   await using first = await switchedOn(board, await stickOf(arm))

@@ -32,7 +32,7 @@ describe.each([
   })
 })
 
-it('the CLI does not rewrite a cluster name or a command argument that is spelt like a command alias', () => {
+it('the CLI does not expand the command aliases `page` and `act` where they appear as a cluster name or an argument', () => {
   for (const line of ['--cluster page status', 'logs act', 'run -- act run'])
     expect(resolveAlias(line.split(' ')).join(' ')).toBe(line)
 })

@@ -79,7 +79,7 @@ describe('a remote operator', () => {
     expect((await type(['--cluster', 'guest', 'status'])).stderr).toMatch(/was removed/)
   })
 
-  it('gets an error before the confirmation prompt if the reason in --why is too long or the signing key is invalid', async () => {
+  it('gets an error from `operator add` before any prompt if --why is blank or too long, or if the --key file is missing', async () => {
     const { type, member, guest } = await withOperators()
     await lab().start()
     lab().daemon.planSettings = member.daemon.planSettings
@@ -131,7 +131,7 @@ describe('a remote operator', () => {
     expect((await newKey('new/place/me.pem')).id).toMatch(/^12D3KooW/)
   })
 
-  it('is refused with exit code 1 when asking `upgrade` or `snapshot restore` to read from a member’s file system', async () => {
+  it('cannot use a path on a member’s file system as the source for `upgrade` or `snapshot restore`', async () => {
     const { type, member } = await withOperators()
     const ran = await type(['--cluster', 'boss', 'upgrade', 'dir:/etc', '--yes'])
     expect([ran.code, ran.stderr]).toEqual([1, expect.stringMatching(/a file on a cluster member/)])

@@ -69,7 +69,7 @@ describe('the CLI, when given a misplaced or missing option,', () => {
       '`muster node list --socket <path>`',
     ],
   ])(
-    'exits with 2 and shows the correct argument order for the arguments %j',
+    'exits with 2 for the arguments %j, and says that the option must follow the command name',
     async (argv, message, hint) => {
       const { code, stderr } = await run(argv)
       expect(code).toBe(2)
@@ -95,7 +95,7 @@ describe('the CLI, when given a misplaced or missing option,', () => {
 })
 
 describe('the CLI’s help text', () => {
-  it('exists for every command, lists the exit codes, and exits with 0', async () => {
+  it('is printed by --help for commands such as `up` and `status`, and lists the exit codes', async () => {
     const commands = [
       'up',
       'status',
@@ -139,7 +139,7 @@ describe('the CLI’s help text', () => {
     expect(stdout.match(/^.*commands:$/gim)).toEqual(Object.values(HELP_GROUPS))
   })
 
-  it('includes the subcommands that feature modules add to built-in commands', async () => {
+  it('lists subcommands that are defined in src/features, such as `node reset`, along with the built-in ones', async () => {
     expect((await run(['node', '--help'])).stdout).toMatch(/^ {2}list .*^ {2}reset /ms)
   })
 
@@ -204,7 +204,7 @@ it('after an unexpected exception, the CLI exits with 1 and asks the user to rep
   expect(ran.stderr).toContain('please report it')
 })
 
-it('random CLI arguments always produce a documented exit code, and a single JSON error with --json', async () => {
+it('the CLI exits with 0, 1, 2 or 3 for random arguments, and prints any error as one JSON document with --json', async () => {
   const word = fc.oneof(
     fc.string({ unit: 'binary' }),
     fc.constantFrom(

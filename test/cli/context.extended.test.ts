@@ -44,7 +44,7 @@ const contextOf = (key: string, addresses: readonly string[], members: readonly 
 }
 
 describe('the CLI, when managing a remote cluster,', () => {
-  it('saves the context with file mode 0600 in `context add`, and then prints the remote member’s status for `status --cluster NAME`', async () => {
+  it('prints the cluster’s status for `status --cluster NAME` after `context add` has saved that cluster', async () => {
     const { type, added, member, contexts } = await met()
     expect(added.stdout).toContain(member.id)
     expect(added.stdout).toContain('Network shop-12')

@@ -52,7 +52,7 @@ function statusOf(text: string): StatusDocument {
   }
 }
 
-describe('untrusted text from peers', () => {
+describe('untrusted text from other machines', () => {
   it.each([
     ['\x1b[31mred\x1b[0m', 'red'],
     ['\x1b]0;title\x07name', 'name'],
@@ -63,7 +63,7 @@ describe('untrusted text from peers', () => {
     ['\ud800x', '\ufffdx'],
     ['größer 名前 🙂', 'größer 名前 🙂'],
     [`token muster1${'z'.repeat(60)}.`, 'token [secret].'],
-  ])('such as %j is printed on the terminal as %j', (text, expected) => {
+  ])('is printed safely on a terminal: the input %j gives the output %j', (text, expected) => {
     expect(plain(text)).toBe(expected)
   })
 
@@ -99,7 +99,7 @@ describe('untrusted text from peers', () => {
   })
 })
 
-it('JSON output escapes control characters without changing its value', () => {
+it('the CLI’s JSON output has no raw control characters, and still parses to the original value', () => {
   fc.assert(
     fc.property(fc.jsonValue({ stringUnit: 'binary' }), (value) => {
       const text = jsonText(value)

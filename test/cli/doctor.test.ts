@@ -97,7 +97,7 @@ describe('muster doctor', () => {
     expect((await doctor(settings(nowhere))).stdout).toMatch(/^no {2}k3s\n {4}error: .*\n(.*\n)* {6}hint: /m)
   })
 
-  it('accepts a missing k3s binary that muster will download', async () => {
+  it('reports "ok" for a k3s binary that is not installed if muster can download the configured version', async () => {
     const distribution = 'distribution: { version: v1.83.1+k3s1 }'
     const state = `state: ${join(lab().directory, 'state')}`
     const { stdout } = await doctor(['vpn: { mode: none }', distribution, state])

@@ -36,6 +36,6 @@ it.each([
   [7_200_000, '2 h'],
   [11_520_000, '3 h 12 min'],
   [172_800_000, '2 days'],
-])('the CLI formats %d ms as %s', (ms, text) => {
+])('the CLI displays a duration of %d ms as "%s"', (ms, text) => {
   expect(durationText(ms)).toBe(text)
 })

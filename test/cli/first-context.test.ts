@@ -74,7 +74,7 @@ it('`image serve` reports an invalid contexts.yaml and continues', async () => {
   expect(await adviceAfter(member(1))).toMatch(/could not be added.*contexts\.yaml[\s\S]*muster context add/)
 })
 
-it('`image serve` warns that the OS image does not enable remote access, but only once a machine has joined the cluster', async () => {
+it('`image serve` warns about an OS image without remote access only after the first machine has joined the cluster', async () => {
   cluster = { ...cluster, port: 0 }
   expect(await adviceAfter()).toBe('')
   expect(await adviceAfter(member(1))).toContain('lacks `remote` or `operators`')

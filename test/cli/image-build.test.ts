@@ -42,14 +42,14 @@ describe('`muster image build`', () => {
     ['in YAML block style', MUSTER],
     ['with comments and four-space indentation', `muster: # ours\n    # secret\n    token: ${TOKEN}\n`],
     ['in YAML flow style', `muster: {token: ${TOKEN}}\n`],
-    ['with CRLF', `#cloud-config\r\nmuster:\r\n  token: ${TOKEN}\r\n`],
+    ['with CRLF line endings', `#cloud-config\r\nmuster:\r\n  token: ${TOKEN}\r\n`],
     ['with an empty list of operators', `muster:\n  operators: []\n  token: ${TOKEN}\n`],
   ])('adds the user’s operator key to a cloud-config written %s', async (_, text) => {
     const { operator, operators, port } = await admitted(text)
     expect({ operators, port }).toEqual({ operators: [operator], port: 7948 })
   })
 
-  it('preserves reader keys, the remote port and the rest of the cloud-config', async () => {
+  it('keeps the cloud-config’s reader keys, remote.port and other content when it adds the user’s operator key', async () => {
     const reader = `reader:${makeOperatorKey(join(directory, 'reader.pem')).operator}`
     const rest = 'write_files:\n  - {path: /etc/x, permissions: 0600} # octal for cloud-init\n'
     const found = await admitted(`${MUSTER}  operators:\n    - ${reader}\n  remote: {port: 443}\n${rest}`)
@@ -127,12 +127,12 @@ describe('the cloud-config for an image build', () => {
     ['image.arch is neither amd64 nor arm64', 'image: {arch: x86_64}', /image\.arch: must be amd64 or arm64/],
     ['image.files does not exist', 'image: {files: nowhere}', /image\.files: .*nowhere is not a folder/],
     [
-      'the folder in image.files contains the cloud-config and its token',
+      'the folder in image.files contains the cloud-config itself, which would expose the network token',
       'image: {files: .}',
       /image\.files: contains this cloud-config, whose token/,
     ],
     [
-      'the folder in image.files contains usr/local, which the machines would not see',
+      'the folder in image.files has files under usr/local, which would be hidden on a running machine',
       'image: {files: ours}',
       /machines would not see what is in .*usr\/local.*\n.*usr\/bin/,
     ],

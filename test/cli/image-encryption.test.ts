@@ -59,7 +59,7 @@ describe('the recovery key for encrypted disks, which `image build` generates,',
     await expect(build(null)).rejects.toThrow('no terminal')
   })
 
-  it('is saved to the file named by --recovery-key, unless that file already contains a key to use', async () => {
+  it('is saved to the file named by --recovery-key, or is read from that file if the file already exists', async () => {
     const { publicHalf } = await build(null, files.path('key'))
     expect(recoveryPair(readFileSync(files.path('key'), 'utf8'))).toMatchObject({ publicHalf })
     expect(statSync(files.path('key')).mode & 0o777).toBe(0o600)
@@ -85,7 +85,7 @@ describe('the image setting disk_encryption', () => {
     ['users: [{name: anna, passwd: open}]', '', 'password of anna in clear text'],
     ['chpasswd: {list: "root:open"}', '', 'password of root in clear text'],
   ])(
-    'makes the image build reject the cloud-config entry `%s%s` with the error "%s"',
+    'when enabled, makes the image build reject the cloud-config entry `%s%s` with an error that includes "%s"',
     (top, muster, words) => {
       expect(() => read(`${ON}${top}`, muster)).toThrow(words)
     },
@@ -100,15 +100,12 @@ describe('the image setting disk_encryption', () => {
     ['disk_encryption: {tang: ["https://a"]}', 'needs no https'],
     ['disk_encryption:', 'is empty'],
     ['disk_encrytion: true', 'nothing reads this key'],
-  ])(
-    'makes the image build fail, instead of producing an unencrypted disk, if it is mistakenly written as `%s`',
-    async (top, words) => {
-      expect(await run(['image', 'build', saved(top)])).toMatchObject({
-        code: 2,
-        stderr: expect.stringContaining(words),
-      })
-    },
-  )
+  ])('makes `image build` exit with 2 if the cloud-config has the invalid form `%s`', async (top, words) => {
+    expect(await run(['image', 'build', saved(top)])).toMatchObject({
+      code: 2,
+      stderr: expect.stringContaining(words),
+    })
+  })
 
   it('is rejected by `image make` for an OS image that muster did not build', async () => {
     expect((await run(['image', 'make', 'os.tar', saved(ON)])).stderr).toContain(

@@ -18,7 +18,7 @@ const usual = (machines = 3): string => configured(`#cloud-config\nmuster:\n  to
 
 it.each([
   [
-    'no token',
+    'no network token',
     () => '#cloud-config\nmuster: {servers: 3}\n',
     /muster\.token: is missing/,
     /muster token new/,
@@ -30,7 +30,7 @@ it.each([
     /first line/,
   ],
   [
-    'a token file that exists only on this computer',
+    'a token_file that exists only on the build host',
     () => {
       writeFileSync(join(directory, 'token'), tokenFor(3), { mode: 0o600 })
       return '#cloud-config\nmuster:\n  token_file: token\n'
@@ -39,7 +39,7 @@ it.each([
     /replace token_file with the token itself/,
   ],
   [
-    'a reference to a non-token file that exists only on this computer',
+    'a registry password_file that exists only on the build host',
     () => {
       writeFileSync(join(directory, 'password'), 'secret', { mode: 0o600 })
       const registry = '{host: registry.example.org, username: shop, password_file: password}'
@@ -72,7 +72,7 @@ it('`image make --one-machine` accepts a token for a single-machine cluster', {
   expect(ran.stderr).toContain('docker://REGISTRY/NAME:TAG')
 })
 
-it('`image make` does not require local copies of files that the OS image provides', {
+it('`image make` accepts a cloud-config whose password_file and ca_file are absolute paths that do not exist on the build host', {
   tags: ['root'],
 }, async () => {
   const registry =
@@ -137,7 +137,7 @@ it.each([
   ['nvme0n1', 'a disk’s name'],
   ['node-3f2a', 'a machine’s name'],
   ['52-54-00-ab-34', 'six bytes'],
-])('the installer option `--wipe %s` is rejected, not taken for a disk serial number', (name, why) => {
+])('the installer rejects `--wipe %s` instead of treating the value as a disk serial number', (name, why) => {
   expect(() => addWipeTarget(name, [])).toThrow(why)
 })
 
@@ -156,7 +156,7 @@ it.each([
 it.each([
   ['a duplicate key outside the muster block', 'stages: {boot: [], boot: []}', ', address: 192.0.2.10'],
   ['an old token in a comment', `# until May: ${tokenFor(5)}`, ', address: 192.0.2.10'],
-  ['a name that begins like a token', 'hostname: muster1a', ', address: 192.0.2.10'],
+  ['a host name with the token prefix "muster1"', 'hostname: muster1a', ', address: 192.0.2.10'],
   ['the address in Kairos’ kubevip block', 'kubevip: {eip: 192.0.2.10}', ''],
 ])('`image serve` finds the token and shared address in a cloud-config with %s', (_, before, more) => {
   const file = configured(`#cloud-config\n${before}\nmuster: {token: ${tokenFor(3)}${more}}\n`)

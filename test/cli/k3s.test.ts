@@ -110,9 +110,9 @@ describe('upgrading Kubernetes with `muster k3s upgrade` or `muster k0s upgrade`
   })
 
   it.each([
-    ['a missing file', () => './k3s-gone', 'cannot read the file', 'k3s release binary'],
+    ['the path of a missing file', () => './k3s-gone', 'cannot read the file', 'k3s release binary'],
     [
-      'an HTML error page',
+      'an HTML error page instead of a binary',
       () => file('page', '<html>403 Forbidden</html>'),
       'is not a program',
       'k3s release binary',
@@ -129,7 +129,7 @@ describe('upgrading Kubernetes with `muster k3s upgrade` or `muster k0s upgrade`
       'is not executable',
       'chmod +x',
     ],
-  ])('refuses %s as the new k3s binary', async (_, word, message, hint) => {
+  ])('exits with 2 if the user supplies %s', async (_, word, message, hint) => {
     const { code, stderr } = await muster('k3s', 'upgrade', word(), '--yes')
     expect([code, stderr]).toEqual([2, expect.stringContaining(message)])
     expect(stderr).toContain(hint)
@@ -172,7 +172,7 @@ describe('muster rollout rollback', () => {
   const before = { ...plainKubernetes(), version: 'v1.36.3+k3s1' }
 
   it.each(['halted', 'done'] as const)(
-    'restores the previous k3s settings if the last settings rollout is %s',
+    'restores the previous k3s settings if the last settings rollout has the state "%s"',
     async (state) => {
       lab().daemon.current = { ...readyStatus(), rollout: rollout('distribution', state) }
       lab().daemon.planSettings = { index: 4, settings, before }

@@ -19,7 +19,7 @@ it.each([
   [['--address', 'mesh'], 'mesh'],
   [['--address', 'api.shop-12.example:8443/&x=1'], 'api.shop-12.example:8443/&x=1'],
 ])(
-  '`muster kubeconfig` with the arguments %j asks the daemon for a kubeconfig with the API server address "%s"',
+  '`muster kubeconfig` with the arguments %j sends "%s" to the daemon as its choice of API server address',
   async (words, address) => {
     await lab().start()
     lab().daemon.kubeconfigAnswer = { ok: true, kubeconfig: TEXT }

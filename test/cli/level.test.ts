@@ -33,7 +33,7 @@ beforeEach(async () => {
   atLevel(15)
 })
 
-it('`level raise` lists the OS slots whose muster would be too old for the new format level, and requires confirmation', async () => {
+it('`level raise` asks for confirmation, and names the machines whose passive slot or recovery system has a muster release that is too old', async () => {
   const { code, stderr } = await muster('level raise', 'n\n')
   expect(stderr).toMatch(
     /from 15 to 16\. This cannot be undone.*other slot of rack-2 may.*recovery system of rack-1 may/s,
@@ -70,9 +70,9 @@ it('`level status --json` prints the current and highest format levels, and the 
 it.each([
   ['in the k3s environment', 15, 0, { k3s: { server: { env: { MUSTER_FAILOVER_AFTER_MS: '6000' } } } }],
   ['in place of a configured 20 s', 16, 20_000, { failoverAfterMs: 6_000 }],
-  ['in a cluster that has no stored value', 16, undefined, { failoverAfterMs: 6_000 }],
+  ['where no value was stored before', 16, undefined, { failoverAfterMs: 6_000 }],
 ])(
-  '`config unset failover_after` sets the default of 6 s %s at format level %i',
+  '`config unset failover_after` stores the default of 6 s %s, if the cluster has format level %i',
   async (_, level, ms, settings) => {
     atLevel(level, ms)
     await muster('config unset failover_after --yes')

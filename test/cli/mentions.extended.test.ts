@@ -104,7 +104,7 @@ it.each([
   ['accepts', 'node approve rack --server', null],
   ['accepts', 'run -- reboot --force', null],
   ['accepts', 'rollout …', null],
-])('the validator of documented CLI commands %s `muster %s`', async (_, mention, unknown) => {
+])('the check of CLI examples in the docs %s `muster %s`', async (_, mention, unknown) => {
   expect(await unknownIn(mention)).toBe(unknown)
 })
 

@@ -25,7 +25,7 @@ async function shop() {
   return { ...here, ...member, own, other, muster, saved }
 }
 
-it('the CLI refuses to remove the operator key in use, or to make that key read-only, unless --remove-own-key is given', async () => {
+it('the CLI requires --remove-own-key before it removes the user’s own operator key or makes that key read-only', async () => {
   const { muster, own, other, daemon } = await shop()
   for (const line of [
     `operator remove ${own.id}`,
@@ -98,7 +98,7 @@ it('the CLI merges two concurrent edits of different cluster settings, but rejec
   expect(() => mergeSettings(base, ours, { ...base, maxNodes: 30 })).toThrow('the same setting')
 })
 
-it('confirmation prompts and status hints name the remote cluster that the CLI uses by default', async () => {
+it('the CLI names the remote cluster in confirmation prompts and hints, even if the user did not pass --cluster', async () => {
   const { type, muster, daemon } = await shop()
   expect((await type(['token', 'rotate'], { isInteractive: true })).stderr).toContain(
     'Cluster shop: Continue?',

@@ -204,10 +204,10 @@ describe('muster config apply', () => {
   }
 
   it.each([
-    ['another network', makeToken(otherSecret, 3, 'shop-2', null)],
-    ['another network with the same name', makeToken(otherSecret, 3, 'shop-12', null)],
-    ['another cluster of this network', pinToken(own, 'b'.repeat(64))],
-  ])('refuses a configuration file with the token of %s', async (_, token) => {
+    ['has a different secret and name', makeToken(otherSecret, 3, 'shop-2', null)],
+    ['has the right name but a different secret', makeToken(otherSecret, 3, 'shop-12', null)],
+    ['is pinned to a different cluster', pinToken(own, 'b'.repeat(64))],
+  ])('refuses a configuration file whose network token %s', async (_, token) => {
     expect(await applyWith(`token: ${encodeToken(token)}`)).toMatchObject({
       code: 1,
       stderr: expect.stringContaining('but this cluster is shop-12'),
@@ -215,14 +215,14 @@ describe('muster config apply', () => {
     expect(lab().daemon.orders).toEqual([])
   })
 
-  it('refuses a damaged token', async () => {
+  it('exits with 2 if the network token in the configuration file is truncated', async () => {
     expect((await applyWith(`token: ${text.slice(0, -1)}`)).code).toBe(2)
   })
 
   it.each([
     ['a file with the token that the cluster was formed with', `token: ${text}`],
     [
-      'a file with a token from a later token rotation',
+      'a file with the cluster’s new network token after a token rotation',
       `token: ${encodeToken(rotatedToken(own, otherSecret, id, networkId))}`,
     ],
     ['a file without a token', ''],
@@ -259,7 +259,7 @@ describe('muster config apply', () => {
     expect(lab().daemon.orders[0]?.by.why).toBe('changed: admission')
   })
 
-  it('shows which settings are reset to their default because no file sets them', async () => {
+  it('labels a setting "reset to the default" in a dry run if the configuration file omits that setting', async () => {
     lab().daemon.planSettings = { index: 4, settings: { ...settings, admission: 'approve', maxNodes: 9 } }
     const { stdout } = await run(at('config', 'apply', '--dry-run', file('  max_nodes: 1000\n')))
     expect(stdout).toBe(

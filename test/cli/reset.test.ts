@@ -17,7 +17,7 @@ beforeEach(() => {
 
 const isUntouched = (): boolean => existsSync(join(state, 'identity'))
 
-describe('`muster reset`, when sent to a running daemon,', () => {
+describe('`muster reset` through the daemon’s socket', () => {
   it('asks the daemon to reset the machine, and prints the daemon’s response', async () => {
     await lab().start()
     lab().daemon.answer = {
@@ -78,7 +78,7 @@ describe('`muster reset`, when sent to a running daemon,', () => {
   })
 })
 
-describe('`muster reset`, when it resets a machine without using the daemon,', () => {
+describe('`muster reset` in offline mode (without the daemon)', () => {
   it('moves the state directory’s contents into a timestamped subdirectory, and prints that subdirectory’s path', async () => {
     const { code, stdout } = await run(['reset', '--yes', '--state', state])
     expect(code).toBe(0)

@@ -108,7 +108,7 @@ describe('muster rollout limit', () => {
     [['--max-unavailable', '0'], '--max-unavailable: '],
     [['--window', 'at night'], '--window: must be hours such as'],
     [['--window', '02:00-02:00'], '--window: must not begin and end'],
-  ])('exits with a usage error for the missing or invalid options %j', async (words, why) => {
+  ])('exits with a usage error if its argument list is %j', async (words, why) => {
     const { code, stderr } = await limit(...words)
     expect(code).toBe(2)
     expect(stderr).toContain(why)
@@ -141,7 +141,7 @@ describe('muster rollout status --watch', () => {
     ['server', { act }],
     ['agent', { turns: [act] }],
   ])(
-    'exits with 1 for an aborted rollout only once the %s that was being upgraded has timed out',
+    'keeps watching an aborted rollout until the upgrade of an unreachable %s times out, and then exits with 1',
     async (_, way) => {
       const failingRequests = (lastSeenMs: number, reason: string | null): StatusDocument => ({
         ...withRollout({ state: 'aborted', reason }),

@@ -114,7 +114,7 @@ describe('muster run', () => {
     }
   })
 
-  it('names the lock holder once, and does not run the user’s command, if another machine holds the disruption lock until --timeout expires', async () => {
+  it('exits with 125 without running the user’s command if another machine holds the disruption lock until --timeout expires', async () => {
     await lab().start()
     const { daemon } = lab()
     daemon.answer = LATER('rack-2 holds act 7 (run)')
@@ -300,7 +300,7 @@ describe('muster lock list', () => {
   })
 })
 
-it('the help of `muster run` has the same weekly update example as the manual', async () => {
+it('`muster run --help` shows the same `muster run --all` example as docs/upgrades.md', async () => {
   const manual = readFileSync(join(import.meta.dirname, '../../docs/upgrades.md'), 'utf8')
   const [, example = ''] = /```sh\n(muster run --all [^`]+)\n```/.exec(manual) ?? []
   expect(example).toMatch(/--with-new-pkgs.*--force-confold/)

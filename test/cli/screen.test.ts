@@ -92,7 +92,7 @@ describe('the status screen on a machine’s console', () => {
     )
   })
 
-  it('shows the next configuration error once the first is fixed', () => {
+  it('shows only the configuration error from the daemon’s latest start, not errors from earlier starts', () => {
     const journal = [
       ['a', 'muster: shop.yaml:4: muster.distrbution: unknown key'],
       ['a', '  hint: did you mean muster.distribution?'],

@@ -9,16 +9,16 @@ const at = (...words: string[]): string[] => ['node', ...words, '--yes', '--sock
 const BUSY = no('another server is leaving', 'wait', true)
 
 it.each([
-  ['remove', 'the machine that had the given name before the wait', node(0).id],
-  ['promote', 'the machine that has the given name after the wait', 'rack-1'],
-])('`node %s` waits while the cluster is busy, and then applies to %s', async (verb, _, target) => {
+  ['remove', 'identifies the machine by its node ID in the retry', node(0).id],
+  ['promote', 'identifies the machine by its name in the retry', 'rack-1'],
+])('`node %s NAME` retries if another cluster change is in progress, and %s', async (verb, _, target) => {
   const order = vi.spyOn(lab().daemon, 'order').mockResolvedValueOnce(BUSY).mockResolvedValue(yes('done'))
   const stderr = 'Waiting (at most 5 min): another server is leaving\n'
   expect(await run(at(verb, 'rack-1'))).toEqual({ code: 0, stdout: 'done\n', stderr })
   expect(order.mock.lastCall?.[0]).toEqual({ verb, node: target })
 })
 
-it('`node demote` exits with 1 and the reason if the cluster is still busy at the timeout', async () => {
+it('`node demote` exits with 1 and prints the reason if another cluster change is still in progress at the timeout', async () => {
   lab().daemon.answer = BUSY
   const { code, stderr } = await run(at('demote', 'rack-1'), { timeout: AbortSignal.abort() })
   expect([code, stderr]).toEqual([1, 'muster: another server is leaving\n  hint: wait\n'])

@@ -70,7 +70,7 @@ describe('muster config set', () => {
     expect(ordered()).toMatchObject({ settings: { address: '192.0.2.10' } })
   })
 
-  it('removes all kube-vip settings when distribution.kubevip is unset', async () => {
+  it('removes all kube-vip settings if the user runs its counterpart `config unset distribution.kubevip`', async () => {
     const kubevip = {
       eip: '192.0.2.10',
       interface: 'eth0',
@@ -150,7 +150,7 @@ describe('muster config set', () => {
     [['distribution.args', '[--disable'], 'the value is not valid YAML', 'write a list as [a, b]'],
     [['distribution.args', '[--token=x]'], 'distribution.args', 'hint'],
   ])(
-    'exits with 2 and a hint, and changes nothing, for the invalid key and value arguments %j',
+    'rejects the arguments %j with exit code 2 and a hint, and changes no setting',
     async (words, message, hint) => {
       const { code, stderr } = await config(['set', '--yes', '--', ...words])
       expect([code, stderr]).toEqual([2, expect.stringContaining(message)])
@@ -353,7 +353,7 @@ describe('muster config apply', () => {
     expect(stderr).not.toContain('restarts')
   })
 
-  it('leaves the settings that the configuration file omits unchanged if --keep is given', async () => {
+  it('changes only the settings in the configuration file if --keep is given', async () => {
     await config(
       ['apply', '--yes', '--keep', file(', registry: true')],
       {},
@@ -366,7 +366,7 @@ describe('muster config apply', () => {
     })
   })
 
-  it('warns that k3s would restart if the settings missing from the configuration file were reset, unless --keep is given', async () => {
+  it('warns that resetting the settings that the file omits will restart k3s, but gives no such warning with --keep', async () => {
     const images = `, images: [{name: shop.tar, checksum: ${OTHER}}]`
     const kept = await config(['apply', '--keep', file(images)], { isInteractive: true, stdin: 'n\n' })
     expect(kept.stderr).toContain('distribution.images')

@@ -134,7 +134,7 @@ describe('muster sites', () => {
   })
 
   it.for(['sites', 'context list', 'status'])(
-    'fails like other commands if MUSTER_CONTEXTS names a missing file: `muster %s` exits with 2',
+    'if MUSTER_CONTEXTS names a file that does not exist, `muster %s` exits with 2',
     async (line) => {
       const { code, stderr } = await laptop(lab().directory).type(line.split(' '))
       expect([code, stderr]).toEqual([2, expect.stringContaining('which does not exist')])

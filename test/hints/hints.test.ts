@@ -277,26 +277,26 @@ const NOT_RUN: Readonly<Record<string, readonly ProblemRow[]>> = {
 /** Removes the upper-case placeholders, which only a running cluster can fill in. */
 const fixedPartOf = (row: string): string => row.replace(/^(KIND|CODE)\.|\.(NAME|PART)$/g, '')
 
-describe('every problem code that `muster status` can report', () => {
+describe('the index of which test covers each problem code’s hint', () => {
   const listed: readonly string[] = [
     ...Object.keys(SCENARIOS),
     ...Object.values(TESTED_ELSEWHERE).flat(),
     ...Object.values(NOT_RUN).flat(),
   ]
 
-  it('has a test that carries out the suggested fix, or a stated reason for having none', () => {
+  it('has a test, or a stated reason for having none, for every problem code', () => {
     expect(
       Object.keys(PROBLEMS).filter((row) => !listed.includes(row)),
       'follow its hint in scenarios.ts or config-scenarios.ts, or list it in TESTED_ELSEWHERE or NOT_RUN of this file',
     ).toEqual([])
   })
 
-  it('is listed only once in the test coverage lists for hints', () => {
+  it('lists no problem code twice', () => {
     expect(listed.filter((row, i) => listed.indexOf(row) !== i)).toEqual([])
   })
 
   it.each(Object.entries(TESTED_ELSEWHERE))(
-    'is mentioned in the test file %s if that file is listed as testing the code’s hint',
+    'points to %s only for problem codes that appear in that file',
     (file, rows) => {
       const text = readFileSync(join(ROOT, file), 'utf8')
       expect(rows.filter((row) => !text.includes(fixedPartOf(row)))).toEqual([])
@@ -304,7 +304,7 @@ describe('every problem code that `muster status` can report', () => {
   )
 })
 
-describe('carrying out the fix that `muster status` suggests clears the reported problem, for the problem code', () => {
+describe('following the hint in `muster status`', () => {
   let machine: HintMachine
   let deferred: (() => void)[]
   beforeEach(async () => {
@@ -323,7 +323,7 @@ describe('carrying out the fix that `muster status` suggests clears the reported
   }
 
   for (const [row, scenario] of Object.entries(SCENARIOS))
-    it(row, { tags: tags[row] ?? [] }, async () => {
+    it(`clears the problem ${row.replace('KIND', 'k3s')}`, { tags: tags[row] ?? [] }, async () => {
       const { look, follow } = await scenario(machine)
       const problem = (await look()).find(({ code }) => code === row.replace('KIND', 'k3s'))
       expect(problem?.hint, 'it does not appear').toBeTruthy()

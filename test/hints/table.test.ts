@@ -41,7 +41,7 @@ describe('the table of status problem codes', () => {
     expect(Object.keys(PROBLEMS)).toEqual(Object.keys(PROBLEMS).sort())
   })
 
-  it('has no code that the source never reports', () => {
+  it('lists only codes that muster’s source code can report', () => {
     const raised = new Set(
       globSync('src/**/*.ts', { cwd: ROOT }).flatMap((path) =>
         valuesIn(readFileSync(join(ROOT, path), 'utf8')),
@@ -53,7 +53,7 @@ describe('the table of status problem codes', () => {
     ).toEqual([])
   })
 
-  it('is compared with a source code scan that matches `failure(code)` calls but not comparisons with a code', () => {
+  it('is checked for unused codes by a scan that counts `failure(code)` as a use, but not `code === …`', () => {
     expect(valuesIn("failure(\n  'mesh.no-wg',")).toEqual(['mesh.no-wg'])
     expect(valuesIn("code === 'mesh.no-wg' || new Set(['mesh.no-ip']).has(code)")).toEqual([])
   })

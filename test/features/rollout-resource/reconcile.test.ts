@@ -136,7 +136,7 @@ describe('a new Rollout resource', () => {
     expect(world.settle().next?.kind).toBe('order')
   })
 
-  it('that names a container image has it converted into an OS image exactly once before the upgrade', () => {
+  it('makes the controller convert a docker:// image in spec.images into an OS image once, before the upgrade starts', () => {
     const world = new Fixture({ images: ['docker://registry.example/os:v2'], architectures: ['arm64'] })
     const { next, status } = world.settle()
     expect(next).toEqual({
@@ -154,7 +154,7 @@ describe('a new Rollout resource', () => {
     })
   })
 
-  it('whose image is a reference for the OS’s own update tool (`ref:dup`) makes the controller resolve that reference before upgrading', () => {
+  it('makes the controller resolve a `ref:` entry in spec.images (a reference for the OS’s own update tool) before upgrading', () => {
     const world = new Fixture({ images: ['ref:dup'] })
     const wanted = { source: 'ref:dup', architectures: [], signature: null }
     expect(world.settle().next).toEqual({ kind: 'image', wanted })
@@ -214,13 +214,13 @@ describe('a new Rollout resource', () => {
     ['an empty maintenance window', { window: '02:00-02:00' }, /must not begin and end.*\n.*window/],
     ['two container images', { images: ['docker://a/b', 'docker://a/c'] }, /must be the only one/],
     ['more signatures than images', { signatures: ['a', 'b'] }, /one signature per image/],
-  ])('with %s is refused with an explanation', (_, spec, words) => {
+  ])('gets the phase Refused and an explanation if its spec has %s', (_, spec, words) => {
     const { status, next } = new Fixture(spec).settle()
     expect(next).toBeNull()
     expect(status).toMatchObject({ phase: 'Refused', message: expect.stringMatching(words) })
   })
 
-  it('whose spec.state is Paused starts no upgrade until spec.state is set to Running', () => {
+  it('starts no upgrade while spec.state is Paused, and starts it once spec.state is Running', () => {
     const world = new Fixture({ state: 'Paused' })
     expect(world.settle()).toMatchObject({ status: { phase: 'Paused', observedGeneration: 1 }, next: null })
     world.change({ state: 'Running' })
@@ -266,7 +266,7 @@ describe('a running Rollout resource', () => {
     ['Paused', 'pause'],
     ['Aborted', 'abort'],
     ['RolledBack', 'rollback'],
-  ])('whose spec.state is set to %s makes the controller run `rollout %s` exactly once', (state, to) => {
+  ])('reacts to `spec.state: %s` by running `rollout %s` exactly once', (state, to) => {
     const world = begun()
     world.change({ state })
     expect(world.settle().next).toMatchObject({ command: { verb: 'rollout', to }, once: { name: 'u-1 2' } })
@@ -279,7 +279,7 @@ describe('a running Rollout resource', () => {
     ['Aborted', 'abort'],
     ['RolledBack', 'rollback'],
   ])(
-    'whose spec.state is set to %s makes the controller delay `rollout %s` until a rollout of Kubernetes settings has ended',
+    'reacts to `spec.state: %s` by running `rollout %s` only after a concurrent rollout of Kubernetes settings has ended',
     (state, to) => {
       const world = begun()
       world.see(rolloutOf(3, { kind: 'distribution' }))
@@ -394,7 +394,7 @@ describe('a halted or paused Rollout resource', () => {
     expect(orderedBy(world, { state: 'Running' })).toBe('resume')
   })
 
-  it('whose rollout failed does not resume when spec.state is set to Paused and back to Running, unless spec.resume was also incremented', () => {
+  it('does not resume a failed rollout when spec.state is set to Paused and back to Running, unless spec.resume is also incremented', () => {
     const world = begun()
     world.see(rolloutOf(4, HALTED))
     expect(orderedBy(world, { state: 'Paused' })).toBeNull()
@@ -403,7 +403,7 @@ describe('a halted or paused Rollout resource', () => {
     expect(orderedBy(world, { state: 'Running' })).toBe('resume')
   })
 
-  it('whose rollout was aborted outside Kubernetes starts a new upgrade only after spec.state is set to Aborted and back to Running', () => {
+  it('restarts an upgrade that was aborted outside Kubernetes only after spec.state is set to Aborted and back to Running', () => {
     const world = begun()
     world.see(rolloutOf(4, { state: 'aborted' }))
     expect(orderedBy(world, { why: 'a better text' })).toBeNull()

@@ -42,12 +42,12 @@ describe('the Rollout CRD', () => {
   it.each([
     ['no images', { images: [] }],
     ['an image without a digest', { images: ['https://files.example.org/os-v2.img'] }],
-    ['a local path on the leader', { images: ['dir:/root'] }],
+    ['a local directory as its image', { images: ['dir:/root'] }],
     ['an unknown state', { state: 'Gone' }],
     ['maxUnavailable: 0', { maxUnavailable: 0 }],
     ['a fractional canary count', { canary: 0.5 }],
     ['a deadline without a unit', { healthDeadline: '90' }],
-  ])('rejects a spec with %s, as muster does', (_, wrong) => {
+  ])('and muster’s own validation both reject a spec with %s', (_, wrong) => {
     const spec = { ...example.spec, ...wrong }
     expect(asServer.safeParse(spec).success).toBe(false)
     expect(specSchema.safeParse(spec).success).toBe(false)

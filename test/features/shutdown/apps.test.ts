@@ -68,7 +68,7 @@ describe('in a cluster shutdown, apps', () => {
     expect(mayStartApps(['rack-1', 'rack-3'], status, APPS_WAIT_MS)).toBe(true)
   })
 
-  it('are not restarted after power-on on a Node that muster had also cordoned for a drain', async () => {
+  it('stay off a Node after power-on if muster had also cordoned that Node for a drain', async () => {
     const { api, changes } = kubernetes(
       [{ name: 'drained', annotations: { [SHUT_DOWN]: 'on', [CORDONED]: '' } }],
       {},

@@ -18,7 +18,7 @@ test('a machine accepts a cluster shutdown request only from a server of its clu
   expect(mayOrder(null, 'server' as NodeId)).toBe(false)
 })
 
-test('a cluster shutdown reads a member’s clock first, and then sends the deadline in that member’s own time', () => {
+test('the server that announces a cluster shutdown converts the deadline to each member’s clock before sending it', () => {
   expect(orderFor(UNCALLED, GOING)).toBeNull()
   const { callee, againMs } = afterCall(UNCALLED, REPORT, 2_000)
   expect([callee.answer, againMs]).toEqual(['awaited', 0])

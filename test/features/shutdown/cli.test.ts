@@ -47,7 +47,7 @@ describe('muster shutdown', () => {
     expect(code).toBe(0)
   })
 
-  it.each(['9s', '2h', 'soon'])('rejects the invalid or out-of-range timeout "%s"', async (timeout) => {
+  it.each(['9s', '2h', 'soon'])('rejects "%s" as the value of --timeout', async (timeout) => {
     expect((await type(['--yes', '--timeout', timeout])).code).toBe(2)
   })
 

@@ -29,7 +29,7 @@ test('a cluster counts as fully restarted after a shutdown once it has a leader 
 })
 
 test.each([{ alive: false }, { stage: 'joining' }] as const)(
-  'when a cluster starts after a shutdown, starting the apps is delayed by up to two minutes for a machine that is not ready yet (its status: %j)',
+  'after a cluster shutdown, muster waits up to two minutes before it restarts the apps if a machine’s status is still %j',
   (a) => {
     expect(areAllBack(BACK, seeing(a))).toBe(false)
     expect([APPS_WAIT_MS - 1, APPS_WAIT_MS].map((ms) => mayStartApps(['a'], seeing(a), ms))).toEqual([
@@ -42,17 +42,17 @@ test.each([{ alive: false }, { stage: 'joining' }] as const)(
 test.each<[string, string, ShutdownRecord | null, StatusDocument | null]>([
   ['if no shutdown has happened', '', null, null],
   ['once the restart is complete', '', { ...BACK, phase: 'over' }, null],
-  ['during a shutdown', 'root is shutting the cluster down', GOING, null],
-  ['if the user gave a reason', 'root is shutting the cluster down: UPS', { ...GOING, why: 'UPS' }, null],
+  ['after the user root has started a shutdown', 'root is shutting the cluster down', GOING, null],
+  ['if root gave the reason "UPS"', 'root is shutting the cluster down: UPS', { ...GOING, why: 'UPS' }, null],
   [
-    'if powering off failed',
+    'if powering off failed with the error "denied"',
     'this machine did not power off with the cluster: denied',
     { ...BACK, failure: 'denied' },
     null,
   ],
   ['after power-on', 'the cluster is starting after a shutdown', BACK, null],
   [
-    'while machine a is still off',
+    'while the machine named "a" is still off',
     'the cluster is starting after a shutdown, and waits for a',
     BACK,
     seeing({ alive: false }),
@@ -67,8 +67,8 @@ test.each<[string, string, ShutdownRecord | null, StatusDocument | null]>([
 
 test.each([
   ['the state of the other machines is unknown', null, 'power on the other machines;'],
-  ['machine a is still off', seeing({ alive: false }), 'power on a;'],
+  ['the machine named "a" is still off', seeing({ alive: false }), 'power on a;'],
   ['the last machine is still joining', seeing({ stage: 'joining' }), 'all machines are on'],
-])('when a cluster starts after a shutdown and %s, the status hint says "$2"', (_, seen, hint) => {
+])('when a cluster starts after a shutdown and %s, the status hint contains "$2"', (_, seen, hint) => {
   expect(shutdownProblems(BACK, seen)[0]?.hint).toContain(hint)
 })

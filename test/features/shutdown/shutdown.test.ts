@@ -258,7 +258,7 @@ describe('an outdated cluster shutdown request', () => {
   })
 })
 
-describe('the suppression of alerts while a cluster restarts after a shutdown', () => {
+describe('the suppression of alerts that a cluster shutdown triggers', () => {
   const areQuiet = (): boolean[] => machines.flatMap(({ daemon }) => daemon?.isQuiet('machines') ?? [])
 
   it('ends for machine alerts once all machines are back, and for app alerts only after a further grace period', async () => {

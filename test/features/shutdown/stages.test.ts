@@ -41,14 +41,11 @@ test.each<[string, string, Partial<ShutdownPeer>]>([
   ['has stopped both its replies and its heartbeats', 'off', GONE],
   ['never replied and sends no heartbeats', 'silent', { ...GONE, reported: null }],
   ['reports that it cannot power off', 'stays', STAYS],
-])(
-  'the progress report of a cluster shutdown gives a machine that %s the state value "%s"',
-  (_, state, changes) => {
-    expect(stateOfPeer(server(changes))).toBe(state)
-  },
-)
+])('if a machine %s, the progress report of a cluster shutdown labels it "%s"', (_, state, changes) => {
+  expect(stateOfPeer(server(changes))).toBe(state)
+})
 
-describe('during a cluster shutdown (phases: announce, stop apps, power off agents, backup, power off servers), a server', () => {
+describe('during a cluster shutdown (phases: announce, apps, agents, backup, servers, off), a server', () => {
   test.each<[string, ShutdownStage, number, ShutdownPeer]>([
     ['an agent to acknowledge the request', 'announce', 10, agent(UNTOLD)],
     ['the apps to stop', 'apps', 40, server()],
@@ -56,7 +53,7 @@ describe('during a cluster shutdown (phases: announce, stop apps, power off agen
     ['the datastore backup', 'backup', 70, server()],
     ['a server that is still in an earlier phase', 'servers', 75, server()],
     ['a server that has not acknowledged the request', 'servers', 75, server(UNTOLD)],
-  ])('waits for %s only until $2 s into a shutdown with a 100 s timeout', (_, stage, seconds, peer) => {
+  ])('stops waiting for %s once $2 s of a 100 s shutdown timeout have passed', (_, stage, seconds, peer) => {
     expect(from(stage, seconds - 0.01, [peer]).stage).toBe(stage)
     expect(from(stage, seconds + 0.01, [peer]).stage).not.toBe(stage)
   })
@@ -85,7 +82,7 @@ describe('during a cluster shutdown (phases: announce, stop apps, power off agen
   })
 
   test.each([0, 90])(
-    'without apps or a datastore powers off at once and without warnings, %i s into the shutdown',
+    'skips straight to powering off if there are no apps and no datastore (checked %i s after the shutdown began)',
     (seconds) => {
       expect(from('announce', seconds, [], { hasApps: false, hasDatastore: false })).toEqual({
         ...GOING,

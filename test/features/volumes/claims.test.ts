@@ -32,15 +32,15 @@ const volumeWith = (outcome: { id: string; ok: boolean } | null): LocalVolume =>
 })
 
 it.for([
-  ['is lost with', 'PersistentVolumeClaim', 'shop', 'books', true],
-  ['survives', 'PersistentVolumeClaim', null, 'books', false],
-  ['is lost with', 'Namespace', null, 'shop', true],
-  ['is lost with', 'HelmChart', 'kube-system', 'till', true],
-  ['is lost with', 'Cluster', 'shop', 'db', true],
-  ['is lost with', 'CustomResourceDefinition', null, 'clusters.postgresql.cnpg.io', true],
-  ['survives', 'Deployment', 'shop', 'db', false],
+  ['would be destroyed by', 'PersistentVolumeClaim', 'shop', 'books', true],
+  ['would not be affected by', 'PersistentVolumeClaim', null, 'books', false],
+  ['would be destroyed by', 'Namespace', null, 'shop', true],
+  ['would be destroyed by', 'HelmChart', 'kube-system', 'till', true],
+  ['would be destroyed by', 'Cluster', 'shop', 'db', true],
+  ['would be destroyed by', 'CustomResourceDefinition', null, 'clusters.postgresql.cnpg.io', true],
+  ['would not be affected by', 'Deployment', 'shop', 'db', false],
 ] as const)(
-  'muster predicts that the PVC shop/books, owned by the PostgreSQL Cluster "db" and the Helm release "till", %s the deletion of the %s "$3" (namespace: %s)',
+  'muster predicts that the PVC shop/books (of the PostgreSQL Cluster "db" in the Helm release "till") %s deleting the %s "$3" (namespace: %s)',
   async ([_, kind, namespace, name, isDeleted]) => {
     const ownerReferences = [{ apiVersion: 'postgresql.cnpg.io/v1', kind: 'Cluster', name: 'db' }]
     const metadata = {

@@ -77,7 +77,7 @@ const jobs = (volume: LocalVolume, unreachable = '', more: Partial<ClusterView> 
     .join(', ')
 
 describe('a volume backup', () => {
-  it('is made by exactly one server other than the volume’s machine, at once for a new volume and then hourly', () => {
+  it('is made immediately for a new volume and then hourly, by one server that does not host the volume', () => {
     expect([on('a'), on('c'), on('a', savedAgo(0.9)), on('a', savedAgo(1))].map((one) => jobs(one))).toEqual([
       'b: back up',
       'a: back up',
@@ -121,24 +121,30 @@ describe('a volume backup', () => {
 })
 
 it.each([
-  ['that was just requested is run only by its assigned server', 'ordered', 0, '', 'b: carry out'],
+  ['is started only by the server to which it is assigned', 'ordered', 0, '', 'b: carry out'],
   [
-    'that has not begun after an hour may be undone by any server',
+    'may be cancelled by any server if it has not begun after an hour',
     'ordered',
     1,
     '',
     'a: undo, b: undo, c: undo',
   ],
-  ['interrupted during its preparation is undone by its assigned server', 'prepare', 0, '', 'b: undo'],
-  ['whose server fails while stopping the app is undone by the others', 'stop', 0, 'b', 'a: undo, c: undo'],
+  ['is undone by the server running it if interrupted while preparing', 'prepare', 0, '', 'b: undo'],
   [
-    'whose server fails while replacing the data is finished by the others',
+    'is undone by other servers if its server fails while stopping the app',
+    'stop',
+    0,
+    'b',
+    'a: undo, c: undo',
+  ],
+  [
+    'is finished by other servers if the server running it fails while replacing the data',
     'swap',
     0,
     'b',
     'a: finish, c: finish',
   ],
-  ['interrupted after the data was replaced is finished by its assigned server', 'bind', 0, '', 'b: finish'],
+  ['is finished by the server running it if interrupted after the data swap', 'bind', 0, '', 'b: finish'],
 ] as const)('a volume restore %s', (_, step, hours, unreachable, expected) => {
   const order: Order = {
     id: '',
@@ -248,7 +254,7 @@ describe('if a volume has several backups,', () => {
       '--live --at',
     ],
     [
-      'an old backup over a much newer one of another cluster, with a warning',
+      'this cluster’s old backup over another cluster’s much newer backup, and prints a warning',
       made(48),
       made(1, { cluster: 'test' }),
       'much newer backup from another',
@@ -270,9 +276,9 @@ describe('if a volume has several backups,', () => {
 
   const large = { bytes: 21e6 }
   it.each([
-    ['dated in the future by muster 0.3.0', made(-9_000, large), 'dated in the future'],
-    ['of an emptied volume', made(0, { bytes: 4_096, baseline: 21e6 }), 'almost empty'],
-  ])('a restore skips a backup %s with a warning, unless --at selects that backup', (_, odd, doubt) => {
+    ['that has a timestamp in the future', made(-9_000, large), 'dated in the future'],
+    ['taken after the volume was emptied', made(0, { bytes: 4_096, baseline: 21e6 }), 'almost empty'],
+  ])('a restore skips a backup %s, and warns, unless --at selects that backup', (_, odd, doubt) => {
     const good = made(1, large)
     const chosen = (at: number | null) => chooseSnapshot([odd, good], { at, live: false }, 'ours', NOW)
     expect([chosen(null), chosen(odd.at)]).toEqual([good, odd])
@@ -361,7 +367,7 @@ it('the status reports volume.same-machine if a volume’s only backup is on the
   expect(['', 'b'].map((off) => otherServerOf(storedOn('b', 1), view('a', off)))).toEqual(['b', null])
 })
 
-describe('a running move, restore or backup of a volume', () => {
+describe('a volume operation in progress', () => {
   const running = (kind: Order['kind'], step: Order['step']): LocalVolume => {
     const backup = { id: '', at: 0, kind: 'live', bytes: 1, machine: 'd', volume: '', cluster: '' } as const
     const snapshot =
@@ -371,25 +377,25 @@ describe('a running move, restore or backup of a volume', () => {
   }
 
   it.each([
-    ['the source and target machines while a move is stopping the app', 'move', 'stop', '', 'cd'],
-    ['a move’s source and target machines, even if the source is unreachable', 'move', 'stop', 'd', 'cd'],
+    ['blocks removing the source or target machine while a move stops the app', 'move', 'stop', '', 'cd'],
+    ['blocks removing the source machine of a move, even if it is unreachable', 'move', 'stop', 'd', 'cd'],
     [
-      'only the source machine if the target is unreachable while a move puts the data in place',
+      'allows removing the unreachable target machine of a move that is putting the data in place',
       'move',
       'swap',
       'c',
       'd',
     ],
-    ['the backup server and the source and target machines of a restore', 'restore', 'prepare', '', 'bcd'],
+    ['blocks removing the backup server, source or target of a restore', 'restore', 'prepare', '', 'bcd'],
     [
-      'only the backup server and the target machine of a restore if the volume’s old machine is unreachable',
+      'allows removing the volume’s old machine during a restore if that machine is unreachable',
       'restore',
       'prepare',
       'd',
       'bc',
     ],
-    ['no machine if the operation is a backup', 'save', 'prepare', '', ''],
-  ] as const)('blocks the removal of %s', (_, kind, step, off, blocked) => {
+    ['does not block removing a machine if the operation is only a backup', 'save', 'prepare', '', ''],
+  ] as const)('%s', (_, kind, step, off, blocked) => {
     const isBlocked = (node: string) =>
       jobsNeedingDisk(node, [running(kind, step)], view('a', off)).length > 0
     expect([...'abcd'].filter(isBlocked).join('')).toBe(blocked)

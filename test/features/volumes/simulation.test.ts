@@ -18,7 +18,7 @@ it.each([
 )
 
 it.each(volumeMutants.map((mutant) => [mutant.name, mutant] as const))(
-  'the search string of the mutation test "%s" matches exactly one place in its source file',
+  'the mutation-testing patch that injects the bug "%s" applies to exactly one place in the source',
   (_, { file, from }) => {
     expect(
       readFileSync(new URL(`../../../src/core/${file}`, import.meta.url), 'utf8').split(from),

@@ -119,7 +119,7 @@ describe('the daemon’s local API', () => {
     expect(daemon.errands).toHaveLength(3)
   })
 
-  it('returns 400 for a backup request with a missing or invalid name, and 409 with a reason for an unreadable network token', async () => {
+  it('answers a backup request with 400 if the backup name is missing or invalid, and with 409 if the network token is malformed', async () => {
     await start()
     expect(await send('POST', '/v1/backups/open', '{}')).toMatchObject({ status: 400 })
     expect(await send('POST', '/v1/backups', '{"name": 7}')).toMatchObject({ status: 400 })
@@ -181,7 +181,7 @@ describe('the daemon’s local API', () => {
     await eventually(() => expect(daemon.listeners).toBe(0))
   })
 
-  it('tells a slow client of its event stream how many events were dropped, and buffers only a limited number', async () => {
+  it('drops events for a slow event stream client instead of buffering them all, and tells that client about the loss', async () => {
     await start()
     const slow = connect(socketPath)
     await once(slow, 'connect')

@@ -26,7 +26,7 @@ function spreadTo(others: readonly Other[], role: 'server' | 'agent' = 'server')
 }
 
 test.each<[readonly Other[]]>([[[]], [['hangs', 'stores']], [['is silent', 'stores']]])(
-  'a manifest is accepted once a majority of servers stores it (behaviour of each other server: %j)',
+  'a Kubernetes manifest is accepted once a majority of the servers, counting the local one, stores it (list of what each other server does: %j)',
   async (others) => {
     expect(await spreadTo(others)).toEqual({ ok: true, sha256: SHOP.sha256 })
   },

@@ -18,9 +18,9 @@ it.for<[string, string, StatusNode]>([
   ['a peer without a connection', '', node('none')],
   ['the local machine', '', node('self')],
   ['an unreachable peer', '', node('direct', undefined, false)],
-  ['a TCP tunnel', 'over TCP', node('relayed', { via: null, rttMs: null, obstacle: null })],
+  ['a peer tunnelled over TCP', 'over TCP', node('relayed', { via: null, rttMs: null, obstacle: null })],
   [
-    'a TCP tunnel due to a firewall',
+    'a peer tunnelled over TCP because a firewall blocks UDP',
     'over TCP, 12 ms, UDP blocked',
     relayed({ via: null, rttMs: 12, obstacle: 'blocked' }),
   ],
@@ -31,12 +31,12 @@ it.for<[string, string, StatusNode]>([
   ],
   ['a UDP relay', 'via rack-3, 34 ms', relayed({ via: 'rack-3', udp: true, rttMs: 34, obstacle: null })],
   [
-    'a TCP relay',
+    'a peer relayed over TCP',
     'via rack-3, over TCP, 34 ms',
     relayed({ via: 'rack-3', udp: false, rttMs: 34, obstacle: null }),
   ],
   // A daemon that reports no details about the relay.
-  ['a relay without details', 'relayed', node('relayed')],
-])('for %s, the status table shows the network path as "%s"', ([_, words, shown]) => {
+  ['a peer whose relay is unknown', 'relayed', node('relayed')],
+])('for %s, `muster status` shows the network path as "%s"', ([_, words, shown]) => {
   expect(pathText(shown)).toBe(words)
 })

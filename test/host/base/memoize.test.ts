@@ -1,7 +1,7 @@
 import { expect, test, vi } from 'vitest'
 import { memoize } from '../../../src/host/base/memoize.ts'
 
-test('a memoized function runs again only for new arguments, and for those that it has evicted', () => {
+test('a memoized function recomputes a result only if the argument is new or was evicted from the cache', () => {
   const compute = vi.fn((bytes: Uint8Array) => bytes.join())
   const memoized = memoize(compute)
   const given = [1, 2, 1, 2, 3, 4, 5, 1]

@@ -34,7 +34,7 @@ it.each<[string, string, string, string, Record<string, string>]>([
   ['no module', 'EACCES in permissive mode', 'wg', EACCES, { ...FEDORA, '/sys/fs/selinux/enforce': '0' }],
   ['no module', 'EACCES on a kernel with neither AppArmor nor SELinux', 'wg', EACCES, ROOT],
 ])(
-  'when a program fails, muster’s check for AppArmor and SELinux denials blames %s for %s',
+  'when a program fails, muster’s diagnosis of Linux security modules (AppArmor, SELinux) blames %s for %s',
   (module, _, program, error, files) => {
     expect(likelyDenial(program, error, (path) => files[path] ?? null)?.module ?? 'no module').toBe(module)
   },

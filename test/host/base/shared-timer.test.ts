@@ -50,7 +50,7 @@ describe('the timer that batches the daemon’s periodic polls', () => {
     expect(vi.getTimerCount()).toBe(0)
   })
 
-  it('leaves no timer behind when a sleep is aborted', async () => {
+  it('is cleared if the only caller that waits on it aborts the wait', async () => {
     const ending = new AbortController()
     const sleeping = coalescedSleep(60_000, ending.signal)
     ending.abort()

@@ -23,7 +23,7 @@ const CODES = [
 ] as const
 
 it.each(CODES)(
-  'a daemon that stops with the reason "%s" exits with code %i within seconds if a subsystem hangs while stopping',
+  'the daemon, when stopping for the reason "%s", exits with code %i within seconds even if a subsystem hangs',
   async (ending, code) => {
     const ended = run(Promise.resolve({ stop: () => never }), Promise.resolve(ending))
     await vi.advanceTimersByTimeAsync(STOP_MS)
@@ -41,7 +41,7 @@ it.each(CODES)(
 )
 
 it.each([...CODES, ['interrupted', 1] as const])(
-  'a daemon that stops with the reason "%s" exits with code %i and logs every error if subsystems throw while stopping',
+  'the daemon, when stopping for the reason "%s", exits with code %i and logs every error that its subsystems throw',
   async (ending, code) => {
     const parts = new AsyncDisposableStack()
     for (const name of ['mesh', 'events']) parts.defer(() => Promise.reject(new Error(`${name} planted`)))

@@ -93,7 +93,7 @@ describe('the failover of an unreachable machine’s workloads', () => {
     ['does not release', 'rack-1_b_5c2f', 'rack-1', false],
     ['does not release', 'rack-1_5c2f', null, false],
   ])(
-    '%s a leader election Lease held by "%s" if the machine’s host name is %j',
+    '%s a leader election Lease held by "%s" if that machine’s reported host name is %j',
     async (_, holder, hostName, isFreed) => {
       const api = kubernetes(heldBy(holder))
       await markAsFailed(api, { ...machine, hostName }, false, noVolumes)
@@ -250,7 +250,7 @@ describe('the failover of an unreachable machine’s workloads', () => {
   })
 
   it.each([
-    ['on a repeated run if the kubelet is still unreachable', '7', true],
+    ['when muster repeats the failover because the kubelet is still unreachable', '7', true],
     ['even if the Node still has the taint of an earlier failure', '8', false],
   ])('releases the machine’s leader election Lease %s', async (_, lease, isAgain) => {
     const api = kubernetes({ 'rack-1': TAINTED, ...leased(lease), ...heldBy('rack-1_5c2f') })
@@ -278,7 +278,7 @@ describe('the failover of an unreachable machine’s workloads', () => {
 
   const STEPS = ['DELETE pod', 'PATCH pod/status', 'PATCH rack-1', 'PATCH web']
   it.each(STEPS)(
-    'sends its remaining Kubernetes API requests before it throws if the request "%s" is rejected',
+    'still sends its other Kubernetes API requests if the request "%s" is rejected, and then throws the error',
     async (refused) => {
       const api = kubernetes(serving(podOf('ReplicaSet'), { web: BOTH }), refused)
       await expect(markAsFailed(api, machine, false, noVolumes)).rejects.toThrow('webhook')
@@ -298,7 +298,7 @@ describe('the failover of an unreachable machine’s workloads', () => {
     ],
     ['is deleted if the ReplicaSet no longer exists', ALONE, true, 'another', ['DELETE pod']],
   ])(
-    'ensures that a pod that muster detached from its ReplicaSet %s',
+    'cleans up after detaching a pod from its ReplicaSet: the pod %s',
     async (_, web, isBack, replicaSet, changes) => {
       const marks = {
         labels: { 'muster.dev/released': 'c84' },
@@ -366,7 +366,7 @@ it('the list of apps that a rollout waits for contains exactly the Deployments, 
   expect(await degradedAppsIn(api)).toEqual(['default/short', 'default/database', 'default/logs'])
 })
 
-it('the apps that a rollout waits for include those whose PodDisruptionBudget reports too few healthy pods', async () => {
+it('a rollout waits for an app whose PodDisruptionBudget reports too few healthy pods', async () => {
   const budget = (name: string, currentHealthy: number, expectedPods: number) => ({
     metadata: metadata(name),
     status: { desiredHealthy: 1, currentHealthy, expectedPods },

@@ -66,7 +66,7 @@ describe('the remote API’s TLS certificate, which is derived from a private ke
     expect((await credentialsOf(privateKey)).cert).toBe(cert)
   })
 
-  it('can be turned into a libp2p peer ID only if the key is Ed25519', () => {
+  it('yields no libp2p peer ID if its key is Ed448 instead of Ed25519', () => {
     expect(peerIdOf(generateKeyPairSync('ed448').publicKey)).toBeNull()
   })
 })
@@ -220,7 +220,7 @@ describe('remote API clients', () => {
     await remote.close()
   })
 
-  it('see no remote.address problem if the listen address that the machine lacks is the cluster’s shared address', async () => {
+  it('see no remote.address problem in the status if the API is set to listen on the shared address while this machine does not hold it', async () => {
     const { daemon: view } = await startMember()
     const planned = defined(view.planSettings)
     const [{ credentials }, port] = [await newKey(), await freePort()]

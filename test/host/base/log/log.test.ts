@@ -149,7 +149,7 @@ describe('a log file', () => {
     expect(before?.endsWith(LINE)).toBe(true)
   })
 
-  it('that was not opened in append mode is never rotated, even above the size limit', () => {
+  it('is never rotated if it was not opened in append mode, even above the size limit', () => {
     expect(sizeAfterYears('w')).toEqual({ now: 20 * MIB, before: null })
   })
 

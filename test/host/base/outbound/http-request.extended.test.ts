@@ -115,7 +115,7 @@ it('the error of a failed download names the responsible proxy or setting, and n
   }
 })
 
-it('the error of a download that is cancelled while its proxy does not respond names that proxy', async () => {
+it('a download’s error names the proxy if the download is cancelled while it waits for that proxy', async () => {
   const deadline = new AbortController()
   const port = await listen(createTcpServer((client) => client.once('data', () => deadline.abort())))
   const failed = download('https://files.example', { HTTPS_PROXY: `127.0.0.1:${port}` }, deadline.signal)

@@ -18,7 +18,7 @@ it.each([
   ['https://s3.example.org', '.example.org'],
   ['http://s3.example.org:9000', 's3.example.org:9000'],
   ['http://anywhere', '*'],
-])('%s bypasses the proxy with NO_PROXY=%s', (url, exempt) => {
+])('a request to %s bypasses the proxy if NO_PROXY is "%s"', (url, exempt) => {
   expect(isDirect(url, exempt)).toBe(true)
 })
 
@@ -29,7 +29,7 @@ it.each([
   ['https://my-example.org', 'example.org'],
   ['http://s3.example.org', 's3.example.org:9000'],
   ['http://anywhere', ''],
-])('%s uses the proxy with NO_PROXY=%s', (url, exempt) => {
+])('a request to %s uses the proxy if NO_PROXY is "%s"', (url, exempt) => {
   expect(isDirect(url, exempt)).toBe(false)
 })
 
@@ -54,7 +54,7 @@ it('each proxy or CA variable comes from the environment, or else from /etc/defa
   })
 })
 
-it('muster passes an unresolvable proxy URL to Go programs if a proxy variable is malformed, so that they cannot bypass the proxy', () => {
+it('muster replaces a malformed proxy URL with an unresolvable one for Go programs, so that they fail instead of connecting directly', () => {
   expect(goVariables({ all_proxy: 'me:50%@proxy:1', http_proxy: 'proxy:x', no_proxy: '.a b' })).toEqual({
     HTTPS_PROXY: 'http://me:50%25@proxy:1/',
     HTTP_PROXY: 'http://malformed-proxy-setting.invalid',

@@ -14,52 +14,56 @@ const plain = `aws_access_key_id = ${ID}\naws_secret_access_key = ${SECRET}\n`
 
 describe('an S3 credentials file', () => {
   it.each([
-    ['two `name = value` lines', plain, KEYS],
-    ['environment variable names', `AWS_ACCESS_KEY_ID=${ID}\nAWS_SECRET_ACCESS_KEY=${SECRET}`, KEYS],
+    ['has two `name = value` lines', plain, KEYS],
+    ['uses AWS_* variable names', `AWS_ACCESS_KEY_ID=${ID}\nAWS_SECRET_ACCESS_KEY=${SECRET}`, KEYS],
     [
-      'with colons and comments',
+      'has `name: value` lines and comments',
       `# mine\naws_access_key_id: ${ID}  # old\naws_secret_access_key: ${SECRET}`,
       KEYS,
     ],
     [
-      'an environment file',
+      'has shell `export` lines',
       `export AWS_ACCESS_KEY_ID="${ID}"\nexport AWS_SECRET_ACCESS_KEY='${SECRET}'\n`,
       KEYS,
     ],
-    ['saved on Windows', `\uFEFF${plain.replaceAll('\n', '\r\n')}`, KEYS],
-    ['saved by PowerShell', Buffer.from(`\uFEFF${plain}`, 'utf16le'), KEYS],
+    ['has a BOM and CRLF line endings', `\uFEFF${plain.replaceAll('\n', '\r\n')}`, KEYS],
+    ['is encoded as UTF-16', Buffer.from(`\uFEFF${plain}`, 'utf16le'), KEYS],
     [
-      '~/.aws/credentials',
+      'has the format of ~/.aws/credentials',
       `[default]\n${plain}aws_session_token = ${TOKEN}\n[other]\naws_access_key_id = x\n`,
       WITH_TOKEN,
     ],
-    ['after a profile without keys', `[profile a]\nregion = eu-central-1\n\n[b]\n${plain}`, KEYS],
-    ['a CSV file from the AWS console', `\uFEFFAccess key ID,Secret access key\r\n${ID},${SECRET}\r\n`, KEYS],
+    ['has the keys in its second profile', `[profile a]\nregion = eu-central-1\n\n[b]\n${plain}`, KEYS],
+    ['is an AWS console CSV export', `\uFEFFAccess key ID,Secret access key\r\n${ID},${SECRET}\r\n`, KEYS],
     [
-      'an older CSV format',
+      'is a CSV file with extra columns',
       `User name,Password,Access key ID,Secret access key,Console login link\nshop,,${ID},${SECRET},`,
       KEYS,
     ],
-    ['saved by a spreadsheet', `sep=;\n"Access key ID";"Secret access key"\n"${ID}";"${SECRET}"\n`, KEYS],
+    ['is a CSV with semicolons', `sep=;\n"Access key ID";"Secret access key"\n"${ID}";"${SECRET}"\n`, KEYS],
     [
-      'the output of `aws iam create-access-key`',
+      'is the output of `aws iam create-access-key`',
       JSON.stringify({ AccessKey: { UserName: 'shop', AccessKeyId: ID, SecretAccessKey: SECRET } }),
       KEYS,
     ],
     [
-      'the output of `aws configure export-credentials`',
+      'is the output of `aws configure export-credentials`',
       JSON.stringify({ Version: 1, AccessKeyId: ID, SecretAccessKey: SECRET, SessionToken: TOKEN }),
       WITH_TOKEN,
     ],
-    ['PowerShell', `$Env:AWS_ACCESS_KEY_ID="${ID}"\n$Env:AWS_SECRET_ACCESS_KEY="${SECRET}"\n`, KEYS],
-    ['Windows cmd', `set AWS_ACCESS_KEY_ID=${ID}\r\nset AWS_SECRET_ACCESS_KEY=${SECRET}\r\n`, KEYS],
-    ['the fish shell', `set -gx AWS_ACCESS_KEY_ID ${ID}\nset -gx AWS_SECRET_ACCESS_KEY ${SECRET}\n`, KEYS],
     [
-      'another provider’s keys with special characters',
+      'uses PowerShell syntax',
+      `$Env:AWS_ACCESS_KEY_ID="${ID}"\n$Env:AWS_SECRET_ACCESS_KEY="${SECRET}"\n`,
+      KEYS,
+    ],
+    ['uses cmd.exe syntax', `set AWS_ACCESS_KEY_ID=${ID}\r\nset AWS_SECRET_ACCESS_KEY=${SECRET}\r\n`, KEYS],
+    ['uses fish syntax', `set -gx AWS_ACCESS_KEY_ID ${ID}\nset -gx AWS_SECRET_ACCESS_KEY ${SECRET}\n`, KEYS],
+    [
+      'has special characters in the secret key',
       'aws_access_key_id = shop\naws_secret_access_key = a;b#c,d"e\n',
       { id: 'shop', secret: 'a;b#c,d"e', sessionToken: null },
     ],
-  ])('is parsed into its access key and secret key (file format or origin: %s)', (_, text, keys) => {
+  ])('yields its access key and secret key if it %s', (_, text, keys) => {
     const path = file(text)
     expect(readKeys(path)).toEqual(keys)
     expect(keysWarning(path)).toBeNull()

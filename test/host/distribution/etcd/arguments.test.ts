@@ -51,7 +51,7 @@ describe('the command line of etcd', () => {
     expect(isSameMember(flags(), far)).toBe(true)
   })
 
-  it('is recognised as this machine’s etcd member only if the name, address, ports, data directory and key files match', () => {
+  it('identifies a process as this machine’s etcd member only if the name, address, ports, data directory and key files match', () => {
     expect(isSameMember([...flags(), '--experimental-more'], flags())).toBe(true)
     for (const change of [
       { name: 'other' },

@@ -86,7 +86,7 @@ const listOf = (peerURL: string): Uint8Array =>
     }),
   )
 
-it('the etcd client preserves 64-bit IDs', async () => {
+it('the etcd client returns 64-bit cluster and member IDs without losing precision', async () => {
   const list = await asking(
     etcd(() => listOf('https://10.86.0.1:2380')),
     (client, url) => client.members(url),
@@ -235,7 +235,7 @@ describe('an error response from etcd', () => {
     })
   })
 
-  it('does not make muster’s etcd client throw if the request promoted a lagging learner or removed an already removed member', async () => {
+  it('is not thrown as an exception if it says that a learner is not ready for promotion, or that the member to remove does not exist', async () => {
     const lags = 'can only promote a learner member which is in sync with leader'
     expect(await refusing(lags, (client, url) => client.promote(url, '7'))).toBe(false)
     await refusing('member not found', (client, url) => client.remove(url, '7'))

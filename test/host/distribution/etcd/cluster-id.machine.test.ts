@@ -51,7 +51,7 @@ async function member(name: string) {
 }
 
 describe('an etcd member that is restored from a snapshot', () => {
-  it('keeps the restored data while its former peers still run only if muster assigns a new etcd cluster ID', async () => {
+  it('needs a new etcd cluster ID to keep its still-running former peers from overwriting the restored data', async () => {
     const [a, b, c] = [await member('a'), await member('b'), await member('c')]
     await a.start(`--initial-cluster=${a.entry}`)
     await a.ctl('put', 'version', 'backup')

@@ -29,7 +29,7 @@ describe('the reason that muster reports for an exit of etcd', () => {
     ['unwritable', logLine('fatal', 'failed to open WAL', 'open 0.wal: read-only file system')],
     ['other', logLine('error', 'x', 'open /proc/sys/net/core/somaxconn: read-only file system')],
     ['removed', logLine('warn', 'server error', 'the member has been permanently removed from the cluster')],
-  ])('is classified as "%s" if its log contains the line %j', (cause, output) => {
+  ])('is "%s" if etcd’s log contains the line %j', (cause, output) => {
     expect(
       exitReason(logLine('warn', 'before') + output + logLine('info', 'closing etcd server')).cause,
     ).toBe(cause)
@@ -83,7 +83,7 @@ describe('the etcd log file', () => {
     expect(log.size()).toBe(0)
   })
 
-  it('is searched for the reason of an etcd exit only in the lines that the latest etcd process wrote', () => {
+  it('is read only from the latest start of etcd onwards when muster looks for the reason why etcd exited', () => {
     const log = new OutputLog(join(directory, 'etcd.log'))
     const lastWords = (since: number): string => exitReason(log.tail(since)).text
     expect(lastWords(0)).toBe('nothing')

@@ -63,7 +63,7 @@ describe('the command line of k0s', () => {
     }
   })
 
-  it('needs no k0s restart if only the tokens or the list of servers change', () => {
+  it('counts as unchanged, so k0s is not restarted, if only the join tokens or the list of servers change', () => {
     const text = (order: KubernetesOrder): string => restartFingerprint(order, paths, '/bin')
     const more = { secret: new Uint8Array(32).fill(8), servers: [member('bob', '10.86.0.2')] }
     expect(text(orderOf(more))).toBe(text(orderOf()))
@@ -84,7 +84,7 @@ describe('the command line of k0s', () => {
     expect(reservedFlag('k0s', [word])?.name ?? null).toBe(flag)
   })
 
-  it('tells muster to expect no Kubernetes Node for a server if it contains --enable-worker=false', () => {
+  it('may contain --enable-worker=false on a server, in which case muster expects no Kubernetes Node for that server', () => {
     expect(hasNode(withArgs())).toBe(true)
     expect(hasNode(withArgs('--enable-worker=false'))).toBe(false)
     expect(hasNode({ ...withArgs('--enable-worker=false'), role: 'agent' })).toBe(true)
@@ -159,7 +159,7 @@ describe('the k0s network configuration', () => {
     expect(await k0sWarnings(orderOf(), paths, { machine: MACHINE, version: 'v1.36.1+k0s.0' })).toEqual([])
   })
 
-  it('enables only a node-local load balancer that the k0s release supports on the machine’s CPU architecture', () => {
+  it('enables the node-local load balancer with Envoy on amd64, and with Traefik on 32-bit ARM if k0s is new enough', () => {
     const balancerOn = (arch: 'amd64' | 'arm', version: string) =>
       network({}, version, arch).nodeLocalLoadBalancing
     expect(balancerOn('amd64', 'v1.35.1+k0s.0')).toEqual({ enabled: true, type: 'EnvoyProxy' })
@@ -228,7 +228,7 @@ describe('k0s join tokens', () => {
     })
   })
 
-  it('do not let an agent’s token join a controller, or a server’s token authenticate a kubelet', () => {
+  it('are limited to one role: an agent’s token cannot add a k0s controller, and a server’s token cannot authenticate a kubelet', () => {
     const token = bootstrapToken('agent', secret, 1)
     expect(Object.keys(bootstrapSecret('agent', token).data)).toContain('usage-bootstrap-authentication')
     expect(Object.keys(bootstrapSecret('agent', token).data).join()).not.toContain('controller')
@@ -292,7 +292,7 @@ describe('parsing k0s output', () => {
       'other',
     ],
     ['time="x" level=error msg="Rejected: cgroup v1 is not supported"', 'no-cgroups'],
-  ])('classifies the exit log "%s" under the failure code "%s"', (output, cause) => {
+  ])('diagnoses an exit of k0s with the log `%s` as "%s"', (output, cause) => {
     expect(K0S.exitReason(output).cause).toBe(cause)
   })
 })

@@ -32,7 +32,7 @@ const bob = member('bob', '10.86.0.2')
 
 describe('the configuration of k3s', () => {
   it.each(['initialise', 'join', 'run'] as const)(
-    'never contains cluster-init if the server is to %s the cluster',
+    'omits cluster-init from a server’s config.yaml if k3s is started with the action "%s"',
     (action) => {
       const target = action === 'initialise' ? null : bob.address
       const order = k3sOrder({ action, members: action === 'initialise' ? [] : [bob] })
@@ -161,7 +161,7 @@ describe('the k3s configuration and token files that muster writes', () => {
     expect(new Set([agents, password, agentPassword(secret, 1), serverPassword(secret, 2)]).size).toBe(4)
   })
 
-  it('replace a user-written config.yaml, which muster renames and reports', async () => {
+  it('take the place of a user-written config.yaml, which is kept as config.yaml.before-muster', async () => {
     putFile(paths.config, 'cluster-init: true\n')
     await write(k3sOrder())
     expect(read(`${paths.config}.before-muster`)).toBe('cluster-init: true')
@@ -231,7 +231,7 @@ describe('inspecting the k3s data directory', () => {
     ['cluster data without an etcd log', 'tls/server-ca.key', { isPresent: true, hasLog: false }],
     ['no cluster data', 'manifests/own.yaml', { isPresent: false, hasLog: false }],
     ['that the server was removed from etcd', 'db/etcd/tombstone', { isPresent: false, isTombstone: true }],
-  ])('finds %s if its only file is %s', (_, file, state) => {
+  ])('reports %s if the directory contains only %s', (_, file, state) => {
     putFile(join(paths.server, file), 'x')
     expect(readData(paths)).toMatchObject({ marker: null, ...state })
   })

@@ -84,7 +84,7 @@ describe('parsing user arguments for k3s', () => {
   })
 })
 
-describe('the output of `k3s --version`', () => {
+describe('the parser for `k3s --version`', () => {
   it.each([
     ['the k3s version', 'k3s version v1.33.10+k3s1 (148243c4)\ngo version go1.24.5\n', 'v1.33.10+k3s1'],
     ['the k3s version', 'k3s version v1.34.0-rc1+k3s1 (1)', 'v1.34.0-rc1+k3s1'],
@@ -93,7 +93,7 @@ describe('the output of `k3s --version`', () => {
     ['no k3s version', 'kubectl version v1.33.4', null],
     ['no k3s version', 'k3s version 1.33', null],
     ['no k3s version', '', null],
-  ])('yields %s if it is %j', (_, output, version) => {
+  ])('finds %s in the output %j', (_, output, version) => {
     expect(versionIn(K3S, output)).toBe(version)
   })
 })
@@ -344,14 +344,14 @@ describe('the overlap check for pod and service CIDRs', () => {
     expect(k3sCidrOverlap([], within, [], true)).toMatchObject({ flag: 'cluster-cidr' })
   })
 
-  it('reports a valid service CIDR that contains a server’s IP address', () => {
+  it('reports an overlap if --service-cidr contains a server’s IP address, and ignores a malformed CIDR', () => {
     const servers = [{ name: 'ada', address: '10.86.0.1' }]
     expect(k3sCidrOverlap(['--service-cidr', '10.0.0.0/8'], [], servers)?.flag).toBe('service-cidr')
     expect(k3sCidrOverlap(['--service-cidr=nonsense'], [], servers)).toBeNull()
   })
 })
 
-describe('the output of `systemctl show`', () => {
+describe('the parser for `systemctl show`', () => {
   it.each([
     ['an active unit with PID 42 and 3 restarts', 'ActiveState=active\nMainPID=42\nNRestarts=3', 42, true, 3],
     [
@@ -363,7 +363,7 @@ describe('the output of `systemctl show`', () => {
     ],
     ['an inactive unit', 'LoadState=not-found\nActiveState=inactive\nMainPID=0\nNRestarts=0', null, false, 0],
     ['an inactive unit', '', null, false, 0],
-  ])('is parsed as %s if it is %j', (_, text, pid, isActive, restarts) => {
+  ])('reports %s for the output %j', (_, text, pid, isActive, restarts) => {
     expect(parseShow(text)).toMatchObject({ pid, isActive, restarts })
   })
 })
