@@ -5,7 +5,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { startContent } from '../../../src/host/downloads/content.ts'
 
 it.for(['file', 'text'])(
-  'garbage collection does not delete a manifest while it is being added to the download cache from %s input',
+  'the download cache does not garbage-collect a manifest that is still being imported (source: %s)',
   async (form) => {
     const directory = await mkdtemp(join(tmpdir(), 'muster-adoption-'))
     const content = await startContent({

@@ -67,7 +67,7 @@ describe('downloading an OS image from a peer', () => {
   ])
 
   it.each([0, 10_001])(
-    'transfers little more than the blocks that differ from a local image, when starting at byte %d',
+    'skips the blocks that a similar local image contains (download starts at byte %d)',
     async (had) => {
       const nodes = testNodes()
       const artefact = await (await nodes.start()).content.adoptLocal(await nodes.file(image))

@@ -33,7 +33,7 @@ const fetched = (all: readonly ContentNode[]): Record<string, unknown>[] =>
 describe('in peer-to-peer downloads, a file', {
   timeout: 120_000,
 }, () => {
-  it('that several machines request at once is fetched from its origin URL only once', async () => {
+  it('is fetched from its origin URL only once if several machines request it at the same time', async () => {
     disableOriginFallback()
     const nodes = testNodes()
     const bytes = noise(8 * MEBIBYTE)
@@ -48,7 +48,7 @@ describe('in peer-to-peer downloads, a file', {
     expect(fetched(all).map(({ fromPeers }) => fromPeers === 0)).toContain(false)
   })
 
-  it('that is a Kubernetes manifest is served to servers but not to agents', async () => {
+  it('is served to servers but not to agents if it is a Kubernetes manifest', async () => {
     const nodes = testNodes()
     const text = 'kind: Secret'
     const origin = await nodes.origin(Buffer.from(text))
@@ -158,7 +158,7 @@ describe('in peer-to-peer downloads, a file', {
     expect(await given).toContain('nobody wants it any more')
   })
 
-  it('with wrong content at its origin URL is fetched by only one machine, and all machines report the checksum mismatch', async () => {
+  it('is fetched from its origin URL by only one machine, even if its checksum turns out to be wrong', async () => {
     disableOriginFallback()
     const nodes = testNodes()
     const wrong = noise(6 * MEBIBYTE)

@@ -26,7 +26,7 @@ describe('a peer’s report that a download URL serves a file with the wrong che
     expect(record.wrong(0)).toBeNull()
   })
 
-  it('is ignored if the same peer’s previous report has not been verified', () => {
+  it('is ignored if that peer has reported a mismatch before and the local machine has not confirmed it', () => {
     const { record, reports } = setUp(ADA)
     record.hear(0)
     reports.splice(0, 1, { ...ADA, found: sha256(noise(16)) })
@@ -42,7 +42,7 @@ describe('a peer’s report that a download URL serves a file with the wrong che
     expect([record.hasFailed(2 * MINUTE_MS - 1), record.hasFailed(2 * MINUTE_MS)]).toEqual([true, false])
   })
 
-  it('is accepted again from the same peer after the local machine has seen the mismatch itself', () => {
+  it('counts a second time from the same peer once the local machine has confirmed the mismatch', () => {
     const { record } = setUp(ADA)
     record.hear(0)
     record.failed(checksumMismatch(ARTEFACT, 'there', WRONG), WRONG, true, 0)
@@ -56,7 +56,7 @@ describe('a peer’s report that a download URL serves a file with the wrong che
     expect(setUp({ ...ADA, found: ARTEFACT.sha256 }).record.isReported).toBe(false)
   })
 
-  it('identifies that URL as the source of a corrupt download, even if the report arrives just after the download', async () => {
+  it('makes the local machine blame that URL for its own corrupt download, even if the report arrives just after that download', async () => {
     const { record, reports } = setUp()
     const { signal } = new AbortController()
     const asked = record.gave(WRONG, signal)

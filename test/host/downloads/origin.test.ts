@@ -64,7 +64,7 @@ async function read(url: string, options: OriginOptions): Promise<string> {
 }
 
 describe('an HTTP(S) server from which muster downloads files', () => {
-  it('with a certificate of a private CA is trusted only if that CA is configured', async () => {
+  it('may use a certificate from a private CA only if that CA is configured', async () => {
     const url = `https://127.0.0.1:${portOf(origin)}/k3s`
     await expect(read(url, { caFile: null, env: {} })).rejects.toThrow(/certificate/)
     expect(await read(url, { caFile, env: {} })).toBe('k3s itself')

@@ -55,7 +55,7 @@ it('missing flannel host-gw routes count as a broken pod network only if the mes
   expect(network.isLost).toBe(true)
 })
 
-it('a stale flannel configuration is ignored after the user switches to another CNI', () => {
+it('muster ignores flannel’s net-conf.json if the file predates the last start of k3s', () => {
   const directory = testDirectory()
   expect(readFlannelBackend(directory)).toBeNull()
   const [start, network] = ['kubelet.kubeconfig', 'etc/flannel/net-conf.json'].map((name) =>

@@ -127,7 +127,7 @@ describe('the directory into which k3s extracts its bundled programs', () => {
   })
 
   it.each([
-    ['is kept if k3s has redirected an iptables link to a bundled program', 'xtables-nft-multi', []],
+    ['is kept if k3s has only changed the target of the iptables symlink', 'xtables-nft-multi', []],
     ['is removed if a symlink in it points to a missing program', 'missing', [VERSION]],
   ])('%s', async (_, target, removed) => {
     put({ [`${BIN}/.links`]: 'aux/iptables iptables-detect.sh\n', [`${BIN}/aux/xtables-nft-multi`]: 'nft' })
@@ -147,15 +147,15 @@ describe('the directory into which k3s extracts its bundled programs', () => {
   })
 
   it.each([
-    ['a program is cut short', { [`${BIN}/k3s`]: 'k' }],
+    ['a program in it is truncated', { [`${BIN}/k3s`]: 'k' }],
     ['a program is missing', { [`${BIN}/k3s`]: null }],
-    ['its checksum list is empty', { [`${BIN}/.sha256sums`]: '' }],
+    ['its .sha256sums file is empty', { [`${BIN}/.sha256sums`]: '' }],
     [
-      'its checksum list is truncated and an unlisted program is empty',
+      'a program is empty, even if a truncated .sha256sums file no longer lists that program',
       { [`${BIN}/.sha256sums`]: sumOf('cni'), [`${BIN}/k3s`]: '' },
     ],
-    ['a link is missing', { [`${BIN}/bridge`]: null }],
-    ['a CNI plugin is not linked yet', { 'data/cni/bridge': null }],
+    ['one of its symlinks is missing', { [`${BIN}/bridge`]: null }],
+    ['a CNI plugin’s symlink is missing from data/cni', { 'data/cni/bridge': null }],
   ])('is removed if %s', async (_, files) => {
     put(files)
     expect(await takenAway()).toEqual([VERSION])

@@ -24,13 +24,13 @@ describe('token rotation on a k3s server', () => {
 
   it.each([
     ['embedded etcd', null],
-    ['an external datastore, for which k3s returns 400', 400],
+    ['an external datastore', 400],
   ])('counts as complete if k3s already accepts the new server token and uses %s', async (_, status) => {
     expect(await renewedBy(status)).toEqual({ isRenewed: true, given: [] })
   })
 
   it.each([401, 403])(
-    'uses the previous server token to set the new token if k3s rejects the new token with HTTP %i',
+    'authenticates with the old server token to install the new one if k3s still rejects the new one with HTTP %i',
     async (status) => {
       const [newToken, password] = [secret, otherSecret].map((each) => serverPassword(each, order.made))
       const given = [{ newToken }, { user: 'server', password }]
@@ -38,7 +38,7 @@ describe('token rotation on a k3s server', () => {
     },
   )
 
-  it('fails with a problem report if k3s answers the rotation request with HTTP 503', async () => {
+  it('fails with the problem k3s.token-not-rotated if k3s answers the check of the new server token with HTTP 503', async () => {
     await expect(renewedBy(503)).rejects.toMatchObject({ problem: { code: 'k3s.token-not-rotated' } })
   })
 })

@@ -86,7 +86,7 @@ it('a server reports that `muster token rotate` is unsupported if its k3s releas
   expect(await k3sWarnings(k3sOrder(), paths, null)).toEqual([])
 })
 
-it('the k3s passwd file is backdated, because k3s does not start if it is newer than the datastore', async () => {
+it('muster sets the modification time of k3s’ cred/passwd to 1970, because k3s refuses to start if that file is newer than the datastore', async () => {
   const passwd = putFile(join(paths.server, 'cred/passwd'), 'a,node,node,k3s:agent\n')
   await write()
   expect(statSync(passwd).mtimeMs).toBe(0)
@@ -118,7 +118,7 @@ it.each([
   ['airgap.tar', 'airgap.tar'],
   ['airgap', 'airgap.tar'],
   ['airgap-v1.33', 'airgap-v1.33.tar'],
-])('the image archive %s is stored as %s, so that k3s imports it', (name, file) => {
+])('a container image archive named %j gets the file name %j in k3s’ import directory', (name, file) => {
   expect(imagePath(paths, name)).toBe(join(paths.images, file))
 })
 

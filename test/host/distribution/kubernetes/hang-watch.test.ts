@@ -19,7 +19,7 @@ it('a Kubernetes service that was ready counts as hung once it has answered no h
   expect(verdicts(READY, NOTHING_OBSERVED, READY, NOTHING_OBSERVED)).not.toContain(true)
 })
 
-it('an unresponsive Kubernetes server is not considered hung while it is starting or its etcd member still takes part in the quorum', () => {
+it('an unresponsive Kubernetes server does not count as hung if it is still starting or if its etcd member responds as a voter', () => {
   const voting = { ...NOTHING_OBSERVED, memberState: 'voter' } as const
   expect(verdicts(READY, voting, voting)).not.toContain(true)
   expect(verdicts(READY, 'ends', NOTHING_OBSERVED, NOTHING_OBSERVED)).not.toContain(true)

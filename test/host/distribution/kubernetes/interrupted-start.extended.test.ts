@@ -198,7 +198,7 @@ it('removing the k3s version from the cluster settings does not downgrade a mach
   await distribution.stop()
 })
 
-it('after a fallback to an OS image with an older k3s minor version, k3s is not started until the version that ran before is available', async () => {
+it('muster refuses to start an older k3s minor version after the machine falls back to its previous OS image', async () => {
   const state = join(root, 'stand-in/state')
   const last = { role: 'server', name: 'ada', revision: 1, digest: 'd'.repeat(64), target: null } as const
   mkdirSync(join(state, 'bin'), { recursive: true })

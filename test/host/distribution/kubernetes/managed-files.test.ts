@@ -4,7 +4,7 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { readIfExists } from '../../../../src/host/distribution/kubernetes/managed-files.ts'
 import { testDirectory } from '../../../directories.ts'
 
-it('a cached read of a Kubernetes configuration file notices that the file was deleted or rewritten with the same size', async () => {
+it('muster’s cache of Kubernetes configuration files returns a file’s new content after a rewrite, even if the size is unchanged', async () => {
   const path = join(testDirectory(), 'token')
   writeFileSync(path, 'one')
   const { ctimeMs } = statSync(path)

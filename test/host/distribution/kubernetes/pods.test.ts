@@ -26,7 +26,7 @@ it('listing pods continues past an empty page, and keeps the label selector', as
   )
 })
 
-it('listing pods returns an empty list on HTTP 404, or fails if the caller marks the list as required', async () => {
+it('listing pods treats HTTP 404 as an empty list by default, and as an error with the option isRequired', async () => {
   expect(await listPods(responding(404), {})).toEqual([])
   await expect(listPods(responding(404), { isRequired: true })).rejects.toMatchObject({ status: 404 })
 })

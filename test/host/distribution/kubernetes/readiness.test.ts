@@ -41,7 +41,7 @@ describe('the Kubernetes health check of an agent', () => {
 })
 
 describe('in the Kubernetes health check, a server', () => {
-  it('whose datastore is full lists the full datastore as its first problem, whether or not the server is ready', () => {
+  it('reports datastore.no-space before any other problem if its datastore is full', () => {
     const order = k3sOrder({ clusterId: CA_HASH })
     const other = { code: 'k3s.certificates', severity: 'warning', message: '', hint: '' } as const
     for (const observed of [SERVES, VOTES, { ...VOTES, hasQuorum: false }])
@@ -54,14 +54,14 @@ describe('in the Kubernetes health check, a server', () => {
       }
   })
 
-  it('that initialises the cluster is healthy only once its API server responds', () => {
+  it('counts as healthy after initialising the cluster only once its API server responds', () => {
     const order = k3sOrder({ action: 'initialise' })
     expect(isHealthy(order, VOTES)).toBe(false)
     expect(isHealthy(order, { ...SERVES, clusterId: null })).toBe(false)
     expect(isHealthy(order, SERVES)).toBe(true)
   })
 
-  it('that is joining the cluster counts as healthy as an etcd voter with quorum, but not as an etcd learner', () => {
+  it('counts as healthy while joining only if it is an etcd voter and etcd has quorum', () => {
     const order = k3sOrder({ action: 'join', clusterId: CA_HASH })
     expect(isHealthy(order, VOTES)).toBe(true)
     expect(isHealthy(order, { ...VOTES, memberState: 'learner' })).toBe(false)

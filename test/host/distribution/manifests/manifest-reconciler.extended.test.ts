@@ -190,7 +190,7 @@ describe.each(['k3s', 'k0s'] as const)('the manifest reconciler for %s', (kind) 
     await expect.poll(() => seen('shop')).toBe('left alone')
   })
 
-  test('makes Kubernetes ignore existing manifest files at daemon startup and at daemon shutdown', async () => {
+  test('disables auto-deployment of muster’s existing manifest files when the daemon starts and when it stops', async () => {
     const { reconciler, order, seen } = await server(kind, ({ write }) => write('shop', ONE))
     await expect.poll(() => seen('shop')).toBe('left alone')
     await order({ shop: TWO })
@@ -199,7 +199,7 @@ describe.each(['k3s', 'k0s'] as const)('the manifest reconciler for %s', (kind) 
     expect(seen('shop')).toBe('left alone')
   })
 
-  test('uses a watchdog process that makes Kubernetes ignore muster’s manifest files when the daemon disconnects', async () => {
+  test('has a watchdog process that disables auto-deployment of muster’s manifest files if it loses its connection to the daemon', async () => {
     const { directory, write, seen } = disk(kind)
     for (const name of ['shop', 'bar']) write(name, ONE)
     startManifestGuard(directory).release()
@@ -245,7 +245,7 @@ test('the manifest reconciler does not rewrite unchanged manifest files when ano
   await expect.poll(() => [seen('till'), logged.length]).toEqual([ONE, 3])
 })
 
-test('the manifest reconciler writes no file for a desired state that is superseded or has expired', async () => {
+test('the manifest reconciler writes only the newer version of a manifest if the plan changes during reconciliation', async () => {
   const { reconciler, content, order, seen, logged } = await server('k3s')
   const [one, two, bar] = [
     await content.adoptText('shop', ONE),

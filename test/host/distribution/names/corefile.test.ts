@@ -43,7 +43,7 @@ function apiWith(maps: Record<string, Data>): KubernetesApi {
 }
 
 describe('the CoreDNS configuration', () => {
-  it('in k3s gets DNS entries for the machines in a separate coredns-custom key, next to the user’s keys', async () => {
+  it('gets the machines’ DNS entries under a separate key of the coredns-custom ConfigMap on k3s', async () => {
     const maps: Record<string, Data> = { coredns: { Corefile: K3S } }
     expect(await update(apiWith(maps))).toBeNull()
     expect(maps).toEqual({
@@ -55,7 +55,7 @@ describe('the CoreDNS configuration', () => {
     expect(maps['coredns-custom']).toEqual({ 'own.server': 'example.org {}' })
   })
 
-  it('in k0s gets DNS entries for the machines appended to its Corefile', async () => {
+  it('gets the machines’ DNS entries at the end of the Corefile on k0s', async () => {
     const maps: Record<string, Data> = { coredns: { Corefile: K0S } }
     await update(apiWith(maps))
     expect(maps).toEqual({ coredns: { Corefile: K0S + BLOCK } })
@@ -83,7 +83,7 @@ describe('the CoreDNS configuration', () => {
   )
 
   it.each([K0S, K3S])(
-    'loses muster’s DNS entries only in a cleanup for the machine that wrote the entries (sample Corefile %$)',
+    'has muster’s DNS entries removed when muster cleans up after the machine that wrote them, but not after another machine (Corefile %$ of 2)',
     async (corefile) => {
       const maps: Record<string, Data> = { coredns: { Corefile: corefile } }
       await update(apiWith(maps))

@@ -69,7 +69,7 @@ describe('local etcd data that does not belong to the cluster’s current datast
     },
   )
 
-  it('is replaced by the previous data if it comes from an interrupted snapshot restore', async () => {
+  it('is rolled back to the server’s earlier data if an interrupted snapshot restore left it behind', async () => {
     expect(await meets('run', { genesis: OTHERS }, { isHalfRestored: true })).toEqual([
       'end',
       'undo',

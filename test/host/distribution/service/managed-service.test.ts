@@ -102,7 +102,7 @@ describe('the k3s system service', () => {
     expect([unitPath('server'), `${unitPath('server')}.env`].filter(existsSync)).toEqual([])
   })
 
-  it('has its agent unit stopped and disabled when the machine starts k3s as a server', async () => {
+  it('switches from agent to server by stopping and disabling the agent unit', async () => {
     await service.start({ ...LAUNCH, role: 'agent', args: ['agent'] })
     expect(await service.adopt()).toBe(true)
     await service.start(LAUNCH)
@@ -110,7 +110,7 @@ describe('the k3s system service', () => {
     expect(asked).toContain('disable agent')
   })
 
-  it('has an outdated unit file rewritten and reloaded without a restart of k3s', async () => {
+  it('keeps running while muster rewrites and reloads its outdated unit file', async () => {
     await service.start(LAUNCH)
     const current = readFileSync(unitPath('server'), 'utf8')
     writeFileSync(unitPath('server'), current.replace(/^MemoryMin.*/m, ''))
@@ -184,7 +184,7 @@ describe('the k3s service definition', () => {
     expect(text).toContain('Conflicts=k3s-agent.service')
   })
 
-  it('for systemd sets MemoryMin, which the slice limits to two thirds of the machine’s RAM', () => {
+  it('for systemd sets MemoryMin=1280M, but at most two thirds of the machine’s RAM on the parent slice', () => {
     expect(systemdUnit(place)).toContain('MemoryMin=1280M')
     expect(systemdSlice(place, 8 * 2 ** 30)).toContain('MemoryMin=1280M')
     expect(systemdSlice(place, 2 ** 30)).toContain('MemoryMin=682M')

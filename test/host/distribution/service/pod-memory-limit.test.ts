@@ -8,11 +8,11 @@ const MIB = 2 ** 20
 
 describe('the memory limit for all pods on cgroup v1', () => {
   it.each([
-    ['reserves the memory that the system uses, and 320 MiB for program code', 2_500, 1_280, 3_180 * MIB],
-    ['reserves no more than MemoryMin for the system’s data', 500, 1_280, 2_400 * MIB],
-    ['is the whole memory if the user sets MemoryMin to 0', 2_500, 0, 4_000 * MIB],
+    ['is the total RAM minus the memory used outside pods, minus 320 MiB', 2_500, 1_280, 3_180 * MIB],
+    ['withholds at most systemd’s MemoryMin plus 320 MiB from pods', 500, 1_280, 2_400 * MIB],
+    ['is the total RAM if the user sets systemd’s MemoryMin to 0', 2_500, 0, 4_000 * MIB],
     ['is not lowered below the memory that the pods already use', 200, 3_000, null],
-    ['is not changed if MemoryMin is unknown', 2_500, Number.NaN, null],
+    ['is not changed if systemd’s MemoryMin setting cannot be read', 2_500, Number.NaN, null],
   ])('%s', (_, available, memoryMin, limit) => {
     const machine = { total: 4_000 * MIB, usedByPods: 1_000 * MIB }
     expect(podMemoryLimit({ ...machine, available: available * MIB, memoryMin: memoryMin * MIB })).toBe(limit)

@@ -5,7 +5,7 @@ import { expect, it } from 'vitest'
 
 const run = promisify(execFile)
 
-it('the mesh interface sends the WireGuard handshakes for public port discovery from its own listening port', async () => {
+it('to discover its public UDP port, a machine sends WireGuard handshakes from the mesh interface’s listening port', async () => {
   const name = `mb${process.pid.toString(36)}`
   const program = [process.execPath, `${import.meta.dirname}/lone-mesh.ts`, name]
   const { stdout } = await run('unshare', ['--net', ...program])

@@ -221,7 +221,7 @@ describe('a direct WireGuard connection to a peer', () => {
     )
   })
 
-  it('that exists when the daemon starts counts as working only if its last handshake is recent', () => {
+  it('counts as working at daemon startup only if its last handshake is recent', () => {
     expect(watch()(0, [A], seen(A, WALL_S - 100)).path).toBe('direct')
     expect(watch()(0, [A], seen(A, WALL_S - 300)).path).toBe('none')
   })

@@ -21,7 +21,7 @@ describe('the IP addresses that a machine announces to its peers', () => {
     expect(endpoints).toEqual(['192.0.2.1:51871', '[2001:db8::1]:51871'])
   })
 
-  it('name an IPv4 address as the LAN address if the machine has both IPv4 and IPv6', () => {
+  it('have an IPv4 address as the primary LAN address if the machine has both IPv4 and IPv6', () => {
     expect(event('/ip6/2001:db8::1/tcp/1', '/ip4/192.0.2.1/tcp/1').lanAddress).toBe('192.0.2.1')
     expect(event('/ip6/2001:db8::1/tcp/1').lanAddress).toBe('2001:db8::1')
     expect(event().lanAddress).toBeNull()
@@ -45,7 +45,7 @@ describe('the IP addresses that a machine announces to its peers', () => {
     })
   })
 
-  it('include the public endpoint among the first few, which hole punching tries, even on a machine with 20 addresses', () => {
+  it('list the public endpoint early enough for hole punching to try it, even if the machine has 20 addresses', () => {
     const addresses = Array.from({ length: 20 }, (_, i) => multiaddr(`/ip6/2001:db8::${i + 1}/tcp/7946`))
     const made = addressesEvent(addresses, 51_871, ['203.0.113.9:40000'])
     const endpoints = made.kind === 'addresses' ? made.endpoints : []
@@ -54,7 +54,7 @@ describe('the IP addresses that a machine announces to its peers', () => {
     expect(new Set(endpoints).size).toBe(16)
   })
 
-  it('name VirtualBox’s NAT address 10.0.2.15 as the LAN address only if the machine has no other address', () => {
+  it('have VirtualBox’s NAT address 10.0.2.15 as the primary LAN address only if the machine has no other address', () => {
     expect(event('/ip4/10.0.2.15/tcp/7946', '/ip4/192.168.56.11/tcp/7946').lanAddress).toBe('192.168.56.11')
     expect(event('/ip4/10.0.2.15/tcp/7946').lanAddress).toBe('10.0.2.15')
   })

@@ -13,17 +13,21 @@ function secondsUntilDue(sent: number, received: number, isDoubted = false): num
 
 it.for<[string, number, number]>([
   [
-    'at its shortest polling interval if sent packets get no response',
+    'polls WireGuard’s peer statistics at the shortest interval if sent packets get no response',
     secondsUntilDue(5, 0),
     POLL_BUSY_MS / 1_000,
   ],
-  ['less often while responses arrive', secondsUntilDue(5, 5), POLL_ACTIVE_MS / 1_000],
+  ['polls WireGuard less often if sent packets get responses', secondsUntilDue(5, 5), POLL_ACTIVE_MS / 1_000],
   [
-    'at its shortest polling interval if one peer was unresponsive while others respond',
+    'polls WireGuard’s peer statistics at the shortest interval if even one peer is unresponsive',
     secondsUntilDue(5, 5, true),
     POLL_BUSY_MS / 1_000,
   ],
-  ['only after sending, never because of received packets', secondsUntilDue(0, 5), Number.POSITIVE_INFINITY],
-])('the daemon reads WireGuard’s peer statistics %s', ([, seconds, expected]) => {
+  [
+    'does not poll WireGuard just because packets were received',
+    secondsUntilDue(0, 5),
+    Number.POSITIVE_INFINITY,
+  ],
+])('the daemon %s', ([, seconds, expected]) => {
   expect(seconds).toBe(expected)
 })

@@ -4,7 +4,7 @@ import { haveCommonIpVersion } from '../../../../src/host/net/mesh/ip-version.ts
 it.for<[string, string[], string[], boolean]>([
   ['both have IPv4', ['192.0.2.1:51871'], ['198.51.100.2', 'fe80::1%eth0'], true],
   ['one is dual-stack', ['192.0.2.1:51871', '[2001:db8::1]:51871'], ['2001:db8::2'], true],
-  ['all of the peer’s addresses are also local addresses', [], ['192.168.1.10'], true],
+  ['no usable endpoint of the other machine is known', [], ['192.168.1.10'], true],
   [
     'one has only IPv4 and the other only IPv6',
     ['192.0.2.1:51871'],
@@ -12,12 +12,17 @@ it.for<[string, string[], string[], boolean]>([
     false,
   ],
   [
-    'one has a unique local address without an IPv6 uplink',
+    'one has only public IPv6 and the other’s only IPv6 address is private (ULA)',
     ['[2001:db8::1]:51871'],
     ['fd12::2', '10.0.0.2'],
     false,
   ],
-  ['one has a link-local IPv4 address', ['192.0.2.1:51871'], ['169.254.7.7', '2001:db8::2'], false],
+  [
+    'one is IPv4-only and the other’s only IPv4 address is link-local',
+    ['192.0.2.1:51871'],
+    ['169.254.7.7', '2001:db8::2'],
+    false,
+  ],
 ])('the check whether two machines share an IP version returns $3 if %s', ([, endpoints, own, expected]) => {
   expect(haveCommonIpVersion(endpoints, own)).toBe(expected)
 })

@@ -7,7 +7,7 @@ it.each([
   ['[{"dev":"tailscale0"}]\n', 'the outgoing device tailscale0', 'tailscale0'],
   ['[{"type":"local","dev":"lo"}]\n', 'no outgoing device', null],
   ['', 'no outgoing device', null],
-])('the `ip route get` output %j yields %s', async (stdout, _, device) => {
+])('parsing the `ip route get` output %j finds %s', async (stdout, _, device) => {
   expect(await routedDevice(Promise.resolve({ stdout }))).toBe(device)
 })
 

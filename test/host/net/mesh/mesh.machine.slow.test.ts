@@ -81,7 +81,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
       await vi.waitFor(async () => expect(await full()).toBe(true), WAIT)
     })
 
-    it('are never contacted at an endpoint that is also a local address', async ({ lab }) => {
+    it('ignore a peer’s endpoint if it is one of their own IP addresses', async ({ lab }) => {
       const [a, b, c] = [lab.host(1), lab.host(2), lab.host(3)]
       start(a, [b.peer([`${a.lan}:51871`]), c.peer()])
       start(c, [a.peer()])
@@ -169,8 +169,8 @@ describe.concurrent('in the WireGuard mesh,', () => {
     })
   })
 
-  describe('interface setup reports a problem for', () => {
-    it('a local route that overlaps the mesh CIDR', async ({ lab }) => {
+  describe('interface setup', () => {
+    it('reports a problem if a local route overlaps the mesh CIDR', async ({ lab }) => {
       const a = lab.host(1)
       await a.exec('ip route add 10.86.3.0/24 dev eth0')
       start(a, [])
@@ -186,7 +186,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
       ['mesh.no-wg', ['ip', 'wireguard-go']],
       ['mesh.no-ip', ['wg', 'wireguard-go']],
       ['mesh.no-wireguard', ['ip', 'wg']],
-    ])('a missing tool, with the code %s', async ([code, present], { lab, toolsOf }) => {
+    ])('reports %s if the corresponding program is missing', async ([code, present], { lab, toolsOf }) => {
       const a = lab.host(1)
       const tools = toolsOf(present)
       start(a, [], { path: tools.path })
@@ -197,13 +197,13 @@ describe.concurrent('in the WireGuard mesh,', () => {
       await vi.waitFor(() => expect(a.facts().up).toBe(true), WAIT)
     })
 
-    it('a missing CAP_NET_ADMIN', async ({ lab }) => {
+    it('reports mesh.not-permitted if the daemon lacks CAP_NET_ADMIN', async ({ lab }) => {
       const a = lab.host(1)
       start(a, [], { wrap: WITHOUT_NET_ADMIN })
       await problem(a, 'mesh.not-permitted')
     })
 
-    it('a missing TUN device', async ({ lab }) => {
+    it('reports a problem if the TUN device is missing', async ({ lab }) => {
       const a = lab.host(1)
       start(a, [], { wrap: WITHOUT_TUN })
       await problem(a, 'mesh.no-tun')

@@ -54,9 +54,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
       await reaches(a, b.mesh)
     })
 
-    it('skip a peer with an invalid key or invalid endpoints, and still connect to valid peers', async ({
-      lab,
-    }) => {
+    it('connect to valid peers even if another peer has an invalid key or endpoint', async ({ lab }) => {
       const [a, b] = [lab.host(1), lab.host(2)]
       const bad = { ...b.peer(), id: nodeId('bad'), wireguardKey: new Uint8Array(31) }
       const strange = {
@@ -131,10 +129,8 @@ describe.concurrent('in the WireGuard mesh,', () => {
     })
   })
 
-  describe('interface setup reports a problem for', () => {
-    it('a WireGuard port that is already in use, and the mesh starts once the port is free', async ({
-      lab,
-    }) => {
+  describe('interface setup', () => {
+    it('reports mesh.port-taken while the WireGuard port is already in use', async ({ lab }) => {
       const a = lab.host(1)
       const release = await takePort(a)
       start(a, [])

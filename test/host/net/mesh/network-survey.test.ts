@@ -23,7 +23,7 @@ const link = (ifname: string, mtu: number, ...addresses: [string, number][]): Ip
 
 describe('the check for routes that overlap the mesh CIDR 10.86.0.0/16', () => {
   it.each([['10.86.0.0/16'], ['10.86.3.0/24'], ['10.86.3.4'], ['10.0.0.0/8'], ['10.86.0.0/15']])(
-    'reports the route %s',
+    'finds a conflict with a route whose destination is %j',
     (dst) => {
       expect(overlappingRoute(CIDR, [route('default'), route(dst)], 'muster0')).toEqual(route(dst))
     },
@@ -36,7 +36,7 @@ describe('the check for routes that overlap the mesh CIDR 10.86.0.0/16', () => {
     ['10.85.255.0/24'],
     ['192.168.0.0/16'],
     ['10.87.0.0'],
-  ])('ignores the route %s', (dst) => {
+  ])('finds no conflict with a route whose destination is %j', (dst) => {
     expect(overlappingRoute(CIDR, [route(dst)], 'muster0')).toBeNull()
   })
 
@@ -55,7 +55,7 @@ describe('the check for routes that overlap the mesh CIDR 10.86.0.0/16', () => {
     expect(overlappingRoute(CIDR, [by('10.86.0.0/16')], 'muster0')).toEqual(by('10.86.0.0/16'))
   })
 
-  it('also works for randomly generated CIDRs, reporting exactly the routes that overlap', () => {
+  it('reports exactly the overlapping routes if the mesh CIDR is replaced with a random one', () => {
     const prefix = fc.tuple(fc.integer({ min: 0, max: 255 }), fc.integer({ min: 9, max: 24 }))
     const bits = (second: number, length: number) =>
       [10, second, 0, 0]
@@ -87,7 +87,7 @@ describe('an existing cluster member', () => {
     expect(conflictingRoute(CIDR, { links, routes: [] }, 'muster0')).toBeNull()
   })
 
-  it('reports a conflict for a local address or a narrower route inside the mesh CIDR', () => {
+  it('reports a route conflict if its LAN address or a smaller routed subnet lies inside the mesh CIDR', () => {
     expect(conflictingRoute(CIDR, lan('10.86.4.5'), 'muster0')).toEqual(route('10.86.4.5'))
     const taken = { links: [], routes: [route('10.86.3.0/24')] }
     expect(conflictingRoute(CIDR, taken, 'muster0')).toEqual(route('10.86.3.0/24'))

@@ -31,6 +31,6 @@ it.each([
   ['a default route', route('00000000', '0200560A', '00000000')],
   ['a route with a gateway outside the mesh', route('00012A0A', '010200C0', '00FFFFFF')],
   ['a malformed routing table line', 'muster0\tx\ty\n'],
-])('no WireGuard peer gets allowed IPs from %s', (_, line) => {
+])('when muster derives WireGuard’s AllowedIPs from the routing table, it ignores %s', (_, line) => {
   expect(behind(line)).toEqual({})
 })

@@ -76,7 +76,7 @@ describe('two machines with UDP blocked between them', () => {
   })
 })
 
-describe.for(['lan', 'lan6'] as const)('two machines that reach each other through a relay over %s', (by) => {
+describe.for(['lan', 'lan6'] as const)('two machines that use a relay on the test network %j', (by) => {
   /** @param prepare changes the first host before its daemon starts */
   const meet = async (
     lab: MeshLab,

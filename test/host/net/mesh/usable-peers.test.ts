@@ -42,14 +42,14 @@ describe('a mesh peer', () => {
   })
 
   it.each([
-    ['a short key', { wireguardKey: new Uint8Array(31) }],
+    ['a WireGuard key of only 31 bytes', { wireguardKey: new Uint8Array(31) }],
     ['the local machine’s key', { wireguardKey: keyOf(1) }],
     ['another peer’s key', { wireguardKey: keyOf(2) }],
     ['the local machine’s address', { address: '10.86.0.1' }],
     ['another peer’s address', { address: '10.86.0.2' }],
     ['an address outside the mesh CIDR', { address: '10.87.0.3' }],
     ['an invalid address', { address: '10.86.0.3/8' }],
-  ])('with %s is rejected without affecting other peers', (_, changes) => {
+  ])('is rejected, and the other peers are kept, if it has %s', (_, changes) => {
     const { peers, refused } = usable(peer(2), peer(3, changes), peer(4))
     expect(peers.map(({ id }) => id)).toEqual(['n2', 'n4'])
     expect(refused.map(({ id }) => id)).toEqual(['n3'])

@@ -113,7 +113,7 @@ describe('the generated `wg set` command', () => {
     )
   })
 
-  it('removes a temporary WireGuard peer for public port discovery only if that peer is no longer in use', () => {
+  it('keeps a temporary peer that is still needed to discover the machine’s public port, and removes an unneeded one', () => {
     const beacon = { ...UNKNOWN, endpoint: '192.0.2.7:4001', keepaliveS: KEEPALIVE_S }
     const peers = new Map([
       ['B', beacon],

@@ -31,12 +31,12 @@ it('an unreachable configured peer address causes no problem report if it is the
   expect(problemsOf({ isOutside: (ip) => ip === '192.0.2.1' })).toEqual([])
 })
 
-it('an unreachable configured peer address causes no problem report of its own if it belongs to a known member', () => {
+it('an unreachable configured peer address is not reported as a network problem if it belongs to a known member', () => {
   expect(problemsOf({ isMember: (peer) => peer === 'b' }, { peer: 'b' })).toEqual([])
   expect(problemsOf({}, { peer: 'b' })).toHaveLength(1)
 })
 
-it('a peer with a different network token is reported only after the mismatch has lasted longer than a daemon restart takes', () => {
+it('a peer with a different network token causes the warning network.peer-refused, but not within the first 9 s', () => {
   const failure = { kind: 'refused', text: 'it does not know this network’s token' } as const
   expect(problemsOf({}, { failure, forMs: 9_000 })).toEqual([])
   expect(problemsOf({ isWhole: () => true }, { failure })).toMatchObject([

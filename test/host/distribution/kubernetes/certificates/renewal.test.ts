@@ -103,7 +103,7 @@ describe('Kubernetes certificates that a clock change has made invalid', () => {
     expect(await watch.mustRestart(SERVER, inDays(400))).toBe(false)
   })
 
-  it('still cause a Kubernetes restart when they expire, even if they were not yet valid when Kubernetes started', async () => {
+  it('make muster restart Kubernetes if they were not yet valid at startup and have since expired', async () => {
     await start()
     const watch = new InvalidCertificateWatch(data)
     await watch.noteStart(SERVER, inDays(-400))

@@ -187,7 +187,7 @@ describe('draining a Node', () => {
     await drainer().uncordon()
   })
 
-  test('throws a Kubernetes API error when uncordoning if the lookup of the Node’s name fails', async () => {
+  test('cannot be undone if the Node’s name cannot be looked up: uncordoning throws KubernetesApiError', async () => {
     const unknown = drainer({
       name: () => {
         throw silence()

@@ -65,7 +65,7 @@ describe('k3s certificates', () => {
     expect(await expiryWarnings('agent', pathsIn(root), join(root, 'none.crt'))).toEqual([])
   })
 
-  it('that fail validation cause a hint to renew them if expired, or to correct the clocks if not yet valid', () => {
+  it('cause a hint to renew them if they have expired, or a hint to set the clocks if they are not yet valid', () => {
     const output = 'x509: certificate has expired or is not yet valid: current time 2026-01-02T00:00:00Z is'
     expect(clockSkew('k3s', `${output} after 2026-01-01T00:00:00Z`).hint).toContain(
       'To renew the certificates, restart',
@@ -128,7 +128,7 @@ describe('the k0s backups that muster makes before rollouts', () => {
 })
 
 describe('snapshots that k3s makes before rollouts', () => {
-  it('are pruned to the newest two for OS rollouts and the newest two for Kubernetes rollouts, while other snapshots are kept', async () => {
+  it('are pruned to the newest two for each kind of rollout (OS and Kubernetes)', async () => {
     const made = ['muster-1', 'muster-2', 'muster-3', 'muster-os-1', 'muster-os-2', 'muster-os-3']
     const files = made.map((name) => `${name}-0123abcd-ada-1767323045`)
     for (const [age, file] of [...files, 'etcd-snapshot-ada-1', 'muster-friday'].entries()) {
@@ -143,7 +143,7 @@ describe('snapshots that k3s makes before rollouts', () => {
 })
 
 describe('the programs that k3s extracts into its data directory', () => {
-  it('are extracted in advance by muster only if k3s has never extracted any there', async () => {
+  it('are extracted at muster’s request before k3s first starts, and not a second time', async () => {
     const program = putFile(join(root, 'k3s'), '#!/bin/sh\necho "$@" >> "$3/asked"; mkdir "$3/data"\n', 0o755)
     const { signal } = new AbortController()
     for (let time = 0; time < 2; time++) await unpackAhead(program, root, signal)

@@ -282,7 +282,7 @@ describe('a running cluster', () => {
     expect(await attempt(a)).toBe(OLDER)
   })
 
-  it('downloads k3s on behalf of a machine with a different CPU architecture only in the version that the cluster runs', async () => {
+  it('downloads k3s for a machine with another CPU architecture only if that machine requests the cluster’s k3s version', async () => {
     const a = await machine('a', { own: OLDER })
     await gets(a, OLDER)
     await found(a)
@@ -343,8 +343,8 @@ describe('a k3s download', () => {
 
   it.each([
     ['a login page', PORTAL],
-    ['half of the file', binary(TESTED).subarray(0, 50_000)],
-  ])('rejects %s, even if the mirror’s checksum list matches it', async (_what, bytes) => {
+    ['a truncated binary', binary(TESTED).subarray(0, 50_000)],
+  ])('is rejected if the mirror serves %s along with a matching checksum', async (_what, bytes) => {
     files.set(PROGRAM, bytes)
     files.set(`${TESTED}/sha256sum-${ARCH}.txt`, Buffer.from(`${sha256(bytes)}  ${K3S_FILES[ARCH]}\n`))
     const a = await machine('a')

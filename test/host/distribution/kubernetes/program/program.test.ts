@@ -93,9 +93,9 @@ describe('finding the k3s binary', () => {
       'wrong-architecture',
     ],
     ['an HTML page from a proxy', '<html>403 Forbidden, and no program at all</html>', 'no-program'],
-    ['a program that fails', '#!/bin/sh\necho broken >&2\nexit 1\n', 'unusable-binary'],
+    ['a program that exits with 1', '#!/bin/sh\necho broken >&2\nexit 1\n', 'unusable-binary'],
     ['a program that is not k3s', '#!/bin/sh\necho kubectl v1\n', 'unusable-binary'],
-  ])('reports a specific problem for %s', async (_what, text, name) => {
+  ])('fails if the file at the configured path is %s', async (_what, text, name) => {
     await expect(find(put(join(root, 'named'), text))).rejects.toMatchObject(code(name))
   })
 

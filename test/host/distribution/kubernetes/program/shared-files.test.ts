@@ -10,7 +10,7 @@ import { startContent } from '../../../../../src/host/downloads/content.ts'
 
 const AUTHORITY = { sha256: 'a'.repeat(64), path: '/var/lib/k0s/pki/ca.crt' }
 
-test('offering the same Kubernetes file to peers twice adds it to the download cache once, unless the file was marked as unused in between', async () => {
+test('a file is added to the download cache only once if it is offered to peers twice while it is in use', async () => {
   const offered: string[] = []
   const library: ArtefactStore = {
     ensure: async () => AUTHORITY.path,

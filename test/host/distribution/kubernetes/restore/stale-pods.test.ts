@@ -56,7 +56,7 @@ it('an agent stops the pods from before a datastore restore even if muster is up
 })
 
 it.each(['reset', 'join'] as const)(
-  'a server stops the pods from before a datastore restore exactly once when it is about to %s the etcd cluster',
+  'during a datastore restore, a server stops its old pods exactly once if it is about to %s the etcd cluster',
   async (action) => {
     const order = k3sOrder({ action, epoch: 2 })
     expect(await stops(order, order)).toEqual([true, false])

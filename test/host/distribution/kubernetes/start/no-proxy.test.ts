@@ -7,9 +7,9 @@ const machine = { ...MACHINE, ranges: [...MACHINE.ranges, { interface: 'muster0'
 const HTTPS_PROXY = 'http://proxy.example:3128'
 
 it.each([
-  ['gets no NO_PROXY if it sets no proxy', { A: 'b' }, { A: 'b' }],
+  ['gets no NO_PROXY if no proxy variable is set', { A: 'b' }, { A: 'b' }],
   [
-    'gets the mesh CIDR as NO_PROXY if it sets a proxy',
+    'gets the mesh CIDR as NO_PROXY if HTTPS_PROXY is set',
     { HTTPS_PROXY },
     { HTTPS_PROXY, NO_PROXY: '10.86.0.0/16' },
   ],

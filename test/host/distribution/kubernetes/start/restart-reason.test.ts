@@ -46,7 +46,7 @@ it.each([
   ],
   ['is not restarted if it was still ready 15 s ago', 15_000, null],
   ['is restarted if it has not been ready for a minute', 60_000, 'it connects through another server now'],
-])('when an agent is assigned another server to connect through, its k3s %s', (_what, sinceReadyMs, why) => {
+])('after an agent is told to connect to a different server, its k3s %s', (_what, sinceReadyMs, why) => {
   const wanted = { machine: MACHINE, target: '10.86.0.3', version: null, started: STARTED, alike: [] }
   const found = {
     started: STARTED,

@@ -94,7 +94,7 @@ it.for<[Router, Router]>([
   ['port-restricted', 'port-restricted'],
   ['none', 'symmetric'],
   ['symmetric', 'none'],
-])('hole punching finds a direct path between the NAT types "%s" and "%s"', async (routers) => {
+])('hole punching connects two machines directly if their NAT types are "%s" and "%s"', async (routers) => {
   const { found, ends } = await search(routers)
   expect(found.map(({ direct }) => direct)).toEqual([true, true])
   expect(ends.map((end) => end.split(':')[0])).toEqual(['b', 'a'])
@@ -105,7 +105,7 @@ it.for<[Router, Router]>([
   ['symmetric', 'symmetric'],
   ['none', 'blocks UDP'],
   ['blocks UDP', 'port-restricted'],
-])('hole punching falls back to the TCP tunnel between the NAT types "%s" and "%s"', async (routers) => {
+])('two machines fall back to a TCP tunnel if their NAT types are "%s" and "%s"', async (routers) => {
   const { found, ends } = await search(routers)
   expect(found.map(({ direct, heard }) => [direct, heard])).toEqual([
     [false, false],
@@ -122,7 +122,7 @@ it('hole punching finds a direct path between overloaded machines that respond w
   expect((await searching).found.map(({ direct }) => direct)).toEqual([true, true])
 })
 
-it('hole punching sends only one probe and one reply if it receives the same coordination message 1,000 times', async () => {
+it('during hole punching, a machine probes and replies only once if the peer repeats the same request 1,000 times', async () => {
   const sent: TunnelMessage[] = []
   const probe = vi.fn(async () => undefined)
   const search = new HolePunching(

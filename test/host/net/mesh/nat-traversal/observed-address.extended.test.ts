@@ -75,7 +75,7 @@ it('a machine does not announce a loopback WireGuard endpoint, even if a peer ob
   expect(atHome.endpoints()).toEqual(['192.168.1.10:51871', '203.0.113.7:51871'])
 })
 
-it('a machine announces the public IP and port that a rendezvous sees for it if no cluster member reports any', async () => {
+it('a machine announces its public IP and port as seen by a rendezvous if no member has observed them', async () => {
   const home = await peers.start({ listen: [] })
   const { watched, endpoints } = await watch(home, new Map())
   watched.seenAt('203.0.113.7')

@@ -22,7 +22,7 @@ describe('in NAT traversal, a machine', () => {
     expect(outside(seenAt(...seen))).toEqual({ endpoints: ['203.0.113.7:51871'], nat: 'steady' })
   })
 
-  it('whose public endpoint only one member has seen announces that endpoint, but leaves its NAT type unknown', () => {
+  it('announces its public endpoint, but no NAT type, if only one member has observed that endpoint', () => {
     expect(outside(seenAt('203.0.113.7:40001', null))).toEqual({
       endpoints: ['203.0.113.7:40001'],
       nat: null,
@@ -41,7 +41,7 @@ describe('in NAT traversal, a machine', () => {
     expect(outside(seenAt(honest, lie, honest))).toEqual({ endpoints: [honest], nat: 'steady' })
   })
 
-  it('whose TCP port is forwarded by its router assumes that its WireGuard UDP port is forwarded too', () => {
+  it('announces its public IP with its local WireGuard port if a peer has reached it at that IP over TCP', () => {
     const observations = [
       { endpoint: null, dialled: '203.0.113.7' },
       { endpoint: null, dialled: '192.168.1.10' },
@@ -50,7 +50,7 @@ describe('in NAT traversal, a machine', () => {
   })
 })
 
-it('an IPv6 address at which peers dialled a machine is announced as the WireGuard endpoint [address]:port, unless it is already announced', () => {
+it('a machine adds an IPv6 address to its announced WireGuard endpoints if a peer has reached it at that address', () => {
   const seen = [{ endpoint: null, dialled: 'fd00::2' }]
   expect(publicEndpoints(seen, new Set(), PORT).endpoints).toEqual([`[fd00::2]:${PORT}`])
   expect(publicEndpoints(seen, new Set([`[fd00::2]:${PORT}`]), PORT).endpoints).toEqual([])

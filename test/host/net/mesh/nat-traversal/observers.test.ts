@@ -35,7 +35,7 @@ it('to learn its public IP and port, a machine behind a NAT keeps asking several
   expect(sum(counts.slice(20))).toBe(4 * 4)
 })
 
-it('a machine eventually asks every peer for the machine’s public IP and port, even if most peers cannot tell', () => {
+it('to learn its public IP and port, a machine eventually asks every peer, even if most peers do not know them', () => {
   const observers = new Observers()
   const seen = new Set<string>()
   asked(observers, false, (peer) => {
@@ -53,9 +53,9 @@ it('to learn its public IP and port, a machine asks all peers again after it mov
 })
 
 it.each([
-  ['once if the peer reports them', true, 1],
-  ['ten times if the peer cannot tell', false, 10],
-])('a machine asks a newly connected peer for the machine’s public IP and port %s', (_, sees, times) => {
+  ['only once if that peer knows the answer', true, 1],
+  ['ten times if that peer never knows the answer', false, 10],
+])('to learn its public IP and port, a machine asks a newly connected peer %s', (_, sees, times) => {
   const observers = new Observers()
   for (let round = 0; round < 30; round++) observers.next(PEERS, false, new Set())
   const counts = asked(observers, false, () => sees, PEERS.slice(4, 5))

@@ -36,7 +36,7 @@ function received(stream: Stream): number[][] {
   return frames
 }
 
-it('the WireGuard-over-TCP tunnel does not write to a stream that is closing, and continues on its replacement', async ({
+it('the WireGuard-over-TCP tunnel works on a new stream after a message was sent while the old stream was closing', async ({
   tunnel,
 }) => {
   const [first] = await streamPair()

@@ -123,7 +123,7 @@ describe('the UDP relay’s estimate of CPU time per datagram', () => {
   })
 })
 
-it('the UDP relay’s reply to a ping has the same length and client credential as the ping', () => {
+it('the UDP relay answers a ping with a datagram of the same length that repeats the client’s access ticket', () => {
   const ticket = new Uint8Array(16).fill(9)
   // Pad the ping to a full datagram, as the previous release does for its first pings.
   const ping = Buffer.concat([pingWith(ticket), Buffer.alloc(BYTES)])

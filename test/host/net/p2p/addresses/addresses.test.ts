@@ -25,8 +25,8 @@ const codeOf = (text: string): string => {
   }
 }
 
-describe('when peer addresses are parsed and announced,', () => {
-  it('IP addresses, host names and multiaddrs are all accepted', () => {
+describe('peer addresses', () => {
+  it('parsing accepts IP addresses, host names and multiaddrs', () => {
     expect(codeOf('10.0.0.9')).toBe('/ip4/10.0.0.9/tcp/7946')
     expect(codeOf('10.0.0.9:80')).toBe('/ip4/10.0.0.9/tcp/80')
     expect(codeOf('fd00::9')).toBe('/ip6/fd00::9/tcp/7946')
@@ -39,21 +39,21 @@ describe('when peer addresses are parsed and announced,', () => {
 
   it.each([
     ['', 'no characters'],
-    ['10.0.0', 'an IP with a number missing'],
-    ['10.0.0.256', 'an IP out of range'],
+    ['10.0.0', 'only three octets'],
+    ['10.0.0.256', 'an octet above 255'],
     ['10.0.0.9:70000', 'a port out of range'],
-    ['10.0.0.9:', 'a port missing'],
-    ['host:name', 'a word for a port'],
+    ['10.0.0.9:', 'no port after the colon'],
+    ['host:name', 'a non-numeric port'],
     ['[10.0.0.9]:80', 'IPv4 in brackets'],
-    ['[fd00::9', 'an open bracket'],
+    ['[fd00::9', 'an unclosed bracket'],
     ['two words', 'a space'],
     ['-box', 'a leading hyphen'],
     ['http://box', 'a URL scheme'],
-    ['/ip4/10.0.0.9', 'a multiaddr without a port'],
+    ['/ip4/10.0.0.9', 'no port'],
     ['/ip4/10.0.0.9/udp/80/quic-v1', 'an unsupported transport'],
     ['/ip4/10.0.0.9/tcp/80/p2p/nobody', 'an invalid peer ID'],
-    ['x'.repeat(300), 'a name too long'],
-  ])('the address %j is rejected as invalid (it has %s)', (words) => {
+    ['x'.repeat(300), 'too many characters for a host name'],
+  ])('parsing rejects %j, which has %s', (words) => {
     expect(codeOf(words)).toBe('MUSTER_E_ADDRESS')
   })
 

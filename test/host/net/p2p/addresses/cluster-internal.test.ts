@@ -91,7 +91,7 @@ describe('the cluster-internal IP ranges that peer discovery ignores', () => {
     expect([taken('10.42.0.8'), taken('10.42.2.9'), taken('10.43.0.1')]).toEqual([false, false, true])
   })
 
-  it('exclude the pod CIDR in a cluster without Kubernetes', () => {
+  it('do not include the default pod CIDR in a cluster without Kubernetes', () => {
     for (const distribution of ['none', 'etcd'] as const)
       expect(inside({ distribution, k3s: null })('10.42.2.0')).toBe(false)
   })

@@ -38,32 +38,32 @@ function judged(...polls: readonly Ways[]): boolean {
 
 it.each<[string, Ways, boolean]>([
   [
-    'considers itself at a remote site if it reaches all servers only at public addresses or through relays',
+    'concludes that all servers are at other sites if it reaches them only via public addresses or relays',
     [{ dialledAt: '198.51.100.7' }, { via: 'x' }],
     true,
   ],
   [
-    'does not consider itself at a remote site if a server is in its subnet',
+    'does not conclude that all servers are at other sites if a server is in its subnet',
     [{ dialledAt: '192.168.1.11' }],
     false,
   ],
   [
-    'does not consider itself at a remote site if it reaches a server in another private subnet',
+    'does not conclude that all servers are at other sites if it reaches a server in another private subnet',
     [{ dialledAt: '10.2.0.1' }, { dialledAt: '198.51.100.7' }],
     false,
   ],
   [
-    'does not consider itself at a remote site if a server has connected to it directly',
+    'does not conclude that all servers are at other sites if a server has connected to it directly',
     [{ dialledAt: null }],
     false,
   ],
-  ['does not consider itself at a remote site while it has no connection to any server', [null, null], false],
+  ['does not conclude that all servers are at other sites while none is connected', [null, null], false],
   [
-    'does not consider itself at a remote site if one server is relayed and another has not been reached yet',
+    'does not conclude that all servers are at other sites if one is relayed and another is not connected',
     [{ via: 'x' }, null],
     false,
   ],
-  ['does not consider itself at a remote site if there are no other servers', [], false],
+  ['does not conclude that all servers are at other sites if it knows no other server', [], false],
 ])('a machine %s', (_, ways, areElsewhere) => {
   expect(judged(ways)).toBe(areElsewhere)
 })

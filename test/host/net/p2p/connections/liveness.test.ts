@@ -82,7 +82,7 @@ describe('the check for dead peer connections', () => {
     return { agent, leader }
   }
 
-  it('declares a peer dead if the peer does not acknowledge a reply within 12 s', () => {
+  it('declares a peer dead if the peer sends nothing for 12 s after its heartbeat was answered', () => {
     const { agent, leader } = afterHeartbeat()
     expect([agent.owed(LATER_ANSWER_MS - 1), leader.dead(LATER_DEAD_MS - 1)]).toEqual([[], []])
     expect([agent.owed(LATER_ANSWER_MS), leader.dead(LATER_DEAD_MS)]).toEqual([['leader'], ['agent']])

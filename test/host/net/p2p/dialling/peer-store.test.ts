@@ -50,7 +50,7 @@ it('the peer store keeps a peer’s last working address, however many new addre
   expect(target && dialOrder(target).map(String)[0]).toBe(router)
 })
 
-it('a host that is configured as a peer on two ports counts as connected if another machine is connected on either port', () => {
+it('a host listed in discovery.peers with two ports counts as connected if either port leads to a connected peer', () => {
   const targets = new PeerStore(
     'self',
     (peer) => peer === 'other',
@@ -65,7 +65,7 @@ it('a host that is configured as a peer on two ports counts as connected if anot
   expect(targets.isHostConnected(second)).toBe(true)
 })
 
-it('an unreachable configured peer address counts as connected if its machine is connected at another address', () => {
+it('a host listed in discovery.peers counts as connected even if the connection uses another of its addresses', () => {
   const targets = new PeerStore(
     'self',
     (peer) => peer === 'rented',

@@ -99,22 +99,22 @@ it('mDNS queries go out once per LAN interface, and not to containers, pods or t
 
 it.each([
   [
-    'a missing interface on a machine without a network cable',
+    'network.no-interface on a machine without a network cable',
     { lo: [on('127.0.0.1', true)], vnet0: [on('fe80::1')] },
     'network.no-interface',
   ],
   [
-    'a missing interface on a machine with only the mesh interface',
+    'network.no-interface on a machine with only the mesh interface',
     { muster0: [on('10.86.0.1')] },
     'network.no-interface',
   ],
-  ['a missing address on a machine without a DHCP lease', { eth0: [on('fe80::1')] }, 'network.no-address'],
+  ['network.no-address if DHCP has assigned no address', { eth0: [on('fe80::1')] }, 'network.no-address'],
   [
     'no problem on a machine with a link-local IPv4 address',
     { eth0: [on('169.254.7.1'), on('fe80::1')] },
     undefined,
   ],
   ['no problem on an IPv6-only machine', { eth0: [on('fd78::1'), on('fe80::1')] }, undefined],
-])('the mDNS check reports %s', (_, interfaces, code) => {
+])('the check whether mDNS discovery can work reports %s', (_, interfaces, code) => {
   expect(multicastProblem(['192.168.78.1'], interfaces)?.code).toBe(code)
 })
