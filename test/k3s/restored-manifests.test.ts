@@ -83,7 +83,7 @@ describe('three k3s servers whose configuration files list an outdated app manif
 
   itNeeds(
     ['rotation'],
-    'use the manifest from a backup instead after that backup is restored on new machines',
+    'switch to the backup’s version of the manifest after a backup is restored on new machines',
     async () => {
       await startAll(hosts)
       await serversOf(cluster, hosts)

@@ -127,7 +127,7 @@ describeNeeds(['node'], 'with a k3s server and an agent,', () => {
     expectNothingIn(ran.stdout)
   })
 
-  it('the agent follows the server’s k3s log', async () => {
+  it('`muster logs --k3s --follow` on the agent prints new lines of the server’s k3s log', async () => {
     const file = '/run/lab/disk/followed'
     // The real k3s may have logged more than the default number of lines since the test wrote its last line.
     const command = `exec /run/lab/shared/muster logs ${server.name} --k3s --lines 10000 --follow >${file}`

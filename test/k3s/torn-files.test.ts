@@ -17,13 +17,13 @@ beforeAll(async () => {
 afterAll(() => machines.lab.destroy())
 
 it.each([
-  ['its kubeconfigs and its etcd member name', 'server/cred/*.kubeconfig server/db/etcd/name'],
+  ['its kubeconfigs and its etcd name file', 'server/cred/*.kubeconfig server/db/etcd/name'],
   [
-    'its k3s binary, and all keys and certificates',
+    'its k3s binary and all of its key and certificate files',
     'data/current/bin/k3s server/tls server/cred agent/*.key agent/*.crt',
   ],
 ])(
-  'a k3s server becomes ready again, with the same CA, after the files with %s were truncated to zero bytes',
+  'a k3s server becomes ready again with the same CA after %s were truncated to zero bytes',
   async (_, files) => {
     a.apply('stop', { clusterId })
     await a.until('it has ended', ({ running }) => !running)

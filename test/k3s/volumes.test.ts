@@ -198,7 +198,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect(await metrics()).toContain('muster_volumes_late 0')
   })
 
-  it('causes a status problem for an invalid backup annotation, a missing backup folder or a replaced data directory, until each is fixed', async () => {
+  it('is reported as a problem while its backup annotation is invalid, its backup folder is missing or its data directory has been replaced', async () => {
     await write(agent, 'thursday')
     await muster('volume save till')
     await annotate({ 'muster.dev/backup': 'lvie' })

@@ -32,7 +32,7 @@ describe('the fake k0s', () => {
     ['controller', 'agent', 'wrong token type kubelet-bootstrap, expected type: controller-bootstrap'],
     ['worker', 'server', 'wrong token type controller-bootstrap, expected type: kubelet-bootstrap'],
   ] as const)(
-    'refuses to start as a %s with a join token that was made for the other role',
+    'refuses to start as a %s if its join token is for a different role',
     async (command, role, words) => {
       const file = join(root, `token-of-${role}`)
       const token = bootstrapToken(role, new Uint8Array(32).fill(7), 1)

@@ -51,7 +51,7 @@ describe('the fake k3s', () => {
     expect(agent.stderr).toContain('level=fatal msg="flag provided but not defined: -no-such-key"')
   })
 
-  it('fails for `kubectl apply`, and names the missing file if `kubectl get` has no kubeconfig', async () => {
+  it('exits with 1 for the unsupported `kubectl apply`, and prints "no such file" for a missing kubeconfig', async () => {
     expect((await run('kubectl', 'apply')).exitCode).toBe(1)
     const { stderr } = await run('kubectl', '--kubeconfig', join(root, 'none'), 'get', '--raw', '/readyz')
     expect(stderr).toBe(`error: stat ${join(root, 'none')}: no such file or directory`)
@@ -71,7 +71,7 @@ describe('the fake k3s', () => {
     ['v1.32.9+k3s1', 1],
     ['v1.35.1+k3s1', 0],
   ])(
-    'exits as %s does, with code %i, on a duplicate node name, which muster recognises',
+    'imitates %s by exiting with code %i on a duplicate node name, and muster recognises the error',
     async (version, code) => {
       const critical = {
         ClusterDomain: 'cluster.local',

@@ -467,7 +467,7 @@ it('a user who follows the manual removes an app, which deletes its objects', as
   await expectHealthy()
 })
 
-it('the end-to-end test of the manual leaves out none of the manual’s commands that are listed as tested', () => {
+it('the manual’s end-to-end test has run every command that it claims to cover, except those that this environment cannot run', () => {
   const { askApp, upgrade, pause, showRollout, resume } = COMMANDS
   const leftOut = [
     ...(RUNS_PODS ? [] : [askApp]),

@@ -38,7 +38,7 @@ describeNeeds(['containerd'], 'pods of a server and of an agent behind NAT', () 
     dnsAddress: '10.43.0.10',
   })
 
-  it('run on a k3s that has node-external-ip set on the server but not on the agent', async () => {
+  it('are tested with the k3s option node-external-ip set only on the server', async () => {
     const [server, agent] = hosts
     const configs = await Promise.all(
       [server, agent].map(

@@ -185,7 +185,7 @@ spec:
     expect(await muster('app show ledger --revision 8')).toContain('boks')
   })
 
-  it('loses its old versions if the disk is nearly full, which is reported as app.history-trimmed', async () => {
+  it('has its old versions deleted if the disk is nearly full, and the status reports app.history-trimmed', async () => {
     await succeeds(
       apply(LEDGER.replace('ledger:1', 'ledger:2'), `${await upload('ledger:2', `${SERVER} -v`)} --wait`),
     )

@@ -15,7 +15,7 @@ describeNeeds(['containerd', 'images'], 'three k3s servers that run apps', () =>
     ['no-driver', /the workloads check fails: default\/driver/],
     ['no-containers', NO_CONTAINERS],
   ])(
-    'roll back the first upgraded machine if a serving check fails on a deliberately broken OS image (image version "%s")',
+    'roll back the first upgraded machine if a serving check detects the injected OS image defect "%s"',
     async (version, failure) => {
       await site.upgrade(version)
       await site.expectFallback(version, failure, LASTING_MS)
@@ -23,7 +23,7 @@ describeNeeds(['containerd', 'images'], 'three k3s servers that run apps', () =>
     },
   )
 
-  it('report the next failing serving check each time a defect of a new OS image is repaired, and roll back if one defect remains', async () => {
+  it('detect several defects of a new OS image one after another, and roll back because the last defect is not repaired', async () => {
     await site.upgrade('several')
     for (const [index, { failure }] of DROPPED_TRAFFIC.entries()) {
       await site.untilFailing('several', failure, LASTING_MS)

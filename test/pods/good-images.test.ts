@@ -11,7 +11,7 @@ describeNeeds(['containerd', 'images'], 'three servers', () => {
   useSite(3, 0)
 
   it.each(GOOD_UPGRADES)(
-    'pass the health checks after upgrade number %i to a working OS image, although one app was already broken',
+    'complete an upgrade to a working OS image even if one app was already broken (repetition %i)',
     async (number) => {
       await site.upgrade(`good-${number}`)
       expect(await site.outcome(`good-${number}`)).toMatchObject({ state: 'done' })

@@ -122,7 +122,7 @@ describeNeeds(['containerd', 'images'], 'apps whose machine is disconnected from
     for (const host of [server, agent]) await host.exec(['curl', 'http://127.0.0.1:5000/stop'])
   })
 
-  it('are rescheduled on another machine, except that a pod that can run nowhere else stays marked as ready', async () => {
+  it('are rescheduled on another machine, but pods that can run nowhere else are left in place', async () => {
     await untilAt('shop', /^agent,\w+,server$/)
     for (const app of ['single', 'pinned', 'database'] as const) await untilAt(app, /^agent$/)
     await expect.poll(() => answers('database'), soon).toBe(true)
@@ -157,7 +157,7 @@ describeNeeds(['containerd', 'images'], 'apps whose machine is disconnected from
     expect(results).not.toContain(false)
   })
 
-  it('are listed in the status if a pod that muster later evicts for rebalancing is scheduled on the same machine again', async () => {
+  it('are named in `muster status` if rebalancing later fails because an evicted pod returns to the same machine', async () => {
     const status = async () => (await server.muster(['status'])).stdout.replaceAll(/\s+/g, ' ')
     await expect
       .poll(status, soon)

@@ -218,7 +218,7 @@ function scenario(): void {
     ['the data is being transferred', 'its machine', '.muster/$name/incoming/part/*'],
     ['the app is being stopped', 'all machines', '.muster/$name/incoming/*-*/*'],
     ['the directories are swapped', 'all machines', '$name.aside-*'],
-  ])('are restored atomically if the power fails while %s, on %s', async (_, whose, trigger) => {
+  ])('are restored atomically if, while %s, power fails on %s', async (_, whose, trigger) => {
     const { path } = await listedOn(server, TILL.claim)
     const mark = (word: string) => inPod(TILL, `echo ${word} | tee a z; sync a z .`)
     await mark('saved')
@@ -287,7 +287,7 @@ function scenario(): void {
     expect(await muster('volume list')).toMatch(/data-notes-0 .* no$/m)
   })
 
-  it('stop writing for less than 30 s when `volume move` transfers a 2 GB volume to another machine', async () => {
+  it('are unavailable for writes for less than 30 s while `volume move` transfers a 2 GB volume to another machine', async () => {
     const sqlite = async (query: string) =>
       Number(await inPod(TILL, `sqlite3 -cmd '.timeout 60000' till.db '${query}'`))
     const photos = () => inPod(TILL, 'cat photos/* | cksum')

@@ -133,7 +133,7 @@ describe('scripts/setup.mjs', () => {
     expect(imported.filter((name) => !name.startsWith('node:'))).toEqual([])
   })
 
-  it('is the first command of every npm script except prepare and prepack, and no later command starts with a bare `node`', () => {
+  it('runs first in every npm script except prepare and prepack', () => {
     // npm runs these two itself: while it installs, and before it packs.
     const { prepare: _within, prepack: _before, ...scripts } = packageJson.scripts
     for (const [name, script] of Object.entries(scripts)) {

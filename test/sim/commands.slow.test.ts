@@ -8,7 +8,7 @@ function run(command: 'run' | 'mutants', ...args: readonly string[]) {
   return spawnSync(process.execPath, [file, ...args], { encoding: 'utf8', maxBuffer: 1 << 26 })
 }
 
-describe('invalid simulator flags', () => {
+describe('the simulator’s CLI', () => {
   test.each([
     ['run', '--sed', '3'],
     ['run', '--seed', 'three'],
@@ -23,7 +23,7 @@ describe('invalid simulator flags', () => {
     ['mutants', '--share', '3/2'],
     ['mutants', '--seeds', 'many'],
   ] as const)(
-    'in a command line that starts with `%s %s` print the usage and exit with 2 (case %$)',
+    'prints the usage and exits with 2 for invalid arguments that start with `%s %s` (case %$)',
     (command, ...args) => {
       const { status, stderr, stdout } = run(command, ...args)
       expect(status).toBe(2)
@@ -33,7 +33,7 @@ describe('invalid simulator flags', () => {
     },
   )
 
-  test('include numbers that are not integers or are out of range', () => {
+  test('rejects a numeric option whose value is not an integer or is out of range', () => {
     expect(wholeNumber('seeds', '7', 1)).toBe(7)
     for (const text of ['', '1.5', '1e3', ' 1', '0x10', '9'.repeat(20), '0']) {
       expect(() => wholeNumber('seeds', text, 1)).toThrow('--seeds')
@@ -46,7 +46,7 @@ describe('invalid simulator flags', () => {
 test.each([
   ['run', '--help'],
   ['mutants', '--seeds', '3', '-h'],
-] as const)('the simulator command %s %s prints only the usage and exits with 0', (command, ...args) => {
+] as const)('the simulator’s CLI prints the usage if `%s %s …` has a help flag', (command, ...args) => {
   const { status, stdout, stderr } = run(command, ...args)
   expect(status).toBe(0)
   expect(stdout).toMatch(/^usage: (node sim\/|npm run sim )/)

@@ -19,7 +19,7 @@ import {
 beforeEach(begin)
 
 describe('when a simulation copies a machine’s disk, the safety checker', () => {
-  test('tolerates the copy voting twice in one Raft term, and then suspends the checks that assume single votes', async () => {
+  test('does not report a second vote in one Raft term as a violation if the vote comes from the restored copy', async () => {
     const cluster = await formed({ count: 3 })
     const [a, b, c] = [cluster.actor(0), cluster.actor(1), cluster.actor(2)]
     const vote: Message = {
@@ -51,7 +51,7 @@ describe('when a simulation copies a machine’s disk, the safety checker', () =
     broken(2, 'went back from term 8 to 7')
   })
 
-  test('reports a machine that votes from a stale disk copy 30 s after a peer stored proof that the copy is stale, but not immediately after', async () => {
+  test('reports a vote from a stale copy as a violation if a peer has known for 30 s that the copy is stale', async () => {
     const cluster = await formed({ count: 3 })
     const [a, b] = [cluster.actor(0), cluster.actor(1)]
     const { certified } = diskOf(a)
@@ -79,7 +79,7 @@ describe('when a simulation copies a machine’s disk, the safety checker', () =
     expect(blamed()).toBe(true)
   })
 
-  test('keeps checking a single-server cluster until the original machine and its clone have stored conflicting plans', async () => {
+  test('stays enabled for a single-server cluster until the server and its clone store conflicting plans', async () => {
     const cluster = await formed({ count: 1 })
     const a = cluster.actor(0)
     const { certified } = diskOf(a)
@@ -100,7 +100,7 @@ describe('when a simulation copies a machine’s disk, the safety checker', () =
     expect(oracles.copies.exemption()).toContain('equivocated')
   })
 
-  test('counts a disk copy from before bootstrap as one more bootstrap participant', async () => {
+  test('counts the copy as an additional bootstrap participant if the copy predates bootstrap', async () => {
     const cluster = await createWorld({ count: 4, expect: 9 })
     for (const actor of cluster.actors) {
       written(actor, { founding: { term: term(1), candidate: cluster.actor(0).id, accepted: null } })

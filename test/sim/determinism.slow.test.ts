@@ -12,7 +12,7 @@ describe('a simulator seed', () => {
     expect(drawSchedule(1)).not.toEqual(drawSchedule(2))
   })
 
-  test('occasionally generates a thousand machines, most of which join after bootstrap', () => {
+  test('can generate a 1,000-machine scenario, although the first 5,000 seeds generate at most 50 machines', () => {
     const sizes = Array.from({ length: 5_000 }, (_, seed) => drawSchedule(seed).machines.length)
     expect(sizes.filter((size) => size > 50)).toEqual([])
     const { machines, cluster, network, calmAt, encoded } = drawSchedule(203_006)
@@ -26,7 +26,7 @@ describe('a simulator seed', () => {
     })
   })
 
-  test.each([3, 17, 64, 101, 256, 4_096])('of %i gives an identical simulation in two runs', async (seed) => {
+  test.each([3, 17, 64, 101, 256, 4_096])('(%i) gives an identical simulation in two runs', async (seed) => {
     const schedule = drawSchedule(seed)
     const [one, two] = [await runSchedule(schedule), await runSchedule(schedule)]
     expect(two).toEqual(one)

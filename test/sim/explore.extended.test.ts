@@ -10,7 +10,7 @@ describe('the model checker', () => {
     [3, 1, 2],
     [3, 2, 0],
   ])(
-    'finds no safety violation in any reachable state of bootstrap with %i machines, %i Paxos terms and %i crashes',
+    'finds no safety violation in any reachable bootstrap state (machines: %i, Paxos terms: %i, crashes: %i)',
     async (expected, terms, crashes) => {
       const model = bootstrapModel(3, expected, { terms, crashes })
       const outcome = search(model, createCores(model, await keysOf(3)), 1_000_000)
@@ -38,7 +38,7 @@ describe('the model checker', () => {
     }
   })
 
-  test('throws if its search drops a network message as obsolete although the recipient would still react to it', async () => {
+  test('throws an error if the model discards a message that would still affect its recipient', async () => {
     const model = { ...bootstrapModel(3, 2, { terms: 1, crashes: 0 }), isOver: () => true }
     const cores = createCores(model, await keysOf(3))
     expect(() => search(model, cores, 1_000)).toThrow('a discarded message still has an effect: prepare')
@@ -63,7 +63,7 @@ describe('a model checker state', () => {
     expect(value.a.size).toBe(2)
   })
 
-  test('serialises identically in any insertion order, and differently for different values', () => {
+  test('is serialised to a text that depends on its values, but not on their insertion order', () => {
     expect(textOf({ none: null, a: new Set([1, 2]), b: value.b, bytes: value.bytes })).toBe(textOf(value))
     expect(textOf({ ...value, bytes: new Uint8Array([8]) })).not.toBe(textOf(value))
     expect(textOf({ ...value, b: new Map([['y', ['1']]]) })).not.toBe(textOf(value))

@@ -16,7 +16,7 @@ function explore(mutant: string | null, ...args: readonly string[]) {
   })
 }
 
-test('model checking of a voter removal or addition is exhaustive, and reaches the completed change', async () => {
+test('the model checker explores all states of adding or removing a voter, and finds no safety violation', async () => {
   const keys = await keysOf(3)
   const bounds = { terms: 1, crashes: 1 }
   const cases = [
@@ -46,7 +46,7 @@ describe('the model checker', () => {
     ['voters: an index that was withdrawn is used again', 'one voter', '1'],
     ['voters: a new one signs in a term that it never entered', 'two voters', '2'],
   ])(
-    'reports a safety violation when the source is mutated with the deliberate bug "%s"',
+    'finds a safety violation if the consensus code contains the injected bug named "%s"',
     (mutant, only, terms) => {
       const { status, stdout } = explore(mutant, '--only', only, '--terms', terms, '--crashes', '0')
       expect(status).toBe(1)
@@ -59,7 +59,7 @@ describe('two partitioned leaders that each change the voters', () => {
   const rivals = (mutant: string) => explore(mutant, '--only', 'two leaders')
 
   test.each(['voters: the new majority counts alone', 'voters: a leader begins with no entry of its own'])(
-    'commit no conflicting plans if just one of two Raft safeguards is disabled, by the mutation "%s"',
+    'commit no conflicting plans if only one of two redundant Raft safeguards is disabled (injected bug: "%s")',
     (mutant) => {
       const { status, stdout } = rivals(mutant)
       expect(stdout).toContain('exhausted, no violation')

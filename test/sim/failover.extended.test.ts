@@ -53,13 +53,13 @@ describe('simulated failover', () => {
     expect(await failedOver(scenario(6, cuts, 30_000))).toBe(3)
   })
 
-  test('marks a machine that has just lost power as failed, although most machines have been off for a long time', async () => {
+  test('marks a machine as failed after it loses power, even if five of the nine machines have long been off', async () => {
     const off = [4, 5, 6, 7, 8].map((machine) => crash(AT, machine, 2_000_000))
     const late = scenario(9, [...off, crash(AT + 700_000, 3, 100_000)], 720_000)
     expect(await failedOver({ ...late, calmAt: 3_000_000 })).toBe(1)
   })
 
-  test('no longer marks a machine as failed once it is back', async () => {
+  test('clears a machine’s failed state once the machine is running again', async () => {
     const run = await simulate(scenario(4, [crash(AT, 3, 20_000)], 30_000))
     expect(run.count('machines marked as failed')).toBe(1)
     expect(run.machines.flatMap(({ state }) => state?.failover.lost ?? [])).toEqual([])
@@ -71,13 +71,13 @@ describe('simulated failover does not start', () => {
     expect(await failedOver(scenario(4, [crash(AT, 3, 100_000)], 90_000, waitMs))).toBe(0)
   })
 
-  test.each([0, 1, 2, 3])('if only the muster daemon of machine %i is down', async (machine) => {
+  test.each([0, 1, 2, 3])('for machine %i if muster crashes but the kubelet runs', async (machine) => {
     const run = await simulate(scenario(4, [crash(AT, machine, 100_000, { power: false })], 90_000))
     expect(run.count('machines marked as failed')).toBe(0)
     expect(run.count('kubelets that answered')).toBeGreaterThan(0)
   })
 
-  test.each([0, 1, 2])('for an agent that only server %i cannot reach', async (server) => {
+  test.each([0, 1, 2])('for an agent that all servers except server %i can reach', async (server) => {
     expect(await failedOver(scenario(4, [cutOff(server, 3)], 50_000))).toBe(0)
   })
 

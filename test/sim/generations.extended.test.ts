@@ -91,11 +91,11 @@ describe('after the permanent loss of two of three servers', () => {
   })
 })
 
-describe('a quorum loss with two surviving servers', () => {
+describe('after a quorum loss that two servers survive,', () => {
   const five: Scenario = { expect: 5, machines: machines(5), servers: 5, membership: { replaceAfterMs: 0 } }
   const lost = [dies(80_000, 0), dies(80_000, 1), dies(80_000, 2)]
 
-  test('ends with both survivors as servers of one cluster after `muster recover` is run on each', async () => {
+  test('running `muster recover` on each survivor makes both of them servers of the same cluster', async () => {
     const run = await simulate({ ...five, faults: [...lost, recover(90_000, 3)], calmAt: 110_000 })
     ends(run)
     const [a, b] = [run.machine(3), run.machine(4)]
@@ -119,7 +119,7 @@ describe('a simulated `muster recover`', () => {
     expect(generationsOf(run.machine(2))).toBe(0)
   })
 
-  test('on both sides of a partition creates two generations, which report the conflict and keep their data', async () => {
+  test('creates two cluster generations that both report era.conflict if it is run on both sides of a network partition', async () => {
     const four: Scenario = {
       ...three,
       expect: 5,
@@ -141,7 +141,7 @@ describe('a simulated `muster recover`', () => {
     expect(run.count('datastores reset')).toBe(2)
   })
 
-  test('on a minority creates a generation that the live majority does not follow', async () => {
+  test('on an isolated server starts a new cluster generation, which the two healthy servers do not adopt', async () => {
     const faults = [cut(60_000, 0, [], 60_000), recover(90_000, 0, true)]
     const run = await simulate({ ...signed, faults, calmAt: 125_000, endAt: 200_000 })
     expect(generationsOf(run.machine(0))).toBe(1)

@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { machines, type Scenario } from '../../sim/engine/scenario.ts'
 import { ends, planOf, problemsOf, simulate, stageOf } from './run-scenario.ts'
 
-describe('simulated disk faults:', () => {
+describe('in the simulator,', () => {
   test('a machine that boots a copy of a member’s disk is blocked, and members with the same host name get unique node names', async () => {
     const run = await simulate({
       expect: 3,
@@ -32,7 +32,7 @@ describe('simulated disk faults:', () => {
     for (const index of [1, 2, 3]) expect(stageOf(run.machine(index))).toBe('ready')
   })
 
-  test('two machines with the same key are detected within a minute, whenever the second starts', async () => {
+  test('a cloned machine that uses a member’s key is detected within a minute of starting', async () => {
     for (const at of [30_000, 30_700, 31_500, 33_000, 37_700]) {
       const run = await simulate({
         expect: 4,
@@ -61,7 +61,7 @@ describe('simulated disk faults:', () => {
     }
   })
 
-  test('a cluster forms despite a power cut before, during or after any state write', async () => {
+  test('a cluster still forms if one machine loses power just before, during or just after saving its state', async () => {
     for (const point of ['before-write', 'in-write', 'after-write'] as const) {
       for (let skip = 0; skip < 12; skip++) {
         const run = await simulate({
@@ -75,7 +75,7 @@ describe('simulated disk faults:', () => {
     }
   })
 
-  test('a full disk delays a server, which sends nothing that it has not persisted', async () => {
+  test('a cluster recovers without a safety violation after all servers’ disks were full for 30 s', async () => {
     const run = await simulate({
       expect: 3,
       machines: [...machines(3), { startAt: 30_000 }],
@@ -86,7 +86,7 @@ describe('simulated disk faults:', () => {
     expect(run.count('failed writes')).toBeGreaterThan(0)
   })
 
-  test('the cluster returns from a site-wide power cut, even without one server', async () => {
+  test('the datastore serves again after a power cut of all three servers, even if only two of them restart', async () => {
     const scenario: Scenario = { expect: 3, machines: machines(3) }
     const all = await simulate({
       ...scenario,

@@ -62,7 +62,7 @@ describe('a simulated bootstrap', () => {
     }
   })
 
-  test('that formed one cluster on each side of a network partition leaves both running after the partition heals, and a new machine joins neither', async () => {
+  test('can form two clusters during a network partition, in which case both keep running afterwards and a new machine joins neither', async () => {
     const apart: Fault = { at: 0, machine: 0, kind: 'cut', with: [1], oneWay: false, ms: 60_000 }
     const scenario: Scenario = {
       expect: 2,
@@ -94,7 +94,7 @@ describe('a simulated bootstrap', () => {
     }
   })
 
-  test('is not blocked by a token holder that advertises a nonexistent cluster', async () => {
+  test('is not blocked by an attacker who has the network token and advertises a nonexistent cluster', async () => {
     const byzantine = {
       everyMs: 2_000,
       startAt: 0,
@@ -134,7 +134,7 @@ describe('a simulated bootstrap', () => {
     }
   })
 
-  test('is not repeated by two machines that start late, which join instead', async () => {
+  test('happens only once: two machines that start later join the existing cluster', async () => {
     const run = await simulate({
       expect: 4,
       machines: [{}, {}, {}, { startAt: 90_000 }, { startAt: 90_000 }],
@@ -155,7 +155,7 @@ describe.each(['etcd', 'k3s'] as const)('a simulated %s datastore', (distributio
   const three: Scenario = { expect: 3, machines: machines(3), distribution }
 
   test.each([0, 500, 1_000, 1_500, 2_000, 3_000, 9_000, 16_000])(
-    'ends up shared by all servers if the server that initialises it crashes %i ms after bootstrap',
+    'eventually runs on all servers even if the server that initialises it crashes %i ms after bootstrap',
     async (afterMs) => {
       const machine = await initialiserOf(three)
       const run = await simulate({
@@ -233,7 +233,7 @@ describe('a simulated datastore', () => {
     ])
   })
 
-  test('with five servers has only one join at a time', async () => {
+  test('adds its five servers one at a time', async () => {
     const run = await simulate({ expect: 6, machines: machines(6), servers: 5 })
     ends(run)
     expect(run.count('datastore joins')).toBe(4)
@@ -241,7 +241,7 @@ describe('a simulated datastore', () => {
   })
 
   test.each([0, 300, 800, 1_500, 5_000, 6_500])(
-    'completes a join after the joining server crashes %i ms into it',
+    'admits all servers even if they crash and restart %i ms after they start to join',
     async (afterMs) => {
       const [first] = [await initialiserOf(three)]
       const faults = [0, 1, 2].filter((i) => i !== first).map((i) => crash(2_500 + afterMs, i, 3_000))
@@ -251,7 +251,7 @@ describe('a simulated datastore', () => {
     },
   )
 
-  test('completes a join through another member if the join target crashes', async () => {
+  test('admits the remaining servers even if the server that initialised it crashes while they join', async () => {
     const scenario: Scenario = { expect: 5, machines: machines(5), servers: 5 }
     const machine = await initialiserOf(scenario)
     const run = await simulate({ ...scenario, faults: [crash(12_000, machine, 60_000)], calmAt: 75_000 })
@@ -261,7 +261,7 @@ describe('a simulated datastore', () => {
     }
   })
 
-  test('keeps its data on the only survivor of three servers, which changes nothing and reports that there is no leader', async () => {
+  test('keeps its data if two of three servers are lost, and the surviving server reports leader.none', async () => {
     const run = await simulate({
       ...three,
       faults: [crash(60_000, 1, 900_000), crash(60_000, 2, 900_000)],
@@ -325,7 +325,7 @@ describe('a simulated machine', () => {
   })
 
   test.each(['etcd', 'k3s'] as const)(
-    'that fails to initialise %s releases the lock, and joins another server’s datastore',
+    'that fails to initialise %s lets another server initialise the datastore, and joins it later',
     async (distribution) => {
       const scenario: Scenario = { expect: 3, machines: machines(3), distribution }
       const machine = await initialiserOf(scenario)
@@ -354,7 +354,7 @@ describe('a simulated machine', () => {
   })
 })
 
-describe('attackers that have the token', () => {
+describe('simulated attackers that have the network token', () => {
   const crowd = Array.from({ length: 8 }, (_, i) => ({ startAt: 20_000 + i, memoryMiB: 1_048_576 }))
   const scenario: Scenario = {
     expect: 1,

@@ -68,7 +68,7 @@ describe('a simulated k3s cluster', () => {
   })
 
   test.each([0, 1_000, 4_000, 9_000, 14_000])(
-    'completes a join if the joining server crashes %i ms after the datastore is initialised',
+    'gets three working servers even if the joining servers crash %i ms after the datastore is initialised',
     async (afterMs) => {
       const first = await initialiserOf(three)
       const faults = [0, 1, 2].filter((i) => i !== first).map((i) => crash(9_000 + afterMs, i, 3_000))
@@ -79,7 +79,7 @@ describe('a simulated k3s cluster', () => {
     },
   )
 
-  test('stays ready through other servers if the first server crashes', async () => {
+  test('stays ready on all other machines if the server that initialised the datastore crashes', async () => {
     const scenario: Scenario = { ...five, servers: 3 }
     const machine = await initialiserOf(scenario)
     const run = await simulate({
@@ -92,7 +92,7 @@ describe('a simulated k3s cluster', () => {
     expect(alive.map(({ datastore }) => datastore.isReady())).toEqual([true, true, true, true])
   })
 
-  test('reports datastore-lost everywhere and starts no operation if two of three servers are lost', async () => {
+  test('reports datastore-lost on every remaining machine if two of three servers are lost', async () => {
     const calm = await simulate(five)
     const servers = planOf(calm.machine(0)).datastore.members
     const gone = calm.machines
@@ -185,7 +185,7 @@ describe('a simulated k3s rollout', () => {
     for (const machine of run.machines) expect(problemsOf(machine)).toContain('rollout.halted')
   })
 
-  test('that halted is fixed by working settings, which bring the failed server back', async () => {
+  test('with corrected settings repairs the server on which the previous rollout halted', async () => {
     const fixed = configure(300_000, { server: { ...plainKubernetes().server, args: ['--fine'] } })
     const run = await simulate({
       ...five,
@@ -197,7 +197,7 @@ describe('a simulated k3s rollout', () => {
     expect(serving(run)).toEqual([true, true, true])
   })
 
-  test('halts at a failing agent after all servers are done', async () => {
+  test('updates all servers and then halts at the first agent if the new settings crash k3s on agents', async () => {
     const run = await simulate({
       ...five,
       faults: [configure(90_000, { agent: CRASHES })],
@@ -252,7 +252,7 @@ describe('a simulated k3s rollout', () => {
     expect(run.count('commands refused')).toBe(1)
   })
 
-  test('on a single server requires accepted downtime', async () => {
+  test('starts on a single-server cluster only if the operator accepts downtime', async () => {
     const scenario: Scenario = { ...three, expect: 1, machines: machines(1) }
     const asked = await simulate({
       ...scenario,

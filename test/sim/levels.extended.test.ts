@@ -27,15 +27,15 @@ const recovered: Fault[] = [
   { kind: 'recover', at: 125_000, machine: 2, signed: false },
 ]
 
-describe('a cluster that is updated from muster 0.2.0, loses two of three servers, and is recovered', () => {
+describe('after an update from muster 0.2.0 and a recovery from the loss of quorum, a cluster', () => {
   test.each([
     ['keeps a raised format level', [raise(80_000)], LEVEL],
     [
-      'keeps a raised format level even if the last server was temporarily downgraded',
+      'keeps a raised format level even if the surviving server was temporarily downgraded',
       [raise(80_000), install(101_000, 2, 'oldest'), install(106_000, 2, 'present')],
       LEVEL,
     ],
-    ['can raise its format level afterwards', [raise(160_000)], LEVEL],
+    ['can raise its format level', [raise(160_000)], LEVEL],
     [
       'can still be downgraded if the format level was not raised',
       [install(160_000, 2, 'oldest')],

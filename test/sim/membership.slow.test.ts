@@ -39,7 +39,7 @@ describe('simulated server loss:', () => {
     expect(problemsOf(run.machine(three))).toContain('leader.none')
   })
 
-  test('a dead server is replaced only after it has left the datastore and the voters', async () => {
+  test('a dead server is removed from the datastore and from the voters before an agent is promoted in its place', async () => {
     const { servers } = await roles()
     const [gone] = servers
     if (gone === undefined) throw new Error('no server')
@@ -77,7 +77,7 @@ describe('simulated server loss:', () => {
     },
   )
 
-  test('a flapping server is not removed', async () => {
+  test('a server that repeatedly goes down for 14 s is not removed from the cluster', async () => {
     const { servers } = await roles()
     const [flapping] = servers
     if (flapping === undefined) throw new Error('no server')
@@ -88,7 +88,7 @@ describe('simulated server loss:', () => {
     expect(run.count('removals begun')).toBe(0)
   })
 
-  test('servers that are switched off every evening are replaced only on the first few days', async () => {
+  test('muster replaces fewer than five servers in eight days if most machines are switched off every evening', async () => {
     const dayMs = 600_000
     // Two machines are always on. The others power off in a different order each evening.
     const faults = [0, 1, 2, 3, 4, 5, 6, 7].flatMap((day) =>
@@ -147,7 +147,7 @@ describe('simulated server loss:', () => {
 })
 
 describe('a revoked machine', () => {
-  test('stays excluded, and needs approval if it returns with a new key', async () => {
+  test('needs an operator’s approval to rejoin after it is wiped and has a new key', async () => {
     const { servers, agents } = await roles()
     const [giver] = servers
     const [out] = agents

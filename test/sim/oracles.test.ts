@@ -305,7 +305,7 @@ describe('the simulator’s datastore safety check', () => {
     broken(4, 'not a member of')
   })
 
-  test('detects a join to a datastore that no plan records', async () => {
+  test('detects a server that joins a datastore that the cluster’s plan does not record', async () => {
     const world = await history()
     oracles.datastoreJoined(machineOf(world.actor(0)), { id: 'ds-stray' } as Datastore)
     broken(4, 'which no plan records as done')
@@ -364,7 +364,7 @@ describe('the simulator’s check that only one server is taken down at a time',
     return machineOf(actor, { ...diskOf(actor), certified: { ...certified, plan } })
   }
 
-  test('detects a reboot without the disruption lock, during another reboot, or after declining the lock', async () => {
+  test('detects a server that reboots without holding the disruption lock, or while another server is rebooting', async () => {
     const world = await history()
     const [a, b] = [world.actor(0), world.actor(1)]
     const { era } = planIn(a).plan

@@ -21,7 +21,7 @@ describe('the simulator’s check of the cluster plan detects', () => {
     members: plan.members.map((member, i) => (i === 0 ? { ...member, ...changes } : member)),
   })
 
-  test('a mesh address that is reassigned', async () => {
+  test('a member that is given another member’s mesh address', async () => {
     await changed((plan) => first(plan, { address: plan.members[1]?.address ?? '' }))
     broken(5, 'and was')
   })
@@ -52,7 +52,7 @@ describe('the simulator’s check of the cluster plan detects', () => {
     broken(3, 'change the voters at once')
   })
 
-  test('an unauthorized command', async () => {
+  test('a change that was ordered with an unauthorized key', async () => {
     await changed((plan) => ({
       ...plan,
       history: [
@@ -76,7 +76,7 @@ describe('the simulator’s check of the cluster plan detects', () => {
     return { ...plan, history: [...plan.history, line], ...changes }
   }
 
-  test('a token rotation that keeps the old server secret', async () => {
+  test('a token rotation that fails to replace the secret that the servers share', async () => {
     await changed(
       (plan) => rotated(plan, { agentGeneration: plan.agentGeneration + 1 }),
       (plan) => ({ ...plan, settings: { ...plan.settings, distribution: 'none' } }),
@@ -84,7 +84,7 @@ describe('the simulator’s check of the cluster plan detects', () => {
     broken(3, 'the previous server secret')
   })
 
-  test('a version number of the agents’ join secret that does not match the number of token rotations', async () => {
+  test('a token rotation that does not increase the version of the agents’ join secret by exactly one', async () => {
     await changed((plan) => rotated(plan, { secrets: [] }))
     broken(3, "leaves 'agentGeneration' as it was")
     forget()
@@ -135,7 +135,7 @@ describe('the simulator’s check of the cluster plan detects', () => {
     broken(6, 'is removed while only 0 of the other')
   })
 
-  test('a certified plan that too few voters persisted as signed', async () => {
+  test('a plan that claims a quorum of signatures although too few voters have recorded signing it', async () => {
     const world = await history()
     const [a, b] = [world.actor(0), world.actor(1)]
     const { plan } = planIn(a)

@@ -42,13 +42,13 @@ describe('the sequence of simulated faults that exposes a deliberately injected 
     expect(stdout.trimEnd().split('\n').at(-1)).toMatch(/^seed \d+: rule \d+ broke after/)
   })
 
-  test('shrinks to less than half its size', () => {
+  test('is minimised to less than half its original size', () => {
     const before = drawSchedule(small.schedule.seed)
     expect(weight(small.schedule)).toBeLessThan(weight(before) / 2)
     expect(small.schedule.faults.length).toBeLessThan(before.faults.length)
   })
 
-  test('still violates the same rule after shrinking', () => {
+  test('still causes the same safety violation after it is minimised', () => {
     const replayed = run(true, '--schedule', path)
     expect(replayed.status).toBe(1)
     expect(replayed.stdout).toContain(`${small.found.split(':')[0]} broke`)
@@ -61,7 +61,7 @@ describe('the sequence of simulated faults that exposes a deliberately injected 
   })
 })
 
-test('the simulator does not shrink the fault schedule of a passing seed', async () => {
+test('the simulator’s --shrink option minimises nothing if the seed causes no safety violation', async () => {
   expect(await shrink(drawSchedule(5), 10)).toBeNull()
   const { status, stdout } = run(false, '--seed', '5', '--shrink')
   expect(status).toBe(0)

@@ -54,7 +54,7 @@ test('the simulator’s check of status output detects a leader that was never e
   expect(read().join()).toContain('who was never elected in it')
 })
 
-test('the simulator’s check of status output detects a term that never had a leader', async () => {
+test('the simulator reports an error if a machine’s status shows a Raft term that never had a leader', async () => {
   const { actor, read } = await scenario()
   Object.assign(actor.state.replication, { leader: null })
   Object.assign(actor.state.replication, { leaderTerm: term(77) })

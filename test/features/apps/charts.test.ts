@@ -141,7 +141,7 @@ describe('on a computer without Helm,', () => {
     expect(lab().daemon.orders).toEqual([])
   })
 
-  it('muster’s `helm template` arguments for an existing release include --is-upgrade and the cluster’s Kubernetes and API versions', () => {
+  it('the arguments that muster would pass to `helm template` for an existing release include --is-upgrade and the cluster’s Kubernetes and API versions', () => {
     expect(
       templateFlags({ ...release, rendered: '' }, 'v1.36.3+k3s1', [
         { apiVersion: 'a/v1', kind: 'B', namespaced: true },
@@ -269,7 +269,7 @@ describe('a Helm chart in a cloud-config', () => {
       'not a valid entry',
     ],
     ['{chart: "oci://registry.example/till", version: 1.5.0}', 'k0s', 'only with k3s'],
-  ] as const)('written as %s is invalid on %s, and the error contains "%s"', ([entry, kind, message]) => {
+  ] as const)('is rejected if written as %s for %s, with the error "%s"', ([entry, kind, message]) => {
     expect(errorsOf(config(entry, kind))[0]?.message).toContain(message)
   })
 })

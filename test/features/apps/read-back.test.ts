@@ -95,7 +95,7 @@ describe('when muster checks whether k3s has applied an app’s manifest,', () =
     ],
     [`failed to list shop.example/v1, Kind=Scale ${NO_KIND}`, 'pending', /^the kind Scale of/],
     [`failed to list shop.example/v1, Kind=Till ${NO_KIND}`, 'refused', /^the kind Till of/],
-  ] as const)('the k3s error "%s" marks the app as "%s"', async ([message, state, reason]) => {
+  ] as const)('the k3s error "%s" puts the app in the state "%s"', async ([message, state, reason]) => {
     const items = [
       event('ApplyingManifest', '03:00:01'),
       { ...event('ApplyManifestFailed', '03:00:01'), message },

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { parseOptions } from '../../../lab/compose/options.ts'
 import { UsageError } from '../../../sim/campaign/flags.ts'
 
-describe('the command line of the Docker Compose test script', () => {
+describe('the argument parser of the Docker Compose test script', () => {
   it('selects the test of the manual’s Docker Compose walkthrough if --distribution is not given', () => {
     expect(parseOptions([])).toEqual({ kind: 'page', isShort: false, isOfficial: false })
     expect(parseOptions(['--short', '--official'])).toEqual({ kind: 'page', isShort: true, isOfficial: true })
@@ -28,7 +28,7 @@ describe('the command line of the Docker Compose test script', () => {
     '--distribution etcd --short',
     '--colour',
     'three',
-  ])('rejects the arguments `%s`', (args) => {
+  ])('reports a usage error for the invalid arguments `%s`', (args) => {
     expect(() => parseOptions(args.split(' '))).toThrow(UsageError)
   })
 })

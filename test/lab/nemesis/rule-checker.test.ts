@@ -46,7 +46,7 @@ describe('the chaos test’s log checker', () => {
     ],
     [
       'plan',
-      'two different signed plans with the same index',
+      'two different plans with one index',
       [
         [
           on('one', 'plan.certified', { term: 1, index: 4, cause: 'join' }),

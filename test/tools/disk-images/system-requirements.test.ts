@@ -35,15 +35,15 @@ async function imageOf(files: readonly string[], text: string | Buffer = 'someth
 }
 
 it.each([
-  ['Debian’s', DEBIAN, NOTHING],
-  ['Kairos’', KAIROS, NOTHING],
+  ['based on Debian', DEBIAN, NOTHING],
+  ['based on Kairos', KAIROS, NOTHING],
   ['with k3s', [...DEBIAN, 'usr/bin/k3s'], K3S],
   [
     'with k3s at a custom path',
     [...KAIROS, 'opt/k3s'],
     { ...K3S, program: { name: 'k3s', path: '/opt/k3s' } },
   ],
-])('the OS image check reports no problem for a bootable root file system (%s)', async (_, files, wanted) => {
+])('the OS image check accepts a bootable root file system %s', async (_, files, wanted) => {
   expect(await checkSystemRequirements(await imageOf(files), wanted)).toEqual([])
 })
 

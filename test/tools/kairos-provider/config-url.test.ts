@@ -62,7 +62,7 @@ it.each([
   ['been unreachable', null],
   ['returned an HTML login page', '<html>Please log in</html>'],
   ['returned invalid YAML', '#cloud-config\ntoken: [hunter2'],
-])('the Kairos provider logs why it does not start muster if `config_url` has always %s', async (_, page) => {
+])('the Kairos provider logs an error and starts nothing if `config_url` has so far %s', async (_, page) => {
   there = page
   const log = expect.stringMatching(/^(?!.*hunter2).*cannot get `config_url`: (http|the response)/s)
   expect(await boot()).toMatchObject({ state: '', error: '', log })

@@ -118,7 +118,7 @@ describe('at boot (the agent.bootstrap event), muster’s Kairos provider plugin
   })
 
   it.each([WITH_TOKEN, 'muster: {token: muster1abc}\nk3s: {enabled: true}\n'])(
-    'refuses to start if Kairos’ own provider would act on the same configuration: %j',
+    'does not start muster if Kairos’ own provider is installed and would also act on the cloud-config %j',
     async (config) => {
       make('run/systemd/system/x')
       make('system/providers/agent-provider-kairos')
@@ -129,7 +129,7 @@ describe('at boot (the agent.bootstrap event), muster’s Kairos provider plugin
     },
   )
 
-  it('relies on a configuration loader that rejects `k3s.enabled` if Kairos’ own provider plugin is installed', () => {
+  it('treats `k3s.enabled` as a configuration error if Kairos’ own provider plugin is also installed', () => {
     const read = () => readConfig({ files: [], env: {}, flags: {}, root })
     make('system/providers/agent-provider-kairos')
     make('oem/90_custom.yaml', `#cloud-config\n${muster()}`)
@@ -183,7 +183,7 @@ describe('at boot (the agent.bootstrap event), muster’s Kairos provider plugin
     'p2p: {network_id: x}\n',
     'p2p: {network_token: ""}\n',
     'muster: {expect: 3}\n',
-  ])('does not start muster if the cloud-config has no network token, as in %j', async (config) => {
+  ])('does not start muster for the cloud-config %j, which has no network token', async (config) => {
     expect(await bootstrap(config)).toMatchObject({ state: '', error: '' })
     expect(ran).toEqual([])
   })
@@ -210,7 +210,7 @@ describe('at boot (the agent.bootstrap event), muster’s Kairos provider plugin
     },
   )
 
-  it('does not itself start muster in a systemd recovery system, where a Kairos boot stage does that', () => {
+  it('is not needed to start muster in a systemd recovery system, because the image has a boot stage that starts muster', () => {
     const dockerfile = readFileSync('config/kairos/Dockerfile', 'utf8').replaceAll('\\\n', '')
     const command = /^RUN (.*91_muster\.yaml)$/m.exec(dockerfile)?.[1] ?? ''
     execFileSync('sh', ['-c', command.replaceAll('/system/', `${root}/system/`)])

@@ -75,7 +75,7 @@ const run = (script: string): string =>
     encoding: 'utf8',
   })
 
-it('the installer writes to no disk without confirmation if a disk with data appears seconds after a blank disk', () => {
+it('the installer does not install on a blank disk automatically if a second disk that contains data is detected seconds later', () => {
   addDisk('sda', '')
   expect(run('choose && echo "takes $disk"')).toBe('takes sda\n')
   addDisk('sdb', 'NTFS    ', { at: 'late' })
@@ -137,7 +137,7 @@ describe('in a network installation', () => {
     [['wait', ''], 'waits'],
     [['wait', 'yes, all of them'], 'waits'],
   ])(
-    'a machine boots its existing OS if it asks whether to erase its disk and never gets an exact "yes" (the install server’s replies: %j)',
+    'a machine boots its existing OS unless the answer to its disk erase prompt is exactly "yes" (answers received: %j)',
     (answers, report) => {
       addWindows('sda')
       const said = askServer(...answers).filter((line) => line !== WINDOWS)
@@ -222,7 +222,7 @@ it.each([
   ['btrfs', '_BHRfS_M', 65_600],
   ['swap', 'SWAPSPACE2', 4_086],
   ['no partitions, but not zeros', 'letters', 3],
-])('the installer recognises a disk’s existing content and describes it as "%s"', (name, content, offset) => {
+])('the installer inspects a non-empty disk and describes its content as "%s"', (name, content, offset) => {
   addDisk('sda', content, { offset })
   expect(run('describe sda')).toBe(`${name}\n`)
 })

@@ -183,7 +183,7 @@ describe('the PXE install server', () => {
     })
   })
 
-  it('skips the installer on all later boots of a machine if the user declined the installation, but on only one boot if the user did not answer', () => {
+  it('stops offering the installer to a machine if the user declines, but skips only one boot if the user does not answer', () => {
     const { machines, hear } = follow()
     const leavesAfter = (state: string) => {
       machines.reported({ card: MAC, address: '192.0.2.87', state, text: state }, 0)

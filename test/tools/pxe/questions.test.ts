@@ -59,7 +59,7 @@ it.each([
   ['IP address', { address: '192.0.2.66' }],
   ['MAC address', { card: SECOND.card }],
 ])(
-  'the user’s confirmation to erase a disk is not reused for an installer request with another %s',
+  'the install server does not reuse a disk erase confirmation if the installer’s next request has a different %s',
   async (_, other) => {
     const { answerTo, type } = laptop()
     answerTo(FIRST)
