@@ -172,13 +172,9 @@ describe('k0s servers managed by muster', () => {
     expect(stdout).toBe('ok')
   })
 
-  itNeeds(
-    ['node'],
-    'are the only machines that provide a kubeconfig, so a kubeconfig request on an agent fails',
-    async () => {
-      expect(await d.kubeconfig('mesh')).toContain('only a server that runs k0s')
-    },
-  )
+  itNeeds(['node'], 'are the only source of a kubeconfig: an agent refuses a request for one', async () => {
+    expect(await d.kubeconfig('mesh')).toContain('only a server that runs k0s')
+  })
 
   itNeeds([], 'replace their join tokens after a token rotation without restarting k0s', async () => {
     const servers = [a, b, c]

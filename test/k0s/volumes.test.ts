@@ -11,7 +11,7 @@ import { testedK0s } from './tested-program.ts'
 
 itNeedsOn(testedK0s)(
   ['fake'],
-  'in a k0s cluster, the volume of a lost server is restored on another server from the backup that a third server stores',
+  'a k0s cluster restores a lost server’s volume on a second server, using the backup stored on a third server',
   async (test) => {
     const made = await createK0sCluster({ name: 'k0s-volumes', hosts: 3 })
     const { cluster } = made

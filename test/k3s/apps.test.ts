@@ -108,7 +108,7 @@ it('over remote access, an operator key can apply an app, and a reader key can l
   expect([denied.exitCode, denied.stderr]).toEqual([1, expect.stringContaining('a read-only key')])
 })
 
-it('every machine warns if a new app reuses the name of an app whose objects still exist', async () => {
+it('`muster app apply --dry-run` warns, whichever machine it connects to, if a removed app with the same name left objects behind', async () => {
   expect(
     (await type(['--cluster', 'boss', 'app', 'apply', '-', '--name', 'kept'], map('kept'))).exitCode,
   ).toBe(0)

@@ -14,8 +14,8 @@ import { itNeeds } from './tested-program.ts'
 
 const DATA = '/api/v1/namespaces/default/configmaps'
 
-describe('three k3s servers and an agent that are all lost', () => {
-  itNeeds(['node', 'rotation'], 'are restored from a backup on new machines', async ({ onTestFinished }) => {
+describe('a k3s cluster that has lost all of its machines', () => {
+  itNeeds(['node', 'rotation'], 'is restored from a backup on new machines', async ({ onTestFinished }) => {
     const cluster = await createK3sCluster({ name: 'k3s-backups', hosts: 4 })
     const { lab } = cluster
     onTestFinished(() => lab.destroy())

@@ -125,7 +125,7 @@ describe('machines that download their k3s binary', () => {
 
   itNeeds(
     [],
-    'print a working kubeconfig for `muster kubeconfig` if they are servers, and an error if they are agents',
+    'answer `muster kubeconfig` with a working kubeconfig on a server, and with an error on an agent',
     async () => {
       const laptop = await cluster.lab.addHost()
       const name = 'api.shop-12.example'

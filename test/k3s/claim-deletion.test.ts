@@ -36,7 +36,7 @@ describeNeeds(['node'], 'an app’s PersistentVolumeClaim', () => {
   })
   afterAll(() => cluster.lab.destroy())
 
-  it('is backed up before it is deleted, and an app rollback prints the command that restores it', async () => {
+  it('is backed up before `app remove` deletes it, and `app rollback` prints the command that restores the volume', async () => {
     await install('till', true)
     expect(await muster('app remove till --dry-run')).toContain('first backs up default/till')
     await muster('app remove till --yes')

@@ -150,7 +150,7 @@ describeNeeds(['node'], 'a machine that drains its own Kubernetes Node', () => {
     expect(await node(agent.self.name)).toEqual({ isCordoned: false, isMarked: false })
   })
 
-  itNeeds([], 'can cordon only its own Node and evict only its own pods', async () => {
+  itNeeds([], 'is not authorised to cordon another Node or to evict another Node’s pods', async () => {
     const { name } = agent.self
     await make('theirs', server.self.name, null)
     const agentDirectory = '/var/lib/rancher/k3s/agent'

@@ -6,7 +6,7 @@ import { createK3sCluster, expectOneCluster } from './clusters.ts'
 import { type FailingCluster, failoverChecks } from './failover-checks.ts'
 import { describeNeeds } from './tested-program.ts'
 
-describeNeeds(['fake'], 'with three k3s servers whose leader fails,', () => {
+describeNeeds(['fake'], 'in a cluster of three k3s servers,', () => {
   let failing: FailingCluster
 
   beforeAll(async () => {

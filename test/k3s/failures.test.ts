@@ -29,7 +29,7 @@ describe.concurrent('the k3s server that initialises the datastore', () => {
     ['bootstrapped', 'etcd-started', 'api-ready'],
   ] as const
   for (const stages of STAGES) {
-    itNeeds(['fake'], `resumes after crashes at the stages ${stages.join(', ')}`, async (test) => {
+    itNeeds(['fake'], `recovers from crashes at start-up stages ${stages.join(', ')}`, async (test) => {
       const node = await fresh(test)
       const crash = { do: 'crash', times: 1 }
       await node.machine.injectFailures({
@@ -60,7 +60,7 @@ describe.concurrent('the k3s server that initialises the datastore', () => {
 
   itNeeds(
     [],
-    'moves its data aside and joins if another server has initialised a replacement datastore',
+    'moves its own data aside and joins the new datastore if another server has since initialised a replacement datastore',
     async (test) => {
       const node = await fresh(test)
       node.start().apply('initialise')
@@ -102,7 +102,7 @@ describe.concurrent('the k3s server that initialises the datastore', () => {
   })
 })
 
-describe.concurrent('a k3s misconfiguration is reported as exactly one status problem that names the cause, in the case of', () => {
+describe.concurrent('muster reports exactly one problem, which names the cause,', () => {
   /** Expects that k3s is not healthy, and that this is the only problem. */
   async function expectOnly(node: DistributionNode, code: string, ...words: string[]): Promise<void> {
     const text = await node.untilProblem(code)
@@ -113,14 +113,14 @@ describe.concurrent('a k3s misconfiguration is reported as exactly one status pr
   const initialise = (node: DistributionNode, more: KubernetesSettings): void =>
     node.start().apply('initialise', { settings: more })
 
-  it('a flag that k3s does not know', async (test) => {
+  it('if the configuration passes k3s an unknown flag', async (test) => {
     const node = await fresh(test)
     initialise(node, serverArguments('--no-such-flag=1'))
     await expectOnly(node, 'k3s.unknown-flag', 'no-such-flag', 'muster.distribution.args')
   })
 
   it.for(['--cluster-init', '--server=https://10.77.0.99:6443', '--token=x', '--node-ip=10.0.0.1'])(
-    'a flag that is reserved for muster: %s',
+    'if the user passes k3s the flag %s, which is reserved for muster',
     async (flag, test) => {
       const node = await fresh(test)
       initialise(node, serverArguments(flag))
@@ -129,27 +129,27 @@ describe.concurrent('a k3s misconfiguration is reported as exactly one status pr
     },
   )
 
-  it('a pod CIDR that overlaps the machines’ network', async (test) => {
+  it('if the k3s pod CIDR overlaps the machines’ network', async (test) => {
     const node = await fresh(test)
     initialise(node, serverArguments('--cluster-cidr=10.77.0.0/16'))
     await expectOnly(node, 'k3s.range-overlap', '10.77.0.0/16', '--cluster-cidr')
     expect(node.facts?.dataPresent).toBe(false)
   })
 
-  it('an invalid CIDR', async (test) => {
+  it('if k3s is configured with an invalid CIDR', async (test) => {
     const node = await fresh(test)
     initialise(node, serverArguments('--cluster-cidr=many'))
     await expectOnly(node, 'k3s.bad-argument', 'many')
   })
 
-  it('a binary with the wrong checksum', async (test) => {
+  it('if the k3s binary has the wrong checksum', async (test) => {
     const node = await fresh(test)
     const arch = process.arch === 'x64' ? 'amd64' : process.arch === 'arm64' ? 'arm64' : 'arm'
     initialise(node, settings({ artefacts: [{ arch, url: null, sha256: '0'.repeat(64) }] }))
     await expectOnly(node, 'k3s.wrong-checksum', K3S, '0'.repeat(64))
   })
 
-  it('a binary for another architecture', async (test) => {
+  it('if the k3s binary is for another CPU architecture', async (test) => {
     const node = await fresh(test)
     const machine = process.arch === 'arm64' ? '\\076' : '\\267'
     const elf = `\\177ELF\\002\\001\\001\\000\\000\\000\\000\\000\\000\\000\\000\\000\\002\\000${machine}\\000`
@@ -162,19 +162,19 @@ describe.concurrent('a k3s misconfiguration is reported as exactly one status pr
     await expectOnly(node, 'k3s.wrong-architecture', '/run/lab/disk/other')
   })
 
-  it('a missing binary', async (test) => {
+  it('if the k3s binary is missing', async (test) => {
     const node = await fresh(test)
     node.start('/run/lab/disk/nothing').apply('initialise')
     await expectOnly(node, 'k3s.no-binary', '/run/lab/disk/nothing')
   })
 
-  it('a binary with the wrong version', async (test) => {
+  it('if the k3s binary has the wrong version', async (test) => {
     const node = await fresh(test)
     initialise(node, settings({ version: 'v1.20.0+k3s1' }))
     await expectOnly(node, 'k3s.wrong-version', 'v1.20.0+k3s1', await node.machine.version())
   })
 
-  it.for([6443, 2379, 2380])('another program on port %i', async (port, test) => {
+  it.for([6443, 2379, 2380])('if another program uses port %i, which k3s needs', async (port, test) => {
     const node = await fresh(test)
     const listen = `require("net").createServer().listen(${port}, "0.0.0.0")`
     const other = node.machine.host.spawn([process.execPath, '-e', listen])
@@ -186,7 +186,7 @@ describe.concurrent('a k3s misconfiguration is reported as exactly one status pr
     other.kill('SIGKILL')
   })
 
-  it('a datastore whose CA differs from the CA in the plan', async (test) => {
+  it('if the CA in the k3s datastore differs from the CA in the plan', async (test) => {
     const node = await fresh(test)
     node.start().apply('initialise')
     await node.untilHealthy()

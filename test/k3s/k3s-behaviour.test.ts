@@ -182,7 +182,7 @@ describe('k3s', () => {
     })
   })
 
-  itNeeds([], 'requires the server token to list the etcd members at /db/info', async () => {
+  itNeeds([], 'lists the etcd members at /db/info only for clients with the server token', async () => {
     const info = (user: string) =>
       d.host.exec([
         'curl',

@@ -11,7 +11,7 @@ import type { K3sMachine } from './machines.ts'
 import { TIMEOUT_MS } from './machines.ts'
 import { describeNeeds, itNeeds } from './tested-program.ts'
 
-describeNeeds(['node'], 'four machines, three of them servers', () => {
+describeNeeds(['node'], 'the machines of a k3s cluster with three servers and one agent', () => {
   let cluster: Cluster
   let hosts: LabHost[]
   let servers: readonly K3sMachine[]

@@ -76,7 +76,7 @@ describeNeeds(['node'], 'four misconfigured machines', () => {
 
   itNeeds(
     [],
-    'form a cluster although an agent’s k3s binary is for the wrong CPU architecture, because the agent downloads the right binary',
+    'form a cluster even if one agent’s k3s binary is for the wrong CPU architecture, and that agent downloads the right binary',
     async () => {
       await expectOneCluster(cluster, hosts, 3)
       const own = await agent.exec(['head', '-c', '4', OTHER])

@@ -5,7 +5,7 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { runOrThrow, systemShell } from '../../../src/host/os/shell.ts'
 import { testDirectory } from '../../directories.ts'
 
-it('the runner of OS update tools kills a program and its children as soon as the timeout expires', async () => {
+it('muster kills an OS update tool and its child processes as soon as the tool’s timeout expires', async () => {
   const directory = testDirectory()
   const shell = systemShell({ env: process.env, notes: directory })
   const fifo = join(directory, 'fifo')
@@ -22,7 +22,7 @@ it('the runner of OS update tools kills a program and its children as soon as th
   expect(await childOutput.readFile('utf8')).toBe('')
 })
 
-it('the runner of OS update tools accepts unlimited stderr output and keeps its last part', async () => {
+it('muster keeps the end of an OS update tool’s stderr output, however long the output is', async () => {
   const shell = systemShell({ env: process.env, notes: tmpdir() })
   const script = 'head -c 5000000 /dev/zero | tr "\\0" . >&2; echo the disk is full >&2; echo {}; exit 1'
   const { exitCode, stdout, stderr } = await shell.run('sh', ['-c', script])
@@ -30,7 +30,7 @@ it('the runner of OS update tools accepts unlimited stderr output and keeps its 
   expect(stderr).toMatch(/\.the disk is full\n$/)
 })
 
-it('the runner of OS update tools lets a script open /dev/stdin, /dev/stdout and /dev/stderr', async () => {
+it('an OS update script that muster runs can open /dev/stdin, /dev/stdout and /dev/stderr', async () => {
   const shell = systemShell({ env: process.env, notes: tmpdir() })
   const script =
     'set -e; cat /dev/stdin >/dev/stdout; echo before >&2; echo sorry >/dev/stderr; echo after >&2; exit 4'

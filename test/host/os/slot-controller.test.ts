@@ -73,7 +73,7 @@ test('during a trial boot, muster repeatedly marks the OS image as unconfirmed, 
   await eventually(() => expect(held).toBeGreaterThan(3))
 })
 
-test('a machine does not select a staged OS image for booting if a rollout with the same sequence number now asks for a different image', async () => {
+test('a machine does not activate its staged OS image if the rollout now asks for a different image, even if the rollout’s number is unchanged', async () => {
   const wanted = 'c'.repeat(64)
   const slots = start({
     prepare: async ({ images }) => ({
@@ -126,7 +126,7 @@ describe('a machine that upgrades its OS in a rollout', () => {
     expect(machine.calls).toEqual(['stage b', 'empty', 'arm 7', 'reboot', 'confirm 7', 'restore'])
   })
 
-  test('reports itself as drained after a daemon restart that follows the drain, but no longer after a reboot', async () => {
+  test('still reports itself as drained after its daemon restarts, but not after the machine reboots', async () => {
     start().apply(order({ kind: 'stage' }))
     await expectFacts({ staged: 1 })
     running?.apply(order({ kind: 'drain', attempt: 7 }))
@@ -220,7 +220,7 @@ describe('a requested rollback to the previous OS image', () => {
       { fallback: { attempt: 9, reason: 'did not reboot: x' } },
     ],
     [
-      'is aborted even on an unhealthy machine if the drain is refused for a reason other than remaining pods',
+      'is aborted, even on an unhealthy machine, if the drain fails with an error other than pods that cannot be evicted',
       true,
       DrainError,
       { fallback: { attempt: 9, reason: 'did not reboot: x' } },
@@ -319,7 +319,7 @@ describe('in an OS upgrade, a requested reboot that fails to restart the machine
     expect(reboots()).toBeGreaterThan(1)
   })
 
-  test('during a rollback does not lead muster to mark the rejected image, which is still running, as good', async () => {
+  test('does not cause muster to mark the running image as good if that image is being rolled back', async () => {
     start({ reboot })
     machine.armed = { attempt: 7, digest: NEW }
     machine.boot()
@@ -388,7 +388,7 @@ describe('with an update tool that sets an image to boot next as soon as it is s
     expect(machine.calls).toEqual([])
   })
 
-  test('drains the Node before staging if undoing the staging would need a reboot', async () => {
+  test('drains the Node before staging if the tool cannot undo the staging without a reboot', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true, armReboots: true, rollbackReboots: true }
     const arm = machine.arm
     machine.arm = async (trial) => {

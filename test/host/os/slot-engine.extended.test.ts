@@ -46,7 +46,7 @@ it.each([
   ['Talos v1.12.4', () => new TalosFake('v1.12.4')],
   ['Talos v1.13.2', () => new TalosFake('v1.13.2')],
   ['Ubuntu Core', () => new SnapFake(true)],
-])('%s does not reboot while muster only prepares a new OS image', async (_, make) => {
+])('%s does not start to reboot when muster stages a new OS image', async (_, make) => {
   const machine = make()
   onTestFinished(() => machine.remove())
   const engine = await machine.engine()

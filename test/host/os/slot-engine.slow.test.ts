@@ -21,7 +21,7 @@ const images = {
 }
 
 slotContract({
-  name: 'the Kairos layout',
+  name: 'the Kairos disk layout',
   death: 'died',
   machine: async (): Promise<TestMachine> => {
     const machine = await KairosTestMachine.installed('muster', v1, factory)
@@ -73,4 +73,4 @@ class ExecMachine implements TestMachine {
   }
 }
 
-slotContract({ name: 'a program of the user’s', death: 'died', machine: async () => new ExecMachine() })
+slotContract({ name: 'a custom update program', death: 'died', machine: async () => new ExecMachine() })

@@ -60,7 +60,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       if (machine.isSilent !== true) await operation()
     }
 
-    it('reports no trial boot and no fallback on a fresh machine', async () => {
+    it('reports no staged image, trial boot or fallback on a machine that has never been upgraded', async () => {
       expect(await status()).toMatchObject({ staged: null, trial: null, fallback: null })
       expect((await status()).booted.slot).not.toBeNull()
     })
@@ -104,7 +104,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       })
     })
 
-    it('can prepare an upgrade without the image file if another slot already contains that image', async (test) => {
+    it('needs no image file to upgrade to an image that the passive slot already contains', async (test) => {
       const { declares } = await machine.engine()
       for (const [attempt, version] of (['v2', 'v3'] as const).entries()) {
         expect(await upgrade(version, attempt)).toBe(version)
@@ -158,7 +158,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect((await status()).reversible).toBeNull()
     })
 
-    it('does not boot an image that is only staged, unless the OS’s update tool also selects an image for booting when staging it', async () => {
+    it('keeps booting the old image after a new image is staged, unless the backend declares that staging also activates an image', async () => {
       const engine = await machine.engine()
       await engine.stage(machine.target('v2'))
       expect(await machine.boot()).toBe(engine.declares.stageArms ? 'v2' : 'v1')
@@ -179,7 +179,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
         expect((await status()).fallback).toBeNull()
       })
 
-      it('never falls back to an image that was rolled back', async () => {
+      it('falls back to the original image, not to the image of an earlier rolled-back upgrade, if the next upgrade fails to boot', async () => {
         expect(await upgrade('v2', 1)).toBe('v2')
         await (await machine.engine()).rollback(1, 'the till does not answer')
         expect(await machine.boot()).toBe('v1')
@@ -187,7 +187,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       })
     }
 
-    it('keeps booting the previous image after a rollback and reports the rollback’s reason, until another upgrade is installed', async () => {
+    it('keeps booting the previous image after a rollback, reports the reason for the rollback, and can upgrade again', async () => {
       await upgrade('v2', 1)
       await (await machine.engine()).rollback(1, 'the till does not answer')
       for (let i = 0; i < 3; i++) expect(await machine.boot()).toBe('v1')
@@ -212,7 +212,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await upgrade('v3', 4)).toBe('v3')
     })
 
-    it('can discard a new image before the reboot, even if writing the image also selected it for booting', async (test) => {
+    it('boots the current image after a staged image is discarded, even if staging had already set that image to boot next', async (test) => {
       const engine = await machine.engine()
       if (!engine.declares.stageArms || engine.declares.rollbackReboots)
         notApplicable(test, 'an engine that arms when it stages, and rolls back without a reboot')
@@ -225,7 +225,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await upgrade('v3', 2)).toBe('v3')
     })
 
-    it('can schedule an image’s trial boot again if the upgrade is retried before that image has booted', async (test) => {
+    it('boots the new image if a retried upgrade schedules its trial boot a second time before the reboot', async (test) => {
       const target = machine.target('v2')
       const engine = await machine.engine()
       for (const attempt of [1, 2]) {
@@ -249,7 +249,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await machine.boot()).toBe('v1')
     })
 
-    it('can safely repeat a rollback that the OS’s update tool completed but muster did not record', async (test) => {
+    it('still boots the previous image if muster repeats a rollback because it lost its record of the first one', async (test) => {
       const engine = await machine.engine()
       if (machine.record === undefined || engine.declares.rollbackReboots)
         notApplicable(test, 'an engine that has a state file, and rolls back without a reboot')

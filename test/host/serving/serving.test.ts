@@ -143,7 +143,7 @@ describe('if no health check results were saved before an OS upgrade, as with mu
     })
   })
 
-  test('the health check waits until the machine is ready before concluding that the machine has no built-in containerd', async () => {
+  test('the serving checks are skipped with the reason "no built-in containerd" only once the machine is ready, not while it is starting', async () => {
     const { machine, round } = start({}, {})
     machine.sandboxImage = () => null
     machine.isReady = () => false
@@ -194,7 +194,7 @@ describe('the health check of a machine that a rollout has just changed', () => 
       'default/till is not ready again',
     ],
     [
-      'an app was only ready in the previous boot',
+      'an app’s pod is still marked as ready but its container is gone',
       till({ container: 'gone' }),
       'its container is not running',
     ],
@@ -206,7 +206,11 @@ describe('the health check of a machine that a rollout has just changed', () => 
   test.each([
     ['a broken app was already broken before the change', till({ isReady: false }), till({ isReady: false })],
     ['an app has moved to another machine', {}, { pods: [] }],
-    ['a slow app runs, but is not ready yet', till({ startupMs: 900_000 }), till({ isReady: false })],
+    [
+      'an app that is known to start slowly is running but not ready yet',
+      till({ startupMs: 900_000 }),
+      till({ isReady: false }),
+    ],
   ])('passes if %s', async (_, before, after) => {
     expect(await change(before, after)).toMatchObject({ failure: null, skipped: null })
   })
@@ -230,7 +234,7 @@ describe('the health check of a machine that a rollout has just changed', () => 
       { ...NO_PODS, skipAnnotation: 'pod' },
     ],
   ] as const)(
-    'passes if some serving checks are skipped, and reports their names and the reason as "%s"',
+    'passes despite skipped serving checks, and lists the skipped checks with the reason in parentheses: "%s"',
     async (skipped, before, after) => {
       expect(await change(before, after)).toMatchObject({ failure: null, skipped })
     },
@@ -247,7 +251,7 @@ describe('the health check of a machine that a rollout has just changed', () => 
     })
   })
 
-  test('uncordons the Node so that an evicted, still unscheduled pod can return, unless new pods fail to start on the machine', async () => {
+  test('uncordons the Node if an evicted pod is still waiting to be scheduled, but only if new pods can start on the machine', async () => {
     const evicted = till({ isScheduled: false, isReady: false, container: null })
     expect(await change({}, { ...evicted, ...NO_PODS })).toMatchObject({ isUncordoned: false })
     expect(await change({}, evicted)).toMatchObject({ isUncordoned: true })
@@ -257,7 +261,7 @@ describe('the health check of a machine that a rollout has just changed', () => 
 test.each([
   ['is not reported as down if at most two probes in a row fail', '..xx.xx.xx.', []],
   [
-    'is reported as down after three failed probes, and not as up after only two successful probes',
+    'stays reported as down after three failed probes if at most two probes in a row then succeed',
     'xxx..x..x',
     ['refused'],
   ],
@@ -283,14 +287,10 @@ test('a new OS image fails its health check if the directory of a volume is miss
 })
 
 test.each([
-  [
-    'the new image is rejected if it drops full-size packets',
-    'packet-size',
-    'the packet-size check fails: timeout',
-  ],
-  ['the new image is not rejected for blocked egress', 'egress', null],
+  ['is rejected for dropping full-size packets', 'packet-size', 'the packet-size check fails: timeout'],
+  ['is accepted despite blocked egress', 'egress', null],
 ])(
-  'if muster 0.4.0, which had fewer health checks, recorded a machine’s health before an OS upgrade, %s',
+  'a new OS image %s if the pre-upgrade health results come from muster 0.4.0, which did not check for that',
   async (_, check, failure) => {
     const outcomes = { pod: PASSED, service: PASSED, dns: PASSED, workloads: PASSED }
     const { machine, round } = start({}, {}, { change: 'a', image: 'pause', outcomes, workloads: [] })
@@ -311,7 +311,7 @@ test.each([
   expect((await round())?.failure).toContain(`the ${check} check fails`)
 })
 
-test('a serving check whose probe once gives no result before an upgrade is repeated instead of skipped', async () => {
+test('muster retries a serving check before an upgrade, instead of skipping it, if the first attempt is inconclusive', async () => {
   const { machine, checks, round } = start({ phase: 'before' }, {})
   machine.probeFromLan.mockResolvedValueOnce(unknown('no server answers'))
   while (checks.awaitsBaseline) await round()

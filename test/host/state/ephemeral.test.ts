@@ -6,13 +6,13 @@ import { putFile, useEmptyDirectory } from '../../directories.ts'
 const DISK = '36 1 8:1 / / rw,relatime - ext4 /dev/sda1 rw'
 const STATE = '/var/lib/muster'
 
-describe('in the check whether muster’s state survives a reboot, a state directory', () => {
+describe('when muster checks whether its state survives a reboot, the state directory', () => {
   const root = useEmptyDirectory()
 
   const put = (path: string, text: string): string => putFile(join(root, path), text)
   const mounts = (...lines: string[]): string => put('proc/self/mountinfo', `${lines.join('\n')}\n`)
 
-  it('on a disk counts as persistent', () => {
+  it('counts as persistent if it is on a disk', () => {
     mounts(DISK, '40 36 0:5 / /run rw - tmpfs tmpfs rw')
     expect(whyEphemeral(STATE, root)).toBeNull()
   })
@@ -22,7 +22,7 @@ describe('in the check whether muster’s state survives a reboot, a state direc
     expect(whyEphemeral(STATE, root)).toBe('/var is a tmpfs')
   })
 
-  it('is classified by its nearest parent mount, not by a mount with a similar name', () => {
+  it('counts as persistent if its nearest parent mount is a disk, even if a similarly named directory is a tmpfs', () => {
     mounts(
       DISK,
       '40 36 0:5 / /var rw - tmpfs tmpfs rw',
@@ -37,7 +37,7 @@ describe('in the check whether muster’s state survives a reboot, a state direc
     expect(whyEphemeral(STATE, root)).toBe('/var is a tmpfs')
   })
 
-  it('on an overlay is classified by the overlay’s upper directory', () => {
+  it('counts as persistent or ephemeral according to the overlay’s upper directory if it is on an overlayfs', () => {
     const overlay = '36 1 0:9 / / rw - overlay overlay rw,lowerdir=/l,upperdir=/up/upper,workdir=/up/work'
     mounts(overlay, '40 36 0:5 / /up rw - tmpfs tmpfs rw')
     expect(whyEphemeral(STATE, root)).toBe('/ is an overlay whose changes are kept in a tmpfs')
@@ -50,7 +50,7 @@ describe('in the check whether muster’s state survives a reboot, a state direc
     expect(whyEphemeral(STATE, root)).toBeNull()
   })
 
-  it('on the overlay of a live system counts as ephemeral', () => {
+  it('counts as ephemeral if it is on the overlayfs of a live system', () => {
     mounts('36 1 0:9 / / rw - overlay overlay rw,lowerdir=/a,upperdir=/cow/up,workdir=/cow/work')
     put('proc/cmdline', 'BOOT_IMAGE=/vmlinuz boot=live quiet\n')
     expect(whyEphemeral(STATE, root)).toBe('/ is the overlay of a live system')
@@ -67,7 +67,7 @@ describe('in the check whether muster’s state survives a reboot, a state direc
     expect(whyEphemeral('/my data/state', root)).toBe('/my data is a tmpfs')
   })
 
-  it('under /dev/shm counts as ephemeral according to the test host’s real mount table', () => {
+  it('counts as ephemeral if it is under the test host’s real /dev/shm', () => {
     expect(whyEphemeral('/proc')).toBeNull()
     expect(whyEphemeral('/dev/shm')).toMatch(/tmpfs/)
   })

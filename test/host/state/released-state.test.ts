@@ -111,7 +111,7 @@ describe.each([
     id: '12D3KooWKjGAZLSR33KLGonL1nLqQWEz8J97yNCZvJFAc5dAhktn',
   },
   { release: '067b2902', name: 'node-1', role: 'server', term: 1, index: 11, last: 'manifest', id: SERVER },
-])('the state that release $release stored on $name', ({ release, name, id, role, term, index, last }) => {
+])('an older release’s state (fixture $release/$name)', ({ release, name, id, role, term, index, last }) => {
   const written = join(FIXTURES, release, name)
   const directory = useEmptyDirectory()
   beforeEach(() => {
@@ -278,7 +278,7 @@ describe('the data that release ff7c959e stored', () => {
   })
 })
 
-describe('the current release reads the stored data of earlier releases:', () => {
+describe('the current muster release', () => {
   const directory = useEmptyDirectory()
   const at = (path: string): string => join(FIXTURES, path)
   const read = (path: string): string => readFileSync(at(path), 'utf8')
@@ -288,22 +288,25 @@ describe('the current release reads the stored data of earlier releases:', () =>
   const cluster = 'b7f9d7d87783d29af31165f81676c8c43ecc92124ce5954a6047dfdc278fec16'
   const volumes = { key: read('067b2902/node-1/volumes/key'), claims: [{ claim: 'default/till', cluster }] }
 
-  it.each(['ff7c959e', '067b2902', '0.5.0'])('every field of a volume record of %s', async (release) => {
+  it.each(['ff7c959e', '067b2902', '0.5.0'])('reads a volume record from release %s', async (release) => {
     const configMap = JSON.parse(read(`${release}/volume-record.json`))
     expect(recordName('pvc-till')).toBe(configMap.metadata.name)
     const records = await readRecords({ request: async () => JSON.stringify({ items: [configMap] }) })
     expect(records).toMatchObject([JSON.parse(configMap.data.record)])
   })
 
-  it.each(['ff7c959e/node-2', '067b2902/node-1'])('the volume backup key of %s', async (node) => {
-    const api = { request: async () => read(`${node}/../volume-secret.json`) }
-    expect(await clusterKey(api, join(directory, 'key'))).toBe(read(`${node}/volumes/key`))
-  })
+  it.each(['ff7c959e/node-2', '067b2902/node-1'])(
+    'reads the volume backup key that an older release stored (fixture %s)',
+    async (node) => {
+      const api = { request: async () => read(`${node}/../volume-secret.json`) }
+      expect(await clusterKey(api, join(directory, 'key'))).toBe(read(`${node}/volumes/key`))
+    },
+  )
 
   it.each([
     ['067b2902/node-1/backups/shop.backup', /^624e263624ee93f5/, 'monday', undefined],
     ['0.5.0/node-1/backups/tuesday.backup', /^9be29c16c8b57240/, 'tuesday', volumes],
-  ])('the snapshot, settings, app and off-site image of %s', async (file, checksum, day, volumeIndex) => {
+  ])('reads all parts of an older release’s backup (%s)', async (file, checksum, day, volumeIndex) => {
     const { path, secrets, settings } = await open(file)
     expect(hash('sha256', readFileSync(path))).toMatch(checksum)
     expect(secrets['server-password']).toMatch(/^63fbd62f.{56}$/)
@@ -316,7 +319,7 @@ describe('the current release reads the stored data of earlier releases:', () =>
     expect(hash('sha256', readFileSync(image.path))).toBe(sha256)
   })
 
-  it('the state of 067b2902 with its app and operator key, its bootstrap levels and its pod marker', () => {
+  it('reads the cluster state that the earlier release 067b2902 stored, including its app and operator key', () => {
     const durable = STATE_FORMAT.parse(rawState(at('067b2902/node-1')))
     expect(durable).toEqual(rawState(at('067b2902/node-1')))
     expect(durable.certified?.plan).toMatchObject({ settings: { operators }, archives: [{ app: 'shop' }] })
@@ -324,14 +327,17 @@ describe('the current release reads the stored data of earlier releases:', () =>
     expect(readMarker(at('067b2902/node-1/k3s/pods.json'))).toEqual({ genesis: cluster, epoch: 1 })
   })
 
-  it.each(['067b2902/node-1', '0.5.0/node-1'])('the rollout baseline and last k3s start of %s', (node) => {
-    const baseline = JSON.parse(read(`${node}/serving-baseline.json`))
-    expect(baselineSchema.parse(baseline)).toEqual(baseline)
-    const { started } = lastStart(at(`${node}/k3s`))
-    expect({ version: 1, ...started }).toEqual(JSON.parse(read(`${node}/k3s/started.json`)))
-  })
+  it.each(['067b2902/node-1', '0.5.0/node-1'])(
+    'reads the pre-rollout health check results and the k3s start parameters that an earlier release stored (fixture %s)',
+    (node) => {
+      const baseline = JSON.parse(read(`${node}/serving-baseline.json`))
+      expect(baselineSchema.parse(baseline)).toEqual(baseline)
+      const { started } = lastStart(at(`${node}/k3s`))
+      expect({ version: 1, ...started }).toEqual(JSON.parse(read(`${node}/k3s/started.json`)))
+    },
+  )
 
-  it('the contexts file of 067b2902', () => {
+  it('reads the remote access contexts that the earlier release 067b2902 saved', () => {
     cpSync(at('067b2902/contexts.yaml'), join(directory, 'contexts'))
     chmodSync(join(directory, 'contexts'), 0o600)
     const { current, all } = readContexts(join(directory, 'contexts'))
@@ -341,19 +347,19 @@ describe('the current release reads the stored data of earlier releases:', () =>
     })
   })
 
-  it('the Helm chart and values of an app of 067b2902', () => {
+  it('reads an app’s Helm chart and values from a manifest that the earlier release 067b2902 wrote', () => {
     const chart = { namespace: 'shop', source: { version: '1.5.0' }, values: ['replicas: 2\n'] }
     expect(chartOfManifest('till', read('067b2902/chart.yaml'))).toMatchObject(chart)
   })
 
-  it('the failed OS images of 0.5.0', () => {
+  it('reads the list of failed OS images that release 0.5.0 stored', () => {
     cpSync(at('0.5.0/node-1'), directory, { recursive: true })
     const failed = trackFailedImages(directory, { plan: () => null, status: () => expect.fail() }, () => null)
     failed.stop()
     expect(failed.known()).toEqual([{ digest: 'a'.repeat(64), reason: 'the trial boot failed' }])
   })
 
-  it('the app history of 0.5.0, with the manifest of each version', async () => {
+  it('reads the app history that release 0.5.0 stored, including the manifest of each app version', async () => {
     const objects: { metadata: { name: string } }[] = JSON.parse(read('0.5.0/app-history.json'))
     const request = async (_method: string, path: string): Promise<string> =>
       JSON.stringify(objects.find(({ metadata }) => metadata.name === basename(path))) ??
@@ -370,7 +376,7 @@ it.each([
   ['level-16', 16, 45_000],
   ['ff7c959e', 16, 6_000],
 ])(
-  'a state file written by release %s still loads with format version %i, and with its reader key and failover delay settings intact',
+  'an earlier release’s state file (fixture "%s") loads with format version %i, and keeps its reader key and failover delay',
   (release, version, failoverAfterMs) => {
     const durable = STATE_FORMAT.parse(rawState(join(FIXTURES, release, 'node-1')))
     expect(STATE_FORMAT.versionOf?.(durable)).toBe(version)

@@ -129,7 +129,7 @@ function forget(kept: number, losesRenames: boolean): void {
 }
 
 describe('saving the state', () => {
-  it('is atomic if the power fails at any step, and durable once the save has returned', async () => {
+  it('leaves either the old or the new state after a power cut, whichever step is interrupted, and always the new state once the save has returned', async () => {
     const outcomes = new Set<string>()
     let total = Number.POSITIVE_INFINITY
     for (let steps = 0; steps <= total; steps++) {

@@ -152,7 +152,7 @@ describe('a state file', () => {
     expect(await loadFrom(saved)).toEqual({ kind: 'state', value: { n: 42 }, version: 1 })
   })
 
-  it('counts as damaged if truncated at any length', async () => {
+  it('counts as damaged if it is truncated, no matter where', async () => {
     for (let length = 0; length < saved.length; length++) {
       const loaded = await loadFrom(saved.subarray(0, length))
       expect(loaded.kind, `cut off after ${length} bytes`).toBe('damaged')
@@ -259,7 +259,7 @@ describe('the daemon’s on-disk state store', () => {
     expect((await open()).load()).toMatchObject({ value: { n: 3 } })
   })
 
-  it('fails to open on a read-only disk without losing data', { tags: ['root'] }, async () => {
+  it('refuses to open on a read-only disk, and leaves the data intact', { tags: ['root'] }, async () => {
     mountTmpfs('mode=700')
     const store = await open()
     await store.save({ n: 1 })

@@ -109,7 +109,7 @@ it('a trial boot that a power cut interrupts is retried exactly once', async () 
   await order({ kind: 'wait' }, { fallback: expect.objectContaining({ attempt: 2 }) })
 })
 
-it('after a power cut at any step of selecting a new OS image for the next boot, a retry eventually boots that image', async () => {
+it('a machine eventually boots a new OS image although power cuts interrupt each step of the image’s activation in turn', async () => {
   await slots.stop()
   await machine.engine().stage(v2)
   for (let step = 0; machine.running.version === 'v1'; step++) {
@@ -131,7 +131,7 @@ it.each([
   ['do nothing', 'rest'],
   ['only stage the new image', 'stage'],
 ] as const)(
-  'a drained machine whose OS upgrade is postponed with the instruction to %s keeps booting its old image until the upgrade resumes',
+  'a drained machine boots its old OS image until its postponed upgrade resumes, if the rollout tells it to %s in the meantime',
   async (_, kind) => {
     await order({ kind: 'stage' }, { staged: 1 })
     await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
@@ -151,7 +151,7 @@ it('a machine keeps booting its current OS image if an OS rollout is cancelled b
   expect(await reboot()).toBe('v1')
 })
 
-it('the image of a cancelled OS upgrade no longer boots next, even if no API server is available to uncordon the Node', async () => {
+it('a machine boots its old image after its OS upgrade is cancelled, even if uncordoning the Node fails because the API server is down', async () => {
   await order({ kind: 'stage' }, { staged: 1 })
   await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
   restore = () => Promise.reject(new Error('the API server is away'))

@@ -23,7 +23,7 @@ describe('a new OS image that does not contain muster', () => {
     why = 'muster is not in it'
   })
 
-  test('is reported as a problem, and does not count as staged until a repeated inspection finds muster in the image', async () => {
+  test('causes a problem, and counts as staged only if a later check does find muster in the image', async () => {
     await restart({ stagedImageError })
     running?.apply(order({ kind: 'stage' }))
     await expectFacts({ staged: null, problem: 'muster is not in it' })
@@ -60,7 +60,7 @@ describe('a new OS image that fills the disk during its trial boot', () => {
     rmdirSync(full)
   })
 
-  test('cannot take the disk space that muster has reserved, which is freed only after the rollback’s reboot', async () => {
+  test('cannot use muster’s reserved disk space, because muster frees that space only after rebooting into the previous image', async () => {
     const bytes = 3 * 1024 * 1024
     await restart({ reserveBytes: bytes })
     machine.armed = { attempt: 7, digest: NEW }

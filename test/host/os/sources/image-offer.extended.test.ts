@@ -179,21 +179,21 @@ describe('an OS container image in a registry', () => {
 
   it.each<[string, Partial<OfferRequest>, Partial<OfferOptions>, string, RegExp]>([
     [
-      'for an architecture that it lacks',
+      'if it has no variant for the local machine’s CPU architecture',
       {},
       { arch: 'arm' },
       'MUSTER_E_SLOT_ARCHITECTURE',
       /no image for linux\/arm/,
     ],
     [
-      'for an architecture that it lacks, if an update tool pulls it',
+      'if bootc would pull it and it has no variant for a required CPU architecture',
       { architectures: ['riscv64'] },
       { kind: 'bootc' },
       'MUSTER_E_SLOT_ARCHITECTURE',
       /no image for riscv64, only for amd64, arm64/,
     ],
     [
-      'on a system that installs only bundles',
+      'if the machine upgrades with RAUC, which cannot install container images',
       {},
       { kind: 'rauc' },
       'MUSTER_E_SLOT_UNSUPPORTED',
@@ -219,7 +219,7 @@ describe('an OS container image in a registry', () => {
     expect(files.size).toBe(0)
   })
 
-  it('is accepted for bootc only with a valid signature of the image digest if signing keys are configured', async () => {
+  it('needs a valid signature of its digest if signing keys are configured and the update tool is bootc', async () => {
     const source = `docker://${registry.host}/os/test:v1`
     const keys = [SIGNER.key]
     const asking = offerImage(wanted(source, { architectures: ['amd64'] }), options({ kind: 'bootc', keys }))
@@ -246,7 +246,7 @@ describe('an OS container image in a registry', () => {
     await expect(there(elsewhere)).rejects.toMatchObject(refusal)
   })
 
-  it('is rejected without a required signature, and is accepted once the user signs the converted disk image that the hint names', async () => {
+  it('is rejected if a required signature is missing, and the hint names a converted disk image that is accepted once the user signs it', async () => {
     const keys = [SIGNER.key]
     const asking = offerImage(wanted(`docker://${registry.host}/os/test:v1`), options({ keys }))
     const refusal: unknown = await asking.catch((error: unknown) => error)
@@ -331,7 +331,7 @@ describe('an OS container image from an offline bundle', () => {
 })
 
 describe('the OS images that a machine keeps for its peers to download', () => {
-  it('are the images that a user submitted on that machine plus the images of the latest rollout, even after a daemon restart', async () => {
+  it('are remembered across a daemon restart, and consist of the images last submitted on that machine and those of the latest rollout', async () => {
     const reported: string[][] = []
     const start = (): KeptImages =>
       new KeptImages(join(work, 'kept.json'), (sums) => void reported.push([...sums]))

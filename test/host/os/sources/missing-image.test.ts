@@ -18,7 +18,7 @@ afterEach(() => {
   vi.useRealTimers()
 })
 
-test('a machine reports that no peer has an OS image only after ten minutes, but reports a checksum mismatch immediately', () => {
+test('a machine that downloads an OS image reports a checksum mismatch immediately, but waits ten minutes before reporting that no peer has the image', () => {
   const reported: (string | null)[] = []
   using delayed = delayMissingImage(({ problem }) => void reported.push(problem))
   delayed.onProgress(progress(scarce))
@@ -31,7 +31,7 @@ test('a machine reports that no peer has an OS image only after ten minutes, but
   expect(reported.at(-1)).toBe(wrong.message)
 })
 
-test('the ten-minute delay before a machine reports that no peer has an OS image starts over if the image is briefly available', () => {
+test('a machine waits another ten minutes before reporting an OS image as unavailable if the image was briefly available in between', () => {
   const reported: (string | null)[] = []
   const delayed = delayMissingImage(({ problem }) => void reported.push(problem))
   delayed.onProgress(progress(scarce))

@@ -58,7 +58,7 @@ describe('the OS upgrade backend', () => {
       'k3s ctr images pull docker.io/rancher/k3os:v0.21.5-k3s2r1',
     ],
   ])(
-    '"%s" installs the version %s with the OS’s own update command, and the machine then boots it',
+    '"%s" runs the OS’s own update command for the upgrade source "%s", and the machine then boots the new version',
     async (kind, source, make, command) => {
       const machine = make()
       const target = osReleaseSchema.parse(await offer(source, kind))
@@ -128,7 +128,7 @@ it('an OS upgrade to an rpm-ostree branch deploys the commit to which the rollou
   await machine.remove()
 })
 
-it('after a MicroOS upgrade (`ref:dup`), machines report different package fingerprints if their repositories offered different packages', async () => {
+it('two MicroOS machines report different hashes of the available packages after an upgrade if the repositories’ content changed between their upgrades', async () => {
   const target = osReleaseSchema.parse(await offer('ref:dup', 'transactional-update'))
   const originOn = async (index: string, changes: Partial<SnapperFake> = {}): Promise<ImageOrigin | null> => {
     const machine = Object.assign(new SnapperFake(), changes)
@@ -164,7 +164,7 @@ it('an up-to-date MicroOS finishes its upgrade without a reboot', async () => {
 })
 
 describe('an OS-specific upgrade source (`ref:`)', () => {
-  it('is identified by its version if the version is fixed, and by its name plus a timestamp if it is a moving target such as a branch', async () => {
+  it('gets a timestamp in its image ID if it can change over time, like a branch, but not if it names a fixed version', async () => {
     const named = async (source: string, kind: SlotKind) => (await offer(source, kind)).images[0]?.digest
     expect(await named('ref:pc-kernel=2', 'snap')).toBe('pc-kernel=2')
     expect(await named(`ref:debian:stable@${COMMIT}`, 'ostree')).toBe(COMMIT)
@@ -178,7 +178,7 @@ describe('an OS-specific upgrade source (`ref:`)', () => {
     ['snap', 'ref:dup', 'MUSTER_E_SLOT_SOURCE', /snap does not support ref:dup/],
     ['ostree', `ref:a:${'b'.repeat(200)}`, 'MUSTER_E_SLOT_SOURCE', /ostree does not support ref:/],
   ])(
-    'that is invalid for the upgrade backend "%s" (%s) is rejected before the rollout starts',
+    'is rejected before the rollout starts if the OS upgrade backend is "%s" and that backend does not support the source',
     async (kind, source, code, message) => {
       await expect(offer(source, kind)).rejects.toMatchObject({
         code,

@@ -116,7 +116,7 @@ describe('a file that a user uploads to a machine in chunks', () => {
   })
 
   it.each([DAY_MS, -DAY_MS])(
-    'is deleted if the upload is still incomplete after the clock has moved one day forwards or backwards (%d ms)',
+    'is deleted if the upload is still incomplete after the system clock has changed by %d ms (one day)',
     async (ms) => {
       const file = newFile()
       await file.begin()

@@ -33,7 +33,7 @@ const entropy = () => fc.uint8Array({ minLength: 32, maxLength: 32 })
 const flip = (value: Uint8Array, bit: number): Uint8Array =>
   value.map((byte, index) => (index === (bit >> 3) % value.length ? byte ^ (1 << (bit & 7)) : byte))
 
-describe('a node’s Ed25519 signatures', () => {
+describe('Ed25519 signatures', () => {
   it('verify only for the original signer and message', () => {
     fc.assert(
       fc.property(bytes(), bytes(), fc.nat(), (message, other, bit) => {
@@ -48,7 +48,7 @@ describe('a node’s Ed25519 signatures', () => {
     )
   })
 
-  it('do not verify against a reader key as it is encoded in the cluster settings, so a reader key cannot sign commands', () => {
+  it('fail to verify against a reader key’s entry in the cluster settings, which prevents reader keys from signing commands', () => {
     const signed = utf8ToBytes('a command')
     const [word = alice.id] = writtenKeys({ operators: [], readers: [alice.id] })
     expect(asBob.verify(alice.id, signed, asAlice.sign(signed))).toBe(true)
@@ -99,7 +99,7 @@ describe('the hashes in muster’s cluster protocol', () => {
 })
 
 describe('a secret that is encrypted to a machine’s public key', () => {
-  it('can be decrypted by that machine if it supplies the same context label as the sender', () => {
+  it('can be decrypted by that machine if it passes the same purpose string (`context`) as the sender', () => {
     fc.assert(
       fc.property(bytes(), fc.string(), entropy(), (plaintext, context, random) => {
         const sealed = asAlice.seal(bob.sealKey.publicKey, context, plaintext, random)
@@ -110,7 +110,7 @@ describe('a secret that is encrypted to a machine’s public key', () => {
     )
   })
 
-  it('cannot be decrypted with another key or context label, or after corruption', () => {
+  it('cannot be decrypted with another machine’s key, with a different purpose string (`context`), or if the ciphertext is corrupted', () => {
     fc.assert(
       fc.property(
         bytes(),

@@ -22,7 +22,7 @@ describe('the hardware fingerprint that detects a disk cloned to another machine
     expect(machineFingerprint(root)).toBe(first)
   })
 
-  it('differs between machines that share a disk image, machine ID included', () => {
+  it('differs between two machines that have the same /etc/machine-id but different DMI UUIDs', () => {
     put('etc/machine-id', `${MACHINE_ID}\n`)
     putUuid(UUID)
     const first = machineFingerprint(root)
@@ -30,7 +30,7 @@ describe('the hardware fingerprint that detects a disk cloned to another machine
     expect(machineFingerprint(root)).not.toBe(first)
   })
 
-  it('falls back to the machine ID without DMI', () => {
+  it('is derived from /etc/machine-id if the machine has no DMI UUID', () => {
     put('etc/machine-id', `${MACHINE_ID}\n`)
     expect(machineFingerprint(root)).toMatch(/^[0-9a-f]{64}$/)
   })

@@ -91,7 +91,7 @@ describe('a machine’s identity key', () => {
 })
 
 describe('a machine’s lost or damaged identity key file', () => {
-  it('is not regenerated if a state file exists', async () => {
+  it('is not replaced with a new key if a state file exists, and the error suggests `muster reset`', async () => {
     await loadOrCreateIdentity(store)
     await store.save({ some: 'state' })
     await rm(join(directory, 'identity'))
