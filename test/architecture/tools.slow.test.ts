@@ -12,6 +12,7 @@ const run = promisify(execFile)
 
 /** A violation in a file of its own, and the tool's expected output. */
 interface PlantedViolation {
+  readonly label: string
   readonly tool: string
   readonly path: string
   readonly text: string
@@ -25,40 +26,62 @@ const UNUSED = 'knip'
 
 const plants: readonly PlantedViolation[] = [
   ...Object.entries({
-    'a wrong type': ['export const a: string = 1', /TS2322/],
+    'a wrong type': ['export const a: string = 1', /TS2322/, 'a type mismatch'],
     'an implicit any': ['export const a = (b) => b', /TS7006/],
     'an element that may be missing': [
       'export const a = (b: readonly number[]): number => b[0]',
       /TS2322.*undefined/,
+      'an unchecked array index',
     ],
     'an optional that is given as undefined': [
       'export const a: { b?: number } = { b: undefined }',
       /exactOptional/,
+      'an optional property set to undefined',
     ],
     'an enum': ['export enum A {}', /TS1294/],
-    'a namespace': ['export namespace a { export const b = 1 }', /TS1294/],
+    'a namespace': ['export namespace a { export const b = 1 }', /TS1294/, 'a TypeScript namespace'],
     'a parameter property': ['export class A { constructor(readonly b: number) {} }', /TS1294/],
     'a type imported as a value': ["import { Log } from '../base/log/log.ts'\nexport type A = Log", /TS1484/],
-    'a file that is not there': ["export { a } from './not-there.ts'", /TS2307/],
-  } as const).map(([what, [text, expected]]) => plant(TYPES, what, 'src/host', text, expected)),
+    'a file that is not there': [
+      "export { a } from './not-there.ts'",
+      /TS2307/,
+      'an import of a missing file',
+    ],
+  } as const).map(([what, [text, expected, label]]) => plant(TYPES, what, 'src/host', text, expected, label)),
   ...Object.entries({
-    'a clock': ['export const a = performance.now()', /'performance'/],
-    'a timer': ['setTimeout(() => undefined, 1)', /'setTimeout'/],
-    'a process': ['export const a = process.pid', /'process'/],
-    'a socket': ["export const a = fetch('http://a.example')", /'fetch'/],
-    'a random number': ['export const a = crypto.randomUUID()', /'crypto'/],
-    'a log': ["console.log('a')", /'console'/],
-    'a buffer of Node': ["export const a = Buffer.from('a')", /'Buffer'/],
-  } as const).map(([what, [text, expected]]) => plant(CORE, what, 'src/core', text, expected)),
+    'a clock': ['export const a = performance.now()', /'performance'/, 'the use of performance.now'],
+    'a timer': ['setTimeout(() => undefined, 1)', /'setTimeout'/, 'the use of setTimeout'],
+    'a process': ['export const a = process.pid', /'process'/, 'the use of process.pid'],
+    'a socket': ["export const a = fetch('http://a.example')", /'fetch'/, 'the use of fetch'],
+    'a random number': ['export const a = crypto.randomUUID()', /'crypto'/, 'the use of crypto.randomUUID'],
+    'a log': ["console.log('a')", /'console'/, 'the use of console.log'],
+    'a buffer of Node': ["export const a = Buffer.from('a')", /'Buffer'/, 'the use of Buffer'],
+  } as const).map(([what, [text, expected, label]]) => plant(CORE, what, 'src/core', text, expected, label)),
   ...Object.entries({
     'a default export': ['export default 1', /noDefaultExport/],
-    any: ['export const a: any = 1', /noExplicitAny/],
-    'an assertion that it is not null': ['export const a = (b: number | null) => b!', /noNonNullAssertion/],
-    'a module of Node without node:': ["import 'fs'", /useNodejsImportProtocol/],
-    'half a cycle': ["import { b } from './its-other-half.ts'\nexport const a = b", /noImportCycles/],
-    'its other half': ["import { a } from './half-a-cycle.ts'\nexport const b = a", /noImportCycles/],
+    any: ['export const a: any = 1', /noExplicitAny/, 'an explicit any'],
+    'an assertion that it is not null': [
+      'export const a = (b: number | null) => b!',
+      /noNonNullAssertion/,
+      'a non-null assertion',
+    ],
+    'a module of Node without node:': [
+      "import 'fs'",
+      /useNodejsImportProtocol/,
+      'an import that lacks the node: prefix',
+    ],
+    'half a cycle': [
+      "import { b } from './its-other-half.ts'\nexport const a = b",
+      /noImportCycles/,
+      'one file of an import cycle',
+    ],
+    'its other half': [
+      "import { a } from './half-a-cycle.ts'\nexport const b = a",
+      /noImportCycles/,
+      'the other file of an import cycle',
+    ],
     'bad formatting': ['export const a = "b";', /format/],
-  } as const).map(([what, [text, expected]]) => plant(LINT, what, 'src/host', text, expected)),
+  } as const).map(([what, [text, expected, label]]) => plant(LINT, what, 'src/host', text, expected, label)),
   plant(
     UNUSED,
     'a file that nobody imports',
@@ -78,9 +101,10 @@ function plant(
   directory: string,
   text: string,
   expected: RegExp,
+  label = what,
 ): PlantedViolation {
   const path = `${directory}/planted/${what.replaceAll(/[^a-z]+/gi, '-').toLowerCase()}.ts`
-  return { tool, path, text, expected }
+  return { label, tool, path, text, expected }
 }
 
 describe('npm run check', () => {
@@ -121,13 +145,10 @@ describe('npm run check', () => {
     expect(stages).toEqual(expect.arrayContaining([TYPES, CORE, LINT, UNUSED, tests]))
   })
 
-  it.for(plants)(
-    'reports an error from `$tool` for the deliberately faulty file $path',
-    ({ tool, path, expected }) => {
-      const lines = (output.get(tool) ?? '').split('\n').filter((line) => line.includes(path))
-      expect(lines.join('\n')).toMatch(expected)
-    },
-  )
+  it.for(plants)('reports $label in its `$tool` step', ({ tool, path, expected }) => {
+    const lines = (output.get(tool) ?? '').split('\n').filter((line) => line.includes(path))
+    expect(lines.join('\n')).toMatch(expected)
+  })
 
   it('reports an unused export and an unused npm package in its knip step', () => {
     expect(output.get(UNUSED)).toContain('plantedExport')

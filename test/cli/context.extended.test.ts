@@ -323,32 +323,40 @@ describe('the CLI’s contexts.yaml', () => {
   })
 
   it.each([
-    ['contexts: [', /line 1: this is not valid YAML/],
-    ['contexts: {shop: {key: me.pem}}', /contexts\.shop\.addresses/],
-    ['contexts: {"../shop": {addresses: [a], key: b}}', /contexts\.\.\.\/shop: a name has/],
-    ['contexts: {my shop: {addresses: [a], key: b}}', /contexts\.my shop: .* no spaces/],
+    ['invalid YAML', 'contexts: [', /line 1: this is not valid YAML/],
+    ['a context without addresses', 'contexts: {shop: {key: me.pem}}', /contexts\.shop\.addresses/],
     [
+      'a path as a context name',
+      'contexts: {"../shop": {addresses: [a], key: b}}',
+      /contexts\.\.\.\/shop: a name has/,
+    ],
+    [
+      'a space in a context name',
+      'contexts: {my shop: {addresses: [a], key: b}}',
+      /contexts\.my shop: .* no spaces/,
+    ],
+    [
+      'a list of contexts instead of a map',
       'contexts:\n- shop: {addresses: [a], key: b}',
       /line 1: contexts: must be a map with the clusters’ names/,
     ],
     [
+      'an `addresses` value that is not a list',
       'contexts: {shop: {addresses: 192.0.2.1, key: b}}',
       /contexts\.shop\.addresses: must be a list .* in \[ \]/,
     ],
     [
+      'two contexts with the same name',
       'contexts:\n  shop: {addresses: [a], key: b}\n  shop: {addresses: [c], key: b}',
       /line 3: contexts\.shop: appears twice/,
     ],
-  ])(
-    'makes the CLI exit with 2, naming the file and the mistake, if it has the invalid content %j',
-    async (text, message) => {
-      const { type, contexts } = laptop(lab().directory)
-      writeFileSync(contexts, text, { mode: 0o600 })
-      const ran = await type(['--cluster', 'shop', 'status'])
-      expect([ran.code, ran.stderr]).toEqual([2, expect.stringMatching(message)])
-      expect(ran.stderr).toContain(contexts)
-    },
-  )
+  ])('makes the CLI exit with 2, naming the file and the mistake, if it has %s', async (_, text, message) => {
+    const { type, contexts } = laptop(lab().directory)
+    writeFileSync(contexts, text, { mode: 0o600 })
+    const ran = await type(['--cluster', 'shop', 'status'])
+    expect([ran.code, ran.stderr]).toEqual([2, expect.stringMatching(message)])
+    expect(ran.stderr).toContain(contexts)
+  })
 
   it('can still be read and updated by the CLI if one context is invalid, and the invalid context stays in the file', async () => {
     const { type, contexts } = await met()

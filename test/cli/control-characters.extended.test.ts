@@ -54,16 +54,16 @@ function statusOf(text: string): StatusDocument {
 
 describe('untrusted text from other machines', () => {
   it.each([
-    ['\x1b[31mred\x1b[0m', 'red'],
-    ['\x1b]0;title\x07name', 'name'],
-    ['a\nb\r\tc', 'a b c'],
-    ['ab\x08\x7f\u009b31m', 'ab'],
-    ['evil\u202egpj.exe', 'evilgpj.exe'],
-    ['a\u2028b', 'a b'],
-    ['\ud800x', '\ufffdx'],
-    ['größer 名前 🙂', 'größer 名前 🙂'],
-    [`token muster1${'z'.repeat(60)}.`, 'token [secret].'],
-  ])('is printed safely on a terminal: the input %j gives the output %j', (text, expected) => {
+    ['without ANSI colour codes', '\x1b[31mred\x1b[0m', 'red'],
+    ['without escape sequences that set the terminal title', '\x1b]0;title\x07name', 'name'],
+    ['with spaces in place of line breaks and tabs', 'a\nb\r\tc', 'a b c'],
+    ['without backspace, DEL and C1 control characters', 'ab\x08\x7f\u009b31m', 'ab'],
+    ['without Unicode right-to-left overrides', 'evil\u202egpj.exe', 'evilgpj.exe'],
+    ['with a space in place of a Unicode line separator', 'a\u2028b', 'a b'],
+    ['with U+FFFD in place of an unpaired surrogate', '\ud800x', '\ufffdx'],
+    ['with its umlauts, CJK characters and emoji intact', 'größer 名前 🙂', 'größer 名前 🙂'],
+    ['with cluster tokens redacted', `token muster1${'z'.repeat(60)}.`, 'token [secret].'],
+  ])('is printed %s', (_, text, expected) => {
     expect(plain(text)).toBe(expected)
   })
 

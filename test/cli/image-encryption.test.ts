@@ -78,18 +78,15 @@ describe('the image setting disk_encryption', () => {
   })
 
   it.each([
-    ['', bucket('/etc/muster/s3'), 'which is not encrypted'],
-    ['', bucket('../s3'), 'cannot have this name'],
-    ['', bucket('encrypted/new'), 'cannot have this name'],
-    ['', bucket('missing'), 'does not exist'],
-    ['users: [{name: anna, passwd: open}]', '', 'password of anna in clear text'],
-    ['chpasswd: {list: "root:open"}', '', 'password of root in clear text'],
-  ])(
-    'when enabled, makes the image build reject the cloud-config entry `%s%s` with an error that includes "%s"',
-    (top, muster, words) => {
-      expect(() => read(`${ON}${top}`, muster)).toThrow(words)
-    },
-  )
+    ['S3 credentials at an unencrypted path', '', bucket('/etc/muster/s3'), 'which is not encrypted'],
+    ['an S3 credentials path that starts with ../', '', bucket('../s3'), 'cannot have this name'],
+    ['the S3 credentials path encrypted/new', '', bucket('encrypted/new'), 'cannot have this name'],
+    ['a missing S3 credentials file', '', bucket('missing'), 'does not exist'],
+    ['a plain-text password', 'users: [{name: anna, passwd: open}]', '', 'password of anna in clear text'],
+    ['an unhashed chpasswd password', 'chpasswd: {list: "root:open"}', '', 'password of root in clear text'],
+  ])('when enabled, makes the image build reject %s', (_, top, muster, words) => {
+    expect(() => read(`${ON}${top}`, muster)).toThrow(words)
+  })
 
   it.each([
     ['disk_encryption: luks', 'neither true nor false'],

@@ -123,41 +123,80 @@ write_files:
   })
 
   it.each([
-    ['not an HTTP or HTTPS URL', BLOCK, ['--url', './muster.deb']],
-    ['has 63 digits', BLOCK, ['--checksum', SHA256.slice(1)]],
-    ['in.yaml:3: muster.tokn', `${BLOCK}  tokn: 1\n`, []],
-    ['no `muster:` block', '#cloud-config\nruncmd: []\n', []],
-    ['replace token_file with the token itself', 'muster: {token_file: /etc/token}', []],
-    ['add the file to `write_files`', `${BLOCK}  distribution: {manifests: [shop.yaml]}\n`, []],
+    ['a file path as --url', 'not an HTTP or HTTPS URL', BLOCK, ['--url', './muster.deb']],
+    ['a --checksum that is too short', 'has 63 digits', BLOCK, ['--checksum', SHA256.slice(1)]],
+    ['a misspelled setting', 'in.yaml:3: muster.tokn', `${BLOCK}  tokn: 1\n`, []],
+    ['a cloud-config without a `muster:` block', 'no `muster:` block', '#cloud-config\nruncmd: []\n', []],
+    ['a token_file key', 'replace token_file with the token itself', 'muster: {token_file: /etc/token}', []],
     [
+      'a manifest path that write_files does not create',
+      'add the file to `write_files`',
+      `${BLOCK}  distribution: {manifests: [shop.yaml]}\n`,
+      [],
+    ],
+    [
+      'a file path as a download checksum',
       'replace the path with the checksum’s 64 hexadecimal digits',
       `${BLOCK}  distribution: {download: {amd64: {checksum: SUMS}}}\n`,
       [],
     ],
-    ['runcmd: must be a list', `#cloud-config\nruncmd: reboot\n${BLOCK}`, []],
-    ['appears twice', `#cloud-config\nruncmd: [a]\nruncmd: [b]\n${BLOCK}`, []],
-    ['already writes', `#cloud-config\nwrite_files: [{path: /etc/muster/muster.yaml}]\n${BLOCK}`, []],
+    ['a runcmd that is not a list', 'runcmd: must be a list', `#cloud-config\nruncmd: reboot\n${BLOCK}`, []],
+    ['a duplicate YAML key', 'appears twice', `#cloud-config\nruncmd: [a]\nruncmd: [b]\n${BLOCK}`, []],
     [
+      'a cloud-config that already writes muster.yaml',
+      'already writes',
+      `#cloud-config\nwrite_files: [{path: /etc/muster/muster.yaml}]\n${BLOCK}`,
+      [],
+    ],
+    [
+      'write_files inside a Jinja condition',
       'write_files: is inside a condition',
       `#cloud-config\n{% if a %}\nwrite_files: []\n{% endif %}\n${BLOCK}`,
       [],
     ],
-    ['write_files: must be a list', `#cloud-config\nwrite_files:\n{{ files }}\n${BLOCK}`, []],
-    ['in.yaml:5: muster.tokn', '#cloud-config\na: {{ a }}\nmuster:\n  token: {{ token }}\n  tokn: 1\n', []],
-    ['under `autoinstall.user-data`', `#cloud-config\nautoinstall: {version: 1}\n${BLOCK}`, []],
-    ['add `- write_files` to this list', `#cloud-config\ncloud_init_modules: [ssh]\n${BLOCK}`, []],
-    ['would write no files', `#cloud-config\nwrite_files:\n-\n${BLOCK}`, []],
-    ['would ignore the whole file', `#cloud-config\nruncmd: [[curl, http://a.example/?b]]\n${BLOCK}`, []],
-    ['more than one YAML document', `#cloud-config\n${BLOCK}---\nhostname: a\n`, []],
-    ['Kairos block', `#cloud-config\nk3s: {enabled: true}\n${BLOCK}`, []],
-    ['cannot share YAML anchors', `#cloud-config\nx: &t ${TOKEN}\nmuster: {token: *t}\n`, []],
-  ])(
-    'exits with 2 and an error that contains "%s" if the input file is %j and the extra flags are %j',
-    async (message, text, options) => {
-      const { code, stdout, stderr } = await userData(text, ...options)
-      expect({ code, stdout }).toEqual({ code: 2, stdout: '' })
-      expect(stderr).toContain(message)
-      expect(stderr).not.toContain(TOKEN)
-    },
-  )
+    [
+      'a template placeholder as write_files',
+      'write_files: must be a list',
+      `#cloud-config\nwrite_files:\n{{ files }}\n${BLOCK}`,
+      [],
+    ],
+    [
+      'a template with a misspelled setting',
+      'in.yaml:5: muster.tokn',
+      '#cloud-config\na: {{ a }}\nmuster:\n  token: {{ token }}\n  tokn: 1\n',
+      [],
+    ],
+    [
+      'an Ubuntu autoinstall file',
+      'under `autoinstall.user-data`',
+      `#cloud-config\nautoinstall: {version: 1}\n${BLOCK}`,
+      [],
+    ],
+    [
+      'a cloud_init_modules list without write_files',
+      'add `- write_files` to this list',
+      `#cloud-config\ncloud_init_modules: [ssh]\n${BLOCK}`,
+      [],
+    ],
+    ['an empty write_files entry', 'would write no files', `#cloud-config\nwrite_files:\n-\n${BLOCK}`, []],
+    [
+      'YAML that cloud-init cannot parse',
+      'would ignore the whole file',
+      `#cloud-config\nruncmd: [[curl, http://a.example/?b]]\n${BLOCK}`,
+      [],
+    ],
+    ['two YAML documents', 'more than one YAML document', `#cloud-config\n${BLOCK}---\nhostname: a\n`, []],
+    ['a Kairos `k3s:` block', 'Kairos block', `#cloud-config\nk3s: {enabled: true}\n${BLOCK}`, []],
+    [
+      'a `muster:` block that uses a YAML anchor from outside the block',
+      'cannot share YAML anchors',
+      `#cloud-config\nx: &t ${TOKEN}\nmuster: {token: *t}\n`,
+      [],
+    ],
+  ])('exits with 2 and explains the error if given %s', async (_, message, text, options) => {
+    const { code, stdout, stderr } = await userData(text, ...options)
+    expect({ code, stdout }).toEqual({ code: 2, stdout: '' })
+    expect(stderr).toContain(message)
+    expect(stderr).not.toContain(TOKEN)
+  })
 })

@@ -15,6 +15,32 @@ const ROOT = join(import.meta.dirname, '../..')
 
 const SCENARIOS = { ...MACHINE_SCENARIOS, ...CONFIG_SCENARIOS }
 
+/** The cause that a scenario sets up, for the test titles of codes that do not explain themselves. */
+const CAUSES: Readonly<Record<string, string>> = {
+  'KIND.no-program': 'an HTML page in place of the k3s binary',
+  'KIND.reserved-argument': 'a k3s drop-in file sets an option that muster manages',
+  'KIND.range-overlap': 'the pod CIDR overlaps the LAN',
+  'datastore.foreign-data': 'data from an earlier k3s installation',
+  'clock.past': 'the clock shows 1970',
+  'clock.unset': 'the clock is not synchronised',
+  'listen.failed': 'a listen address that the machine does not have',
+  'listen.ingress': 'muster listens on the ingress port 443',
+  'config.backup-keys': 'incomplete S3 credentials',
+  'config.cut-token': 'a truncated token',
+  'config.ignored': 'a Kairos setting that has no effect',
+  'config.manifest': 'a manifest with a duplicate key',
+  'config.minimum-nodes': 'the expected number of machines is not set',
+  'config.no-program': 'the os.exec program is not executable',
+  'config.one-lan': 'the Kairos setting `disable_dht: false`',
+  'config.proxy': 'an unsupported SOCKS proxy',
+  'config.public-range': 'a public IP range as the mesh CIDR',
+  'config.role': 'the Kairos setting `role: master`',
+  'config.secret-in-plan': 'a secret in the k3s arguments',
+  'config.servers': 'more servers than expected machines',
+  'config.template': 'an unexpanded template placeholder',
+  'config.vpn': 'the Kairos setting `vpn.use: false`',
+}
+
 /** Problem codes, keyed by the test file that covers them. */
 const TESTED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   'test/core/shared-address/lease.test.ts': ['address.dhcp'],
@@ -322,12 +348,14 @@ describe('following the hint in `muster status`', () => {
     'listen.port-taken': ['iproute2'],
   }
 
-  for (const [row, scenario] of Object.entries(SCENARIOS))
-    it(`clears the problem ${row.replace('KIND', 'k3s')}`, { tags: tags[row] ?? [] }, async () => {
+  for (const [row, scenario] of Object.entries(SCENARIOS)) {
+    const cause = row in CAUSES ? ` (${CAUSES[row]})` : ''
+    it(`clears the problem ${row.replace('KIND', 'k3s')}${cause}`, { tags: tags[row] ?? [] }, async () => {
       const { look, follow } = await scenario(machine)
       const problem = (await look()).find(({ code }) => code === row.replace('KIND', 'k3s'))
       expect(problem?.hint, 'it does not appear').toBeTruthy()
       await follow(problem?.hint ?? '')
       expect(await look()).toEqual([])
     })
+  }
 })

@@ -10,28 +10,25 @@ function run(command: 'run' | 'mutants', ...args: readonly string[]) {
 
 describe('the simulator’s CLI', () => {
   test.each([
-    ['run', '--sed', '3'],
-    ['run', '--seed', 'three'],
-    ['run', '--seed', '-1'],
-    ['run', '--seeds', '0'],
-    ['run', '--seed', '1', '--seeds', '2'],
-    ['run', 'seed'],
-    ['run', '--shrink'],
-    ['run', '--seed'],
-    ['run', '--schedule', '/nowhere.json'],
-    ['mutants', '--only', 'no such bug'],
-    ['mutants', '--share', '3/2'],
-    ['mutants', '--seeds', 'many'],
-  ] as const)(
-    'prints the usage and exits with 2 for invalid arguments that start with `%s %s` (case %$)',
-    (command, ...args) => {
-      const { status, stderr, stdout } = run(command, ...args)
-      expect(status).toBe(2)
-      expect(stdout).toBe('')
-      expect(stderr).toMatch(/^.*usage: (node sim\/|npm run sim )/m)
-      expect(stderr).not.toContain('    at ')
-    },
-  )
+    ['an unknown flag', 'run', '--sed', '3'],
+    ['a seed that is not a number', 'run', '--seed', 'three'],
+    ['a negative seed', 'run', '--seed', '-1'],
+    ['`--seeds 0`', 'run', '--seeds', '0'],
+    ['both --seed and --seeds', 'run', '--seed', '1', '--seeds', '2'],
+    ['an unexpected positional argument', 'run', 'seed'],
+    ['--shrink without a run to shrink', 'run', '--shrink'],
+    ['--seed without a value', 'run', '--seed'],
+    ['a --schedule file that does not exist', 'run', '--schedule', '/nowhere.json'],
+    ['an unknown bug name for `mutants --only`', 'mutants', '--only', 'no such bug'],
+    ['an out-of-range value for `mutants --share`', 'mutants', '--share', '3/2'],
+    ['a non-numeric value for `mutants --seeds`', 'mutants', '--seeds', 'many'],
+  ] as const)('prints the usage and exits with 2 if given %s', (_, command, ...args) => {
+    const { status, stderr, stdout } = run(command, ...args)
+    expect(status).toBe(2)
+    expect(stdout).toBe('')
+    expect(stderr).toMatch(/^.*usage: (node sim\/|npm run sim )/m)
+    expect(stderr).not.toContain('    at ')
+  })
 
   test('rejects a numeric option whose value is not an integer or is out of range', () => {
     expect(wholeNumber('seeds', '7', 1)).toBe(7)
@@ -44,9 +41,9 @@ describe('the simulator’s CLI', () => {
 })
 
 test.each([
-  ['run', '--help'],
-  ['mutants', '--seeds', '3', '-h'],
-] as const)('the simulator’s CLI prints the usage if `%s %s …` has a help flag', (command, ...args) => {
+  ['--help', 'run', '--help'],
+  ['-h after other options', 'mutants', '--seeds', '3', '-h'],
+] as const)('the simulator’s CLI prints the usage and exits with 0 for %s', (_, command, ...args) => {
   const { status, stdout, stderr } = run(command, ...args)
   expect(status).toBe(0)
   expect(stdout).toMatch(/^usage: (node sim\/|npm run sim )/)

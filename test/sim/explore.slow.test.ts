@@ -36,36 +36,58 @@ test('the model checker explores all states of adding or removing a voter, and f
 
 describe('the model checker', () => {
   test.each([
-    ['bootstrap: the quorum is one too small', 'bootstrap', '1'],
-    ['bootstrap: a candidate ignores what was accepted', 'bootstrap', '2'],
-    ['bootstrap: a promise is not persisted', 'bootstrap', '1'],
-    ['bootstrap: a value is accepted after a higher promise', 'bootstrap', '2'],
-    ['replication: less than a majority', 'plan of 3', '1'],
-    ['replication: a new leader issues at an index that it signed', 'plan of 3', '2'],
-    ['voters: a change counts by the old majority only', 'leaves', '1'],
-    ['voters: an index that was withdrawn is used again', 'one voter', '1'],
-    ['voters: a new one signs in a term that it never entered', 'two voters', '2'],
-  ])(
-    'finds a safety violation if the consensus code contains the injected bug named "%s"',
-    (mutant, only, terms) => {
-      const { status, stdout } = explore(mutant, '--only', only, '--terms', terms, '--crashes', '0')
-      expect(status).toBe(1)
-      expect(stdout).toMatch(/rule \d+ broke: .*Shortest path:\n {2}[abc] {2}campaigns/)
-    },
-  )
+    ['makes the bootstrap quorum too small', 'bootstrap: the quorum is one too small', 'bootstrap', '1'],
+    [
+      'makes a Paxos proposer ignore previously accepted values',
+      'bootstrap: a candidate ignores what was accepted',
+      'bootstrap',
+      '2',
+    ],
+    ['skips saving a Paxos promise to disk', 'bootstrap: a promise is not persisted', 'bootstrap', '1'],
+    [
+      'lets a Paxos acceptor break its promise to a higher ballot',
+      'bootstrap: a value is accepted after a higher promise',
+      'bootstrap',
+      '2',
+    ],
+    ['lets a minority commit a plan', 'replication: less than a majority', 'plan of 3', '1'],
+    [
+      'makes a new leader reuse a log index that it has already signed',
+      'replication: a new leader issues at an index that it signed',
+      'plan of 3',
+      '2',
+    ],
+    [
+      'commits a change of voters with a majority of only the old voters',
+      'voters: a change counts by the old majority only',
+      'leaves',
+      '1',
+    ],
+    ['reuses a withdrawn log index', 'voters: an index that was withdrawn is used again', 'one voter', '1'],
+    [
+      'lets a new voter sign a plan without adopting the leader’s term',
+      'voters: a new one signs in a term that it never entered',
+      'two voters',
+      '2',
+    ],
+  ])('finds a safety violation if an injected bug %s', (_, mutant, only, terms) => {
+    const { status, stdout } = explore(mutant, '--only', only, '--terms', terms, '--crashes', '0')
+    expect(status).toBe(1)
+    expect(stdout).toMatch(/rule \d+ broke: .*Shortest path:\n {2}[abc] {2}campaigns/)
+  })
 })
 
 describe('two partitioned leaders that each change the voters', () => {
   const rivals = (mutant: string) => explore(mutant, '--only', 'two leaders')
 
-  test.each(['voters: the new majority counts alone', 'voters: a leader begins with no entry of its own'])(
-    'commit no conflicting plans if only one of two redundant Raft safeguards is disabled (injected bug: "%s")',
-    (mutant) => {
-      const { status, stdout } = rivals(mutant)
-      expect(stdout).toContain('exhausted, no violation')
-      expect(status).toBe(0)
-    },
-  )
+  test.each([
+    ['joint consensus', 'voters: the new majority counts alone'],
+    ['the new leader’s initial log entry', 'voters: a leader begins with no entry of its own'],
+  ])('commit no conflicting plans if %s is the only Raft safeguard that is disabled', (_, mutant) => {
+    const { status, stdout } = rivals(mutant)
+    expect(stdout).toContain('exhausted, no violation')
+    expect(status).toBe(0)
+  })
 
   test('commit conflicting plans if both joint consensus and the new leader’s initial log entry are disabled', () => {
     const { status, stdout } = rivals(

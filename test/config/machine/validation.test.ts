@@ -34,40 +34,89 @@ describe('validation of a cloud-config’s machine settings', () => {
   })
 
   it.each([
-    ['stages: {}', 'stages: cannot work in muster’s image; this key is for Kairos'],
-    ['users: {anna: {}}', 'users: must be a list'],
-    ['users: [{groups: [admin]}]', 'users.0.name: is missing'],
-    ['ssh_authorized_keys: ["github:anna"]', 'is not a public SSH key'],
-    ['hostname: Shop.example', 'hostname: cannot be the name of a machine'],
-    ['hostname: {52-54-00-00-00-01: a}', 'hostname.52-54-00-00-00-01: is not a MAC address'],
-    ['hostname: {52:54:00:00:00:01: a, 52:54:00:00:00:02: a}', 'has the same name as another MAC address'],
-    ['write_files: [{path: /etc/../usr/bin/x}]', 'is not in a writable directory'],
+    ['Kairos’ `stages` key', 'stages: {}', 'stages: cannot work in muster’s image; this key is for Kairos'],
+    ['a `users` value that is not a list', 'users: {anna: {}}', 'users: must be a list'],
+    ['a user without a name', 'users: [{groups: [admin]}]', 'users.0.name: is missing'],
+    ['a GitHub user name as an SSH key', 'ssh_authorized_keys: ["github:anna"]', 'is not a public SSH key'],
+    ['an invalid hostname', 'hostname: Shop.example', 'hostname: cannot be the name of a machine'],
     [
+      'a MAC address written with hyphens',
+      'hostname: {52-54-00-00-00-01: a}',
+      'hostname.52-54-00-00-00-01: is not a MAC address',
+    ],
+    [
+      'the same hostname for two MAC addresses',
+      'hostname: {52:54:00:00:00:01: a, 52:54:00:00:00:02: a}',
+      'has the same name as another MAC address',
+    ],
+    ['writing a file to /usr', 'write_files: [{path: /etc/../usr/bin/x}]', 'is not in a writable directory'],
+    [
+      'the cluster token in a world-readable file',
       `write_files: [{path: /etc/x, content: ${TOKEN}}]`,
       'has the token in a file that every account can read',
     ],
-    ['runcmd:\n- echo a: b', '4: runcmd.0: is not a command'],
-    ['runcmd: [date, reboot]', 'runcmd.1: runs at every boot'],
-    ['bootcmd: [[/sbin/shutdown, -r, now]]', 'bootcmd.0: runs at every boot'],
-    ['runcmd: [sleep 5 && sudo systemctl reboot]', 'runs at every boot'],
-    ['chpasswd: {list: ["anna:RANDOM"]}', 'chpasswd.list.0: would show a new random password'],
-    ['chpasswd: {users: [{name: anna, password: open}]}', 'add `type: text`'],
-    ['chpasswd: {list: [anna]}', 'write NAME:PASSWORD'],
-    ['users:\n- default\n- {name: a, passwd: x}', '5: users.1.passwd: looks like a placeholder'],
-    ['chpasswd: {list: "a:{CRYPT}$6$salt$hash"}', '3: chpasswd.list.0: looks like a placeholder'],
-    ['password: open', 'there is no default account'],
-    ['users: [{name: a, ssh-import-id: [gh:a]}]', 'machines do not download SSH keys'],
-    [`disable_root: true\nssh_authorized_keys: [${SSH_KEY}]`, 'give those keys to an account'],
-    ['network: {version: 1}', 'network.version: is cloud-init’s older format'],
-    [nic('addresses: [192.0.2.11]'), 'the value is not an IP address with a prefix length'],
-    [nic('addresses: 192.0.2.11/24'), 'addresses: must be a list'],
-    [nic('routes: [{to: default}]'), 'routes.0: has no gateway'],
-    [nic('dhcp4: ja'), 'is neither true nor false'],
-    [nic('addresses: [192.0.2.11/24], gateway4: 192.0.3.1'), 'gateway4: is outside the subnets'],
-    ['network: {ethernets: {eth0: {addresses: [192.0.2.11/24]}}}', 'would be the address of every machine'],
-    ['network: {ethernets: {a: {}}, vlans: {v: {id: 7, link: b}}}', 'link: is not the name of another entry'],
-    ['network: {ethernets: {a: {}}, bonds: {bond-of-machine-1: {interfaces: [a]}}}', 'at most 15'],
-  ])('rejects %j with an error that contains "%s"', (text, error) => {
+    ['a runcmd entry that YAML parses as a map', 'runcmd:\n- echo a: b', '4: runcmd.0: is not a command'],
+    ['`reboot` in runcmd', 'runcmd: [date, reboot]', 'runcmd.1: runs at every boot'],
+    ['`shutdown -r` in bootcmd', 'bootcmd: [[/sbin/shutdown, -r, now]]', 'bootcmd.0: runs at every boot'],
+    ['a runcmd line ending in a reboot', 'runcmd: [sleep 5 && sudo systemctl reboot]', 'runs at every boot'],
+    [
+      'a RANDOM password in chpasswd',
+      'chpasswd: {list: ["anna:RANDOM"]}',
+      'chpasswd.list.0: would show a new random password',
+    ],
+    [
+      'a plain-text chpasswd password without `type: text`',
+      'chpasswd: {users: [{name: anna, password: open}]}',
+      'add `type: text`',
+    ],
+    ['a chpasswd entry without a password', 'chpasswd: {list: [anna]}', 'write NAME:PASSWORD'],
+    [
+      'the placeholder "x" as a user’s password',
+      'users:\n- default\n- {name: a, passwd: x}',
+      '5: users.1.passwd: looks like a placeholder',
+    ],
+    [
+      'a password hash with a {CRYPT} prefix',
+      'chpasswd: {list: "a:{CRYPT}$6$salt$hash"}',
+      '3: chpasswd.list.0: looks like a placeholder',
+    ],
+    ['a top-level `password` key', 'password: open', 'there is no default account'],
+    ['`ssh-import-id`', 'users: [{name: a, ssh-import-id: [gh:a]}]', 'machines do not download SSH keys'],
+    [
+      'top-level SSH keys if root is disabled and there is no other account',
+      `disable_root: true\nssh_authorized_keys: [${SSH_KEY}]`,
+      'give those keys to an account',
+    ],
+    ['network config version 1', 'network: {version: 1}', 'network.version: is cloud-init’s older format'],
+    [
+      'an IP address without a prefix length',
+      nic('addresses: [192.0.2.11]'),
+      'the value is not an IP address with a prefix length',
+    ],
+    ['an `addresses` value that is not a list', nic('addresses: 192.0.2.11/24'), 'addresses: must be a list'],
+    ['a default route without a gateway', nic('routes: [{to: default}]'), 'routes.0: has no gateway'],
+    ['a dhcp4 value that is not a boolean', nic('dhcp4: ja'), 'is neither true nor false'],
+    [
+      'a gateway outside the interface’s subnets',
+      nic('addresses: [192.0.2.11/24], gateway4: 192.0.3.1'),
+      'gateway4: is outside the subnets',
+    ],
+    [
+      'a static IP address that every machine would get',
+      'network: {ethernets: {eth0: {addresses: [192.0.2.11/24]}}}',
+      'would be the address of every machine',
+    ],
+    [
+      'a VLAN on an undefined interface',
+      'network: {ethernets: {a: {}}, vlans: {v: {id: 7, link: b}}}',
+      'link: is not the name of another entry',
+    ],
+    [
+      'an interface name longer than 15 characters',
+      'network: {ethernets: {a: {}}, bonds: {bond-of-machine-1: {interfaces: [a]}}}',
+      'at most 15',
+    ],
+  ])('rejects %s', (_, text, error) => {
     expect(errors(`${HEAD}${text}`)).toEqual([expect.stringContaining(error)])
   })
 
@@ -86,30 +135,39 @@ describe('validation of a cloud-config’s machine settings', () => {
     },
   )
 
-  const accepted: [string, string[]][] = [
-    ['locale: de_DE.UTF-8\nusers: [default]', ['locale', 'users.0']],
+  it.each<[string, string, string[]]>([
     [
+      'warns about `locale` and the `default` user',
+      'locale: de_DE.UTF-8\nusers: [default]',
+      ['locale', 'users.0'],
+    ],
+    [
+      'accepts a gateway that is reached through a link-scope route',
       nic(
         'addresses: [192.0.2.11/32], routes: [{to: 192.0.3.1, scope: link}, {to: default, via: 192.0.3.1}]',
       ),
       [],
     ],
-    ['network: {bridges: {vms: {addresses: [{10.1.0.1/24: {lifetime: 0}}]}}}', []],
-    ['users: [{name: a, passwd: open}, {name: b, plain_text_passwd: x}]', ['users.0.passwd']],
-    ['package_update: true', ['package_update']],
-    ['runcmd: [apt-get -y install htop, "curl -sfL https://get.k3s.io | sh -"]', ['runcmd.0', 'runcmd.1']],
-    ['runcmd: ["test -e /srv/done || reboot", reboot-notifier]', []],
-    ['users:\n- name: anna\n  ssh_authorized_keys:', []],
-  ]
-  it.each(accepted.map(([text, keys]) => [text, keys.join(' and ') || 'nothing', keys] as const))(
-    'accepts %j and warns about %s',
-    (text, _warned, keys) => {
-      expect(read(`${HEAD}${text}`)).toMatchObject({
-        machineErrors: [],
-        review: { warnings: keys.map((key) => ({ key })) },
-      })
-    },
-  )
+    ['accepts address options', 'network: {bridges: {vms: {addresses: [{10.1.0.1/24: {lifetime: 0}}]}}}', []],
+    [
+      'warns about a plain-text password in passwd, but not in plain_text_passwd',
+      'users: [{name: a, passwd: open}, {name: b, plain_text_passwd: x}]',
+      ['users.0.passwd'],
+    ],
+    ['warns about `package_update`', 'package_update: true', ['package_update']],
+    [
+      'warns about runcmd entries that install packages or k3s',
+      'runcmd: [apt-get -y install htop, "curl -sfL https://get.k3s.io | sh -"]',
+      ['runcmd.0', 'runcmd.1'],
+    ],
+    ['accepts a conditional reboot command', 'runcmd: ["test -e /srv/done || reboot", reboot-notifier]', []],
+    ['accepts an empty ssh_authorized_keys', 'users:\n- name: anna\n  ssh_authorized_keys:', []],
+  ])('%s', (_, text, keys) => {
+    expect(read(`${HEAD}${text}`)).toMatchObject({
+      machineErrors: [],
+      review: { warnings: keys.map((key) => ({ key })) },
+    })
+  })
 
   it('reports its errors in the output of `muster config check FILE`', async () => {
     const { code, stdout } = await run(['config', 'check', files.write('a.yaml', `${HEAD}runcmd: [reboot]`)])
@@ -128,12 +186,12 @@ describe('validation of a cloud-config’s machine settings', () => {
   })
 
   it.each([
-    ['nobody', 'users: [anna]', false],
-    ['nobody', 'users: [{name: anna, passwd: open, lock_passwd: yes}]', false],
-    ['somebody', 'users: [{name: anna, passwd: open}]', true],
-    ['nobody', 'users: [{name: anna, passwd: "*"}]', false],
-    ['somebody', `ssh_authorized_keys: [${SSH_KEY}]`, true],
-  ])('finds that %s can log in to a machine configured with %j', (_who, text, hasLogin) => {
+    ['a user without a password or SSH key cannot log in', 'users: [anna]', false],
+    ['a user with lock_passwd cannot log in', 'users: [{name: anna, passwd: open, lock_passwd: yes}]', false],
+    ['a user with a password can log in', 'users: [{name: anna, passwd: open}]', true],
+    ['a user with the password "*" cannot log in', 'users: [{name: anna, passwd: "*"}]', false],
+    ['a top-level SSH key allows a login', `ssh_authorized_keys: [${SSH_KEY}]`, true],
+  ])('finds that %s', (_, text, hasLogin) => {
     expect(read(`${HEAD}${text}`)).toMatchObject({ machineErrors: [], hasLogin })
   })
 })

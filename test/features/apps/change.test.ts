@@ -102,12 +102,12 @@ describe('a Helm chart', () => {
   })
 
   it.for([
-    ['---\nport: 80\nimage: {tag: 1}', '"image": {}\n'],
-    ['debug: no', '"debug": false\n'],
-    ['# none', '"global": {}\n'],
+    ['contains a nested map', '---\nport: 80\nimage: {tag: 1}', '"image": {}\n'],
+    ['contains only a boolean', 'debug: no', '"debug": false\n'],
+    ['has no values', '# none', '"global": {}\n'],
   ] as const)(
-    'with the default values %j gets the harmless override %j, so that Helm does not reuse earlier values',
-    async ([defaults, neutral]) => {
+    'gets a no-op override, so that Helm does not reuse earlier values, if its values.yaml %s',
+    async ([, defaults, neutral]) => {
       expect(await neutralValues(await packChart(filesOf({ 'values.yaml': defaults })))).toBe(neutral)
     },
   )

@@ -259,17 +259,23 @@ describe('a Helm chart in a cloud-config', () => {
   })
 
   it.for([
-    ['{chart: "oci://registry.example/till"}', 'k3s', 'no exact chart version'],
-    ['{chart: "oci://registry.example/traefik", version: 1.5.0}', 'k3s', 'own charts'],
-    ['{chart: till, version: 1.5.0}', 'k3s', 'not a valid entry'],
-    ['"https://charts.example/till-1.5.0.tgz"', 'k3s', 'has no checksum'],
+    ['it has no version', '{chart: "oci://registry.example/till"}', 'k3s', 'no exact chart version'],
     [
+      'it has the name of a chart that k3s bundles',
+      '{chart: "oci://registry.example/traefik", version: 1.5.0}',
+      'k3s',
+      'own charts',
+    ],
+    ['it names no repository', '{chart: till, version: 1.5.0}', 'k3s', 'not a valid entry'],
+    ['its URL has no checksum', '"https://charts.example/till-1.5.0.tgz"', 'k3s', 'has no checksum'],
+    [
+      'it has values but its URL points to a plain manifest',
       `{url: "https://charts.example/till.yaml", checksum: ${'a'.repeat(64)}, values: "a: 1"}`,
       'k3s',
       'not a valid entry',
     ],
-    ['{chart: "oci://registry.example/till", version: 1.5.0}', 'k0s', 'only with k3s'],
-  ] as const)('is rejected if written as %s for %s, with the error "%s"', ([entry, kind, message]) => {
+    ['k0s is used', '{chart: "oci://registry.example/till", version: 1.5.0}', 'k0s', 'only with k3s'],
+  ] as const)('is rejected if %s', ([, entry, kind, message]) => {
     expect(errorsOf(config(entry, kind))[0]?.message).toContain(message)
   })
 })
@@ -330,19 +336,16 @@ describe('the status check of a Helm chart installation', () => {
     }
   }
 
-  it.for<[string, Revision[]]>([
-    ['pending', [['OLD', 'deployed']]],
-    ['pending', [HOOK_FAILED, ['OLD', 'failed']]],
-    ['pending', [['NEW', 'failed', 'status forced by helm-set-status']]],
-    ['pending', [['NEW', 'failed', 'Preparing upgrade']]],
-    ['failed', [['OLD', 'deployed'], HOOK_FAILED, ['NEW', 'pending-upgrade']]],
-    ['deployed', [HOOK_FAILED, ['NEW', 'deployed']]],
-  ])(
-    'reports an upgrade from chart OLD to chart NEW as "%s" if the Helm history (chart, status, description) is %j',
-    async ([kind, revisions]) => {
-      expect(await check(revisions)).toMatchObject({ kind, patches: [] })
-    },
-  )
+  it.for<[string, string, Revision[]]>([
+    ['pending', 'Helm has deployed only the old chart', [['OLD', 'deployed']]],
+    ['pending', 'the latest Helm revision is a failure of the old chart', [HOOK_FAILED, ['OLD', 'failed']]],
+    ['pending', 'helm-set-status forced it to fail', [['NEW', 'failed', 'status forced by helm-set-status']]],
+    ['pending', 'Helm was interrupted while preparing it', [['NEW', 'failed', 'Preparing upgrade']]],
+    ['failed', 'Helm retries a failed hook', [['OLD', 'deployed'], HOOK_FAILED, ['NEW', 'pending-upgrade']]],
+    ['deployed', 'a retry succeeded after a hook failed', [HOOK_FAILED, ['NEW', 'deployed']]],
+  ])('reports a chart upgrade as "%s" if %s', async ([kind, , revisions]) => {
+    expect(await check(revisions)).toMatchObject({ kind, patches: [] })
+  })
 
   it('reports Helm as running only if the pod of the Helm Job is Ready', async () => {
     for (const ready of ['True', 'False']) {

@@ -89,13 +89,24 @@ describe('when muster checks whether k3s has applied an app’s manifest,', () =
   const NO_KIND = 'for  kube-system/shop: the server could not find the requested resource'
   it.for([
     [
+      'stays pending while k3s recreates a Job',
       'DesiredSet - Replace Wait batch/v1, Kind=Job shop/migrate for  kube-system/shop',
       'pending',
       /^Job shop\/migrate cannot be changed in place.* anew$/,
     ],
-    [`failed to list shop.example/v1, Kind=Scale ${NO_KIND}`, 'pending', /^the kind Scale of/],
-    [`failed to list shop.example/v1, Kind=Till ${NO_KIND}`, 'refused', /^the kind Till of/],
-  ] as const)('the k3s error "%s" puts the app in the state "%s"', async ([message, state, reason]) => {
+    [
+      'stays pending if k3s cannot list a resource kind that the manifest does not use',
+      `failed to list shop.example/v1, Kind=Scale ${NO_KIND}`,
+      'pending',
+      /^the kind Scale of/,
+    ],
+    [
+      'is reported as refused if the manifest uses an unknown resource kind',
+      `failed to list shop.example/v1, Kind=Till ${NO_KIND}`,
+      'refused',
+      /^the kind Till of/,
+    ],
+  ] as const)('the app %s', async ([, message, state, reason]) => {
     const items = [
       event('ApplyingManifest', '03:00:01'),
       { ...event('ApplyManifestFailed', '03:00:01'), message },
@@ -159,13 +170,25 @@ describe('muster redacts Secret values', () => {
   const SECRET =
     'apiVersion: v1\nkind: Secret\nmetadata: {name: a}\ndata: {a: c2VzYW1l}\nstringData: {b: "open\\nsimsim"}\n'
   it.for([
-    [SECRET, 'denied: sesame is too short, and so is c2VzYW1l'],
-    [SECRET, 'Invalid value: "open\\nsimsim": no'],
-    [SECRET, 'patch: Invalid value: "{\\"data\\":{\\"old\\":\\"simsim of last year\\"}}": no'],
-    [SECRET, 'an answer that is cut: "sesa'],
-    ['stringData: {a: sesame}', `Object 'Kind' is missing in '{"stringData":{"a":"sesame"}}'`],
-    ['kind: Secret\nstringData: {a: *sesame}', "yaml: unknown anchor 'sesame' referenced"],
-  ])('from the sample error message "$1"', async ([text = '', reason = '']) => {
+    ['a value in plain text and in base64', SECRET, 'denied: sesame is too short, and so is c2VzYW1l'],
+    ['a multi-line value', SECRET, 'Invalid value: "open\\nsimsim": no'],
+    [
+      'an earlier value in a JSON patch',
+      SECRET,
+      'patch: Invalid value: "{\\"data\\":{\\"old\\":\\"simsim of last year\\"}}": no',
+    ],
+    ['a truncated value', SECRET, 'an answer that is cut: "sesa'],
+    [
+      'a whole object that has no `kind`',
+      'stringData: {a: sesame}',
+      `Object 'Kind' is missing in '{"stringData":{"a":"sesame"}}'`,
+    ],
+    [
+      'a value as an unknown YAML anchor',
+      'kind: Secret\nstringData: {a: *sesame}',
+      "yaml: unknown anchor 'sesame' referenced",
+    ],
+  ])('from an error message that quotes %s', async ([, text = '', reason = '']) => {
     const shown = shownReason(reason, await contentOf(Buffer.from(text), manifestObjects))
     expect(shown).not.toMatch(/sesa|c2Vz|simsim/)
     expect(shown).toContain(reason.slice(0, 6))
@@ -181,21 +204,28 @@ it('a Kubernetes error about an app’s invalid Secret is shortened to the Secre
 })
 
 it.for([
-  ['intact', 'k3s', { annotations: { 'objectset.rio.cattle.io/owner-name': 'shop' } }, []],
   [
-    'owned by another app',
+    'intact if its k3s owner annotation names that app',
+    'k3s',
+    { annotations: { 'objectset.rio.cattle.io/owner-name': 'shop' } },
+    [],
+  ],
+  [
+    'taken over if its k3s owner annotation names another app',
     'k3s',
     { annotations: { 'objectset.rio.cattle.io/owner-name': 'till' } },
     ['taken'],
   ],
-  ['owned by another app', 'k0s', { labels: { 'k0s.k0sproject.io/stack': 'till' } }, ['taken']],
-  ['deleted', 'k3s', { deletionTimestamp: '2026-01-02T03:00:00Z' }, ['deleted']],
-] as const)(
-  'muster reports a ConfigMap of the app "shop" as %s if %s stores the ConfigMap with the metadata %j',
-  async ([, kind, marks, outcomes]) => {
-    const stored = {
-      'GET /api/v1/namespaces/shop/configmaps/hours': { metadata: { name: 'hours', ...marks } },
-    }
-    expect((await serverWith(kind, MAP, stored).strays()).map(({ fate }) => fate)).toEqual(outcomes)
-  },
-)
+  [
+    'taken over if its k0s stack label names another app',
+    'k0s',
+    { labels: { 'k0s.k0sproject.io/stack': 'till' } },
+    ['taken'],
+  ],
+  ['deleted if it is terminating', 'k3s', { deletionTimestamp: '2026-01-02T03:00:00Z' }, ['deleted']],
+] as const)('muster reports an app’s ConfigMap as %s', async ([, kind, marks, outcomes]) => {
+  const stored = {
+    'GET /api/v1/namespaces/shop/configmaps/hours': { metadata: { name: 'hours', ...marks } },
+  }
+  expect((await serverWith(kind, MAP, stored).strays()).map(({ fate }) => fate)).toEqual(outcomes)
+})

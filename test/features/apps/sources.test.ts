@@ -80,17 +80,17 @@ it('`app apply` warns if a plain manifest contains a Helm hook that is meant to 
 
 describe('app apply --namespace', () => {
   it.for([
-    map('a'),
-    json('a'),
-    `${HEAD}metadata: {\nname: a}`,
-    `${HEAD}metadata: &shared\n    # comment\n    name: a`,
-    `${HEAD}metadata:\n  &key name: a`,
-    `${HEAD}metadata:\n  namespace:\n  name: a`,
-    `${map('a')}  namespace: # none`,
-    `${map('a')}  namespace: ''`,
-    `${map('a')}  namespace: "no"`,
-    `apiVersion: v1\nkind: List\nitems:\n- ${json('a')}\n- ${json('a')}`,
-  ])('sets metadata.namespace and changes no other field if the manifest text is %j', (text) => {
+    ['no namespace', map('a')],
+    ['JSON syntax', json('a')],
+    ['flow-style YAML metadata', `${HEAD}metadata: {\nname: a}`],
+    ['a YAML anchor and a comment in its metadata', `${HEAD}metadata: &shared\n    # comment\n    name: a`],
+    ['a YAML anchor on its first metadata key', `${HEAD}metadata:\n  &key name: a`],
+    ['a namespace key without a value', `${HEAD}metadata:\n  namespace:\n  name: a`],
+    ['only a comment after its namespace key', `${map('a')}  namespace: # none`],
+    ['an empty string as its namespace', `${map('a')}  namespace: ''`],
+    ['the requested namespace already set', `${map('a')}  namespace: "no"`],
+    ['a List of two objects', `apiVersion: v1\nkind: List\nitems:\n- ${json('a')}\n- ${json('a')}`],
+  ] as const)('sets metadata.namespace, and changes no other field, in a manifest with %s', ([, text]) => {
     const expected = { apiVersion: 'v1', kind: 'ConfigMap', metadata: { name: 'a', namespace: 'no' } }
     expect(valuesOf(inNamespace(text, 'no').text)).toEqual(valuesOf(text).map(() => expected))
   })

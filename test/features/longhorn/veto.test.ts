@@ -60,9 +60,13 @@ beforeEach(async () => {
   return () => longhorn.stop?.()
 })
 
-it.each([REMOVE, REPLACE, ERASE])(
-  'muster’s API refuses the request %j even with --allow-unchecked if rack-2 has a volume’s last Longhorn replica',
-  async (command) => {
+it.each([
+  ['remove', REMOVE],
+  ['replace', REPLACE],
+  ['reset', ERASE],
+])(
+  'muster’s API refuses to %s a machine that has a volume’s last Longhorn replica, even with --allow-unchecked',
+  async (_, command) => {
     replicasOn('rack-2', 'removed-long-ago')
     expect((await post(command, { allowUnchecked: true })).message).toContain(
       'last good replica of shop/till',

@@ -45,16 +45,17 @@ const bootstrap = (config: string): Promise<PluginResponse> =>
   ask('agent.bootstrap', { api: 'http://127.0.0.1:8080', config, logfile: '/tmp/log' })
 
 describe('at boot (the agent.bootstrap event), muster’s Kairos provider plugin', () => {
-  it.each([WITH_TOKEN, 'muster: {token: muster1abc}', 'muster: {token_file: /oem/token}'])(
-    'starts muster’s systemd unit if the cloud-config has a token, as in %j',
-    async (config) => {
-      make('run/systemd/system/x')
-      make('usr/lib/systemd/system/muster.service')
-      expect(await bootstrap(config)).toMatchObject({ state: 'success', error: '' })
-      expect(ran).toEqual(['systemctl start --no-block muster.service'])
-      expect(existsSync(join(root, 'run/systemd/system/muster.service'))).toBe(false)
-    },
-  )
+  it.each([
+    ['p2p.network_token', WITH_TOKEN],
+    ['muster.token', 'muster: {token: muster1abc}'],
+    ['muster.token_file', 'muster: {token_file: /oem/token}'],
+  ])('starts muster’s systemd unit if the cloud-config sets %s', async (_, config) => {
+    make('run/systemd/system/x')
+    make('usr/lib/systemd/system/muster.service')
+    expect(await bootstrap(config)).toMatchObject({ state: 'success', error: '' })
+    expect(ran).toEqual(['systemctl start --no-block muster.service'])
+    expect(existsSync(join(root, 'run/systemd/system/muster.service'))).toBe(false)
+  })
 
   it('creates a runtime systemd unit if the image has none', async () => {
     make('run/systemd/system/x')
@@ -117,9 +118,12 @@ describe('at boot (the agent.bootstrap event), muster’s Kairos provider plugin
     expect(there()).toBe(own)
   })
 
-  it.each([WITH_TOKEN, 'muster: {token: muster1abc}\nk3s: {enabled: true}\n'])(
-    'does not start muster if Kairos’ own provider is installed and would also act on the cloud-config %j',
-    async (config) => {
+  it.each([
+    ['p2p.network_token', WITH_TOKEN],
+    ['k3s.enabled', 'muster: {token: muster1abc}\nk3s: {enabled: true}\n'],
+  ])(
+    'does not start muster if Kairos’ own provider is installed and the cloud-config sets %s',
+    async (_, config) => {
       make('run/systemd/system/x')
       make('system/providers/agent-provider-kairos')
       const { error } = await bootstrap(config)
@@ -178,12 +182,12 @@ describe('at boot (the agent.bootstrap event), muster’s Kairos provider plugin
   })
 
   it.each([
-    '',
-    '#cloud-config\nusers: []\n',
-    'p2p: {network_id: x}\n',
-    'p2p: {network_token: ""}\n',
-    'muster: {expect: 3}\n',
-  ])('does not start muster for the cloud-config %j, which has no network token', async (config) => {
+    ['is empty', ''],
+    ['has neither a `p2p:` nor a `muster:` block', '#cloud-config\nusers: []\n'],
+    ['has a `p2p:` block without a token', 'p2p: {network_id: x}\n'],
+    ['has an empty p2p.network_token', 'p2p: {network_token: ""}\n'],
+    ['has a `muster:` block without a token', 'muster: {expect: 3}\n'],
+  ])('does not start muster if the cloud-config %s', async (_, config) => {
     expect(await bootstrap(config)).toMatchObject({ state: '', error: '' })
     expect(ran).toEqual([])
   })

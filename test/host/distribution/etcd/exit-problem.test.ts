@@ -12,24 +12,54 @@ describe('the reason that muster reports for an exit of etcd', () => {
   it.each([
     [
       'port-taken',
+      'that its port is in use',
       logLine('fatal', 'discovery failed', 'listen tcp 10.86.0.1:2380: bind: address already in use'),
     ],
     [
       'interface-missing',
+      'that its listen address does not exist',
       logLine('error', 'x', 'listen tcp 10.86.0.1:2380: bind: cannot assign requested address'),
     ],
-    ['no-space', logLine('fatal', 'failed to create WAL', 'write 0.tmp: no space left on device')],
-    ['no-space', logLine('fatal', 'failed to save', 'write 0.tmp: disk quota exceeded')],
-    ['damaged', logLine('fatal', 'discovery failed', 'walpb: crc mismatch')],
-    ['damaged', logLine('fatal', 'discovery failed', 'wal: max entry size limit exceeded')],
-    ['damaged', logLine('fatal', 'discovery failed', 'proto: illegal wireType 6')],
-    ['damaged', logLine('fatal', 'discovery failed', 'proto: Record: illegal tag -7 (wire type 4)')],
-    ['damaged', logLine('panic', 'failed to open database', 'invalid database')],
-    ['damaged', 'panic: freepages: failed to get all reachable pages (page 0: invalid type: unknown<00>)\n'],
-    ['unwritable', logLine('fatal', 'failed to open WAL', 'open 0.wal: read-only file system')],
-    ['other', logLine('error', 'x', 'open /proc/sys/net/core/somaxconn: read-only file system')],
-    ['removed', logLine('warn', 'server error', 'the member has been permanently removed from the cluster')],
-  ])('is "%s" if etcd’s log contains the line %j', (cause, output) => {
+    [
+      'no-space',
+      'a full disk',
+      logLine('fatal', 'failed to create WAL', 'write 0.tmp: no space left on device'),
+    ],
+    ['no-space', 'a quota error', logLine('fatal', 'failed to save', 'write 0.tmp: disk quota exceeded')],
+    ['damaged', 'a WAL checksum mismatch', logLine('fatal', 'discovery failed', 'walpb: crc mismatch')],
+    [
+      'damaged',
+      'an oversized WAL entry',
+      logLine('fatal', 'discovery failed', 'wal: max entry size limit exceeded'),
+    ],
+    ['damaged', 'a bad protobuf type', logLine('fatal', 'discovery failed', 'proto: illegal wireType 6')],
+    [
+      'damaged',
+      'an invalid protobuf tag',
+      logLine('fatal', 'discovery failed', 'proto: Record: illegal tag -7 (wire type 4)'),
+    ],
+    ['damaged', 'an invalid database', logLine('panic', 'failed to open database', 'invalid database')],
+    [
+      'damaged',
+      'a panic about unreadable database pages',
+      'panic: freepages: failed to get all reachable pages (page 0: invalid type: unknown<00>)\n',
+    ],
+    [
+      'unwritable',
+      'that its WAL is on a read-only file system',
+      logLine('fatal', 'failed to open WAL', 'open 0.wal: read-only file system'),
+    ],
+    [
+      'other',
+      'only that /proc is read-only',
+      logLine('error', 'x', 'open /proc/sys/net/core/somaxconn: read-only file system'),
+    ],
+    [
+      'removed',
+      'that it was removed from the cluster',
+      logLine('warn', 'server error', 'the member has been permanently removed from the cluster'),
+    ],
+  ])('is "%s" if etcd logs %s', (cause, _, output) => {
     expect(
       exitReason(logLine('warn', 'before') + output + logLine('info', 'closing etcd server')).cause,
     ).toBe(cause)

@@ -248,37 +248,45 @@ describe('parsing k0s output', () => {
   })
 
   it.each([
-    ['Error: unknown flag: --no-such-flag', 'unknown-flag'],
+    ['identifies an unknown flag as the exit reason', 'Error: unknown flag: --no-such-flag', 'unknown-flag'],
     [
+      'identifies a join token of the wrong type as the exit reason',
       'Error: failed to join controller: failed to create join client: wrong token type kubelet-bootstrap, expected type: controller-bootstrap',
       'token-refused',
     ],
     [
+      'identifies a certificate from an unknown CA as the exit reason',
       'Error: failed to join controller: failed to join existing cluster via https://10.86.0.1:9443: tls: failed to verify certificate: x509: certificate signed by unknown authority',
       'ca-mismatch',
     ],
     [
+      'identifies an etcd peer URL that is already registered as the exit reason',
       'Error: failed to start node components: failed to sync etcd config: failed to synchronize etcd config with existing cluster via https://10.86.0.1:9443: etcdserver: Peer URLs already exists',
       'learner-waits',
     ],
     [
+      'identifies an unreachable controller as the exit reason',
       'Error: failed to join controller: failed to join existing cluster via https://10.86.0.1:9443: dial tcp 10.86.0.1:9443: connect: connection refused',
       'unreachable',
     ],
     [
+      'identifies the removal of the etcd member as the exit reason',
       '{"level":"fatal","msg":"discovery failed","error":"the member has been permanently removed from the cluster"}',
       'removed',
     ],
     [
+      'identifies a conflict on the API server port as the exit reason',
       'time="2026-11-25T21:36:14Z" level=error msg="listen tcp :6443: bind: address already in use"',
       'port-taken',
     ],
     [
+      'identifies a conflict on the etcd peer port as the exit reason',
       'time="x" level=error msg="Failed to start" component=Etcd error="listen tcp :2380: bind: address already in use"',
       'port-taken',
     ],
     // k0s keeps restarting its etcd, and logs other errors last.
     [
+      'finds the removal of the etcd member even if 30 warnings follow it in the log',
       [
         'time="x" level=info msg="the member has been permanently removed from the cluster" component=etcd',
         ...Array.from({ length: 30 }, () => 'time="x" level=warning msg="prober detected unhealthy status"'),
@@ -286,13 +294,22 @@ describe('parsing k0s output', () => {
       ].join('\n'),
       'removed',
     ],
-    ['Error: invalid node config: spec: api: address: Invalid value', 'bad-argument'],
     [
+      'identifies an invalid node config as the exit reason',
+      'Error: invalid node config: spec: api: address: Invalid value',
+      'bad-argument',
+    ],
+    [
+      'does not mistake a harmless cgroup message for the exit reason',
       'time="x" level=info msg="Error getting perf_event cgroup path: open /proc/7/cgroup" component=kubelet',
       'other',
     ],
-    ['time="x" level=error msg="Rejected: cgroup v1 is not supported"', 'no-cgroups'],
-  ])('diagnoses an exit of k0s with the log `%s` as "%s"', (output, cause) => {
+    [
+      'identifies cgroup v1 as the exit reason',
+      'time="x" level=error msg="Rejected: cgroup v1 is not supported"',
+      'no-cgroups',
+    ],
+  ])('%s', (_, output, cause) => {
     expect(K0S.exitReason(output).cause).toBe(cause)
   })
 })

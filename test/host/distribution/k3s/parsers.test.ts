@@ -86,14 +86,18 @@ describe('parsing user arguments for k3s', () => {
 
 describe('the parser for `k3s --version`', () => {
   it.each([
-    ['the k3s version', 'k3s version v1.33.10+k3s1 (148243c4)\ngo version go1.24.5\n', 'v1.33.10+k3s1'],
-    ['the k3s version', 'k3s version v1.34.0-rc1+k3s1 (1)', 'v1.34.0-rc1+k3s1'],
-    ['the k3s version', 'warning: x\nk3s version v1.33.10+k3s1', 'v1.33.10+k3s1'],
-    ['the k3s version', 'k3s-v1.33 version v1.33.10+k3s1 (148243c4)', 'v1.33.10+k3s1'],
-    ['no k3s version', 'kubectl version v1.33.4', null],
-    ['no k3s version', 'k3s version 1.33', null],
-    ['no k3s version', '', null],
-  ])('finds %s in the output %j', (_, output, version) => {
+    [
+      'ignores the line with the Go version',
+      'k3s version v1.33.10+k3s1 (148243c4)\ngo version go1.24.5\n',
+      'v1.33.10+k3s1',
+    ],
+    ['reads the version of a release candidate', 'k3s version v1.34.0-rc1+k3s1 (1)', 'v1.34.0-rc1+k3s1'],
+    ['skips a warning before the version', 'warning: x\nk3s version v1.33.10+k3s1', 'v1.33.10+k3s1'],
+    ['reads the version of a renamed binary', 'k3s-v1.33 version v1.33.10+k3s1 (148243c4)', 'v1.33.10+k3s1'],
+    ['returns null for the output of kubectl', 'kubectl version v1.33.4', null],
+    ['returns null for an incomplete version', 'k3s version 1.33', null],
+    ['returns null for empty output', '', null],
+  ])('%s', (_, output, version) => {
     expect(versionIn(K3S, output)).toBe(version)
   })
 })
@@ -170,44 +174,88 @@ describe('diagnosing a k3s exit from the k3s log', () => {
 
   it.each([
     [
+      'a CA hash that does not match the token',
       'starting kubernetes: preparing server: failed to validate token: token CA hash does not match',
       'ca-mismatch',
     ],
     [
+      'a datastore that was encrypted with another token',
       'starting kubernetes: preparing server: bootstrap data already found and encrypted with different token',
       'token-mismatch',
     ],
-    ['Node password rejected, duplicate hostname or contents of /etc/rancher/node/password', 'node-password'],
-    ['ETCD join failed: duplicate node name found, please use a unique name for this node', 'duplicate-name'],
-    ['etcdserver: too many learner members in cluster', 'learner-waits'],
-    ['listen tcp 0.0.0.0:6443: bind: address already in use', 'port-taken'],
-    ['write /var/lib/rancher: no space left on device', 'no-space'],
-    ['Failed to reconcile with temporary etcd: wal: max entry size limit exceeded, recBytes: 865', 'damaged'],
-    ['open /var/lib/rancher/k3s/server/db: read-only file system', 'unwritable'],
-    ['x509: certificate has expired or is not yet valid: current time', 'clock'],
-    [refusal(6443, 'after'), 'expired-port'],
-    [refusal(6443, 'before'), 'clock'],
-    // Port 6444 is the agent's load balancer for the servers.
-    [refusal(6444, 'after'), 'clock'],
-    ['failed to find memory cgroup (v2)', 'no-cgroups'],
-    ['kubelet is configured to not run on a host using cgroup v1', 'no-cgroups'],
-    ['failed to get CA certs: Get "https://10.86.0.1:6443/cacerts": connection refused', 'unreachable'],
-    ['https://10.86.0.1:6443/v1-k3s/server-bootstrap: 401 Unauthorized', 'token-refused'],
-    ['Error: preparing server: failed to bootstrap cluster data: not authorized', 'token-refused'],
-    ['Sending HTTP/1.1 401 response to 10.86.0.3:41412: not authorized', 'other'],
-    ['unable to find interface muster0: no such network interface', 'interface-missing'],
     [
+      'a rejected node password',
+      'Node password rejected, duplicate hostname or contents of /etc/rancher/node/password',
+      'node-password',
+    ],
+    [
+      'a duplicate node name',
+      'ETCD join failed: duplicate node name found, please use a unique name for this node',
+      'duplicate-name',
+    ],
+    ['etcd’s "too many learners" error', 'etcdserver: too many learner members in cluster', 'learner-waits'],
+    ['a port that is in use', 'listen tcp 0.0.0.0:6443: bind: address already in use', 'port-taken'],
+    ['a full disk', 'write /var/lib/rancher: no space left on device', 'no-space'],
+    [
+      'a corrupt etcd write-ahead log',
+      'Failed to reconcile with temporary etcd: wal: max entry size limit exceeded, recBytes: 865',
+      'damaged',
+    ],
+    ['a read-only file system', 'open /var/lib/rancher/k3s/server/db: read-only file system', 'unwritable'],
+    ['a wrong system clock', 'x509: certificate has expired or is not yet valid: current time', 'clock'],
+    ['an expired certificate on the local API server port', refusal(6443, 'after'), 'expired-port'],
+    ['a certificate that is not yet valid as a clock problem', refusal(6443, 'before'), 'clock'],
+    // Port 6444 is the agent's load balancer for the servers.
+    ['another server’s expired certificate as a clock problem', refusal(6444, 'after'), 'clock'],
+    ['a missing memory cgroup', 'failed to find memory cgroup (v2)', 'no-cgroups'],
+    ['an unsupported cgroup v1', 'kubelet is configured to not run on a host using cgroup v1', 'no-cgroups'],
+    [
+      'an unreachable server',
+      'failed to get CA certs: Get "https://10.86.0.1:6443/cacerts": connection refused',
+      'unreachable',
+    ],
+    [
+      'an HTTP 401 from the server as a refused token',
+      'https://10.86.0.1:6443/v1-k3s/server-bootstrap: 401 Unauthorized',
+      'token-refused',
+    ],
+    [
+      'an unauthorised bootstrap as a refused token',
+      'Error: preparing server: failed to bootstrap cluster data: not authorized',
+      'token-refused',
+    ],
+    [
+      'no cause in an HTTP 401 that k3s sent to a client',
+      'Sending HTTP/1.1 401 response to 10.86.0.3:41412: not authorized',
+      'other',
+    ],
+    [
+      'a missing mesh interface',
+      'unable to find interface muster0: no such network interface',
+      'interface-missing',
+    ],
+    [
+      'a node IP that the machine no longer has',
       'failed to start networking: unable to initialize network policy controller: error getting node subnet: failed to find interface with specified node ip',
       'former-address',
     ],
-    ['dial tcp 127.0.0.1:2379: connect: connection refused', 'other'],
     [
+      'no cause in a refused connection to the local etcd',
+      'dial tcp 127.0.0.1:2379: connect: connection refused',
+      'other',
+    ],
+    [
+      'CA files that are newer than the datastore',
       '/data/server/tls/client-ca.crt, /data/server/tls/client-ca.key newer than datastore and could cause a cluster outage. Remove the file(s) from disk and restart to be recreated from datastore.',
       'newer-files',
     ],
-    ['failed to create temporary datastore client: failed to read consistent index', 'never-began'],
-    ['something that nobody foresaw', 'other'],
-  ])('maps the line "%s" to the reason code "%s"', (message, cause) => {
+    [
+      'a datastore that was never initialised',
+      'failed to create temporary datastore client: failed to read consistent index',
+      'never-began',
+    ],
+    ['no cause in an unknown error message', 'something that nobody foresaw', 'other'],
+  ])('recognises %s', (_, message, cause) => {
     expect(k3sExitReason(fatal(message))).toEqual({ cause, text: message })
   })
 
@@ -353,17 +401,17 @@ describe('the overlap check for pod and service CIDRs', () => {
 
 describe('the parser for `systemctl show`', () => {
   it.each([
-    ['an active unit with PID 42 and 3 restarts', 'ActiveState=active\nMainPID=42\nNRestarts=3', 42, true, 3],
+    ['reads a unit’s PID and restart count', 'ActiveState=active\nMainPID=42\nNRestarts=3', 42, true, 3],
+    ['treats a starting unit as active', 'ActiveState=activating\nMainPID=0\nNRestarts=1', null, true, 1],
     [
-      'an active unit with no PID and 1 restart',
-      'ActiveState=activating\nMainPID=0\nNRestarts=1',
+      'treats a missing unit as inactive',
+      'LoadState=not-found\nActiveState=inactive\nMainPID=0\nNRestarts=0',
       null,
-      true,
-      1,
+      false,
+      0,
     ],
-    ['an inactive unit', 'LoadState=not-found\nActiveState=inactive\nMainPID=0\nNRestarts=0', null, false, 0],
-    ['an inactive unit', '', null, false, 0],
-  ])('reports %s for the output %j', (_, text, pid, isActive, restarts) => {
+    ['treats empty output as an inactive unit', '', null, false, 0],
+  ])('%s', (_, text, pid, isActive, restarts) => {
     expect(parseShow(text)).toMatchObject({ pid, isActive, restarts })
   })
 })

@@ -41,22 +41,19 @@ describe('the embedded k3s registry', () => {
   })
 
   it.each([
-    ['warns', 'configs: {}\n', ['k3s.no-mirrors']],
-    ['warns', 'mirrors: {}\n', ['k3s.no-mirrors']],
-    ['warns', 'mirrors:\nconfigs: {}\n', ['k3s.no-mirrors']],
-    ['does not warn', 'mirrors:\n  docker.io:\n', []],
-    ['does not warn', '\ufeffmirrors:\r\n  docker.io:\r\n', []],
-    ['does not warn', '{"mirrors": {"docker.io": {}}}', []],
-    ['does not warn', 'mirrors: {"*": {}}\n', []],
-  ])(
-    'leaves the user’s registries.yaml unchanged and %s about missing mirrors if the file contains %j',
-    async (_, text, codes) => {
-      putFile(paths.registries, text)
-      await write(SHARING)
-      expect(readFileSync(paths.registries, 'utf8')).toBe(text)
-      expect((await k3sWarnings(SHARING, paths, NEW)).map(({ code }) => code)).toEqual(codes)
-    },
-  )
+    ['warns if the file has no `mirrors` key', 'configs: {}\n', ['k3s.no-mirrors']],
+    ['warns if `mirrors` is an empty map', 'mirrors: {}\n', ['k3s.no-mirrors']],
+    ['warns if `mirrors` has no value', 'mirrors:\nconfigs: {}\n', ['k3s.no-mirrors']],
+    ['does not warn if the file lists a mirror', 'mirrors:\n  docker.io:\n', []],
+    ['finds its mirrors despite a BOM and CRLF line endings', '\ufeffmirrors:\r\n  docker.io:\r\n', []],
+    ['finds its mirrors if the file is JSON', '{"mirrors": {"docker.io": {}}}', []],
+    ['does not warn if the file lists the wildcard mirror "*"', 'mirrors: {"*": {}}\n', []],
+  ])('leaves the user’s registries.yaml unchanged, and %s', async (_, text, codes) => {
+    putFile(paths.registries, text)
+    await write(SHARING)
+    expect(readFileSync(paths.registries, 'utf8')).toBe(text)
+    expect((await k3sWarnings(SHARING, paths, NEW)).map(({ code }) => code)).toEqual(codes)
+  })
 
   it('causes a warning if the file that the user passes with --private-registry defines no mirrors', async () => {
     const named = putFile(join(root, 'mine.yaml'), 'configs: {}\n')

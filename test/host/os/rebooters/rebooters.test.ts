@@ -63,58 +63,109 @@ describe('the search for services that reboot the machine on their own', () => {
   it.each([
     [
       'zincati.service',
+      'automatic updates are disabled',
       {},
       {
         'systemctl show -p StatusText zincati.service':
           'StatusText=initialization complete, auto-updates logic disabled by configuration\n',
       },
     ],
-    ['rebootmgr.service', { '/etc/rebootmgr.conf': '[rebootmgr]\nstrategy=off\n' }, {}],
-    ['update-engine.service', { '/etc/flatcar/update.conf': 'GROUP=stable\nSERVER=disabled\n' }, {}],
+    [
+      'rebootmgr.service',
+      'rebootmgr.conf sets strategy=off',
+      { '/etc/rebootmgr.conf': '[rebootmgr]\nstrategy=off\n' },
+      {},
+    ],
+    [
+      'update-engine.service',
+      'its update server is disabled',
+      { '/etc/flatcar/update.conf': 'GROUP=stable\nSERVER=disabled\n' },
+      {},
+    ],
     [
       'rpm-ostreed-automatic.timer',
+      'it only stages updates',
       { '/etc/rpm-ostreed.conf': '[Daemon]\nAutomaticUpdatePolicy=stage\n' },
       {},
     ],
-    ['apt-daily-upgrade.timer', {}, { 'apt-config dump': 'Unattended-Upgrade::Automatic-Reboot "false";\n' }],
-    ['dnf-automatic.timer', { '/etc/dnf/automatic.conf': 'reboot = never\n' }, {}],
-    ['rauc-hawkbit-updater.service', { '/etc/rauc-hawkbit-updater/config.conf': '[client]\n' }, {}],
+    [
+      'apt-daily-upgrade.timer',
+      'Automatic-Reboot is false',
+      {},
+      { 'apt-config dump': 'Unattended-Upgrade::Automatic-Reboot "false";\n' },
+    ],
+    ['dnf-automatic.timer', '`reboot = never` is set', { '/etc/dnf/automatic.conf': 'reboot = never\n' }, {}],
+    [
+      'rauc-hawkbit-updater.service',
+      'post_update_reboot is not set',
+      { '/etc/rauc-hawkbit-updater/config.conf': '[client]\n' },
+      {},
+    ],
     [
       'snapd.service',
+      'snap refreshes are held forever',
       { '/proc/cmdline': 'snapd_recovery_mode=run' },
       { 'snap get system refresh.hold': 'forever\n' },
     ],
-    ['snapd.service', { '/proc/cmdline': 'root=UUID=1' }, {}],
-    ['kairos-agent-phonehome.service', {}, { [ALLOWED]: '- unregister\n- apply-cloud-config\n' }],
-    ['kairos-agent-phonehome.service', {}, { [ALLOWED]: '[]\n' }],
-  ])('ignores %s if it is configured not to reboot', async (unit, files, says) => {
+    ['snapd.service', 'the OS is not Ubuntu Core', { '/proc/cmdline': 'root=UUID=1' }, {}],
+    [
+      'kairos-agent-phonehome.service',
+      'none of its allowed commands reboots',
+      {},
+      { [ALLOWED]: '- unregister\n- apply-cloud-config\n' },
+    ],
+    ['kairos-agent-phonehome.service', 'its list of allowed commands is empty', {}, { [ALLOWED]: '[]\n' }],
+  ])('ignores %s if %s', async (unit, _, files, says) => {
     expect(await unitsOf({ active: [unit], files, says })).toEqual([])
   })
 
-  it.each<[string, Readonly<Record<string, string>>, Readonly<Record<string, string>>]>([
+  it.each<[string, string, Readonly<Record<string, string>>, Readonly<Record<string, string>>]>([
     [
       'rpm-ostreed-automatic.timer',
+      'it applies updates automatically',
       { '/etc/rpm-ostreed.conf': '[Daemon]\nAutomaticUpdatePolicy=apply\n' },
       {},
     ],
-    ['apt-daily-upgrade.timer', {}, { 'apt-config dump': 'Unattended-Upgrade::Automatic-Reboot "true";\n' }],
-    ['dnf-automatic.timer', { '/etc/dnf/automatic.conf': '[commands]\nreboot = when-needed\n' }, {}],
+    [
+      'apt-daily-upgrade.timer',
+      'Automatic-Reboot is true',
+      {},
+      { 'apt-config dump': 'Unattended-Upgrade::Automatic-Reboot "true";\n' },
+    ],
+    [
+      'dnf-automatic.timer',
+      '`reboot = when-needed` is set',
+      { '/etc/dnf/automatic.conf': '[commands]\nreboot = when-needed\n' },
+      {},
+    ],
     [
       'rauc-hawkbit-updater.service',
+      'post_update_reboot is true and padded with spaces',
       { '/etc/rauc-hawkbit-updater/config.conf': '[client]\npost_update_reboot        = true\n' },
       {},
     ],
-    ['snapd.service', { '/proc/cmdline': 'snapd_recovery_mode=run' }, {}],
-    ['kairos-agent-phonehome.service', {}, { [ALLOWED]: 'null\n' }],
-    ['kairos-agent-phonehome.service', {}, { [ALLOWED]: '- unregister\n- reboot\n' }],
+    ['snapd.service', 'the OS is Ubuntu Core', { '/proc/cmdline': 'snapd_recovery_mode=run' }, {}],
+    ['kairos-agent-phonehome.service', 'it allows its default remote commands', {}, { [ALLOWED]: 'null\n' }],
+    [
+      'kairos-agent-phonehome.service',
+      'it allows the remote command `reboot`',
+      {},
+      { [ALLOWED]: '- unregister\n- reboot\n' },
+    ],
     // This setting lasts only until the next reboot.
-    ['rebootmgr.service', {}, { 'rebootmgrctl get-strategy': 'Reboot strategy: off\n' }],
-    ...['True', 'yes', '1'].map((yes): [string, Record<string, string>, Record<string, string>] => [
+    [
+      'rebootmgr.service',
+      'it is turned off only until the next boot',
+      {},
+      { 'rebootmgrctl get-strategy': 'Reboot strategy: off\n' },
+    ],
+    ...['True', 'yes', '1'].map((yes): [string, string, Record<string, string>, Record<string, string>] => [
       'rauc-hawkbit-updater.service',
+      `post_update_reboot is "${yes}"`,
       { '/etc/rauc-hawkbit-updater/config.conf': `[client]\npost_update_reboot=${yes}\n` },
       {},
     ]),
-  ])('finds %s if it is configured to reboot', async (unit, files, says) => {
+  ])('reports %s if %s', async (unit, _, files, says) => {
     expect(await unitsOf({ active: [unit], files, says })).toEqual([unit])
   })
 })

@@ -28,6 +28,23 @@ const recorded = readdirSync(FIXTURES)
     return { release: name.replace('.json', ''), turns }
   })
 
+/** Wording for test titles, for the recorded states whose names do not fit into a sentence. */
+const WHEN: Readonly<Record<string, string>> = {
+  'the image is staged': 'the new image was staged',
+  'drained, new image boots next': 'the node was drained for the upgrade',
+  'the image is on trial': 'the trial boot of the new image began',
+  'the image is rejected, but still runs': 'the running image was rejected',
+  'fell back from a rejected image': 'a fallback from a rejected image',
+  'unplanned trial boot after a power cut': 'a power cut made the new image boot early',
+  'fell back from a crashed image': 'a fallback from an image that crashed',
+  'power cut during the trial boot': 'a power cut during the trial boot',
+  'the step ended before the reboot': 'the rollout step ended without a reboot',
+  'the image is confirmed': 'the new image was confirmed',
+  'drained, previous image boots next': 'the node was drained for a rollback',
+  'rolled back to the previous image': 'a rollback to the previous image',
+  'drained for a rollback that reboots': 'a drain for a rollback in which the OS reboots by itself',
+}
+
 const directory = useEmptyDirectory()
 
 /** Starts the current slot controller on the recorded files, and returns its first report. */
@@ -60,9 +77,9 @@ const keysOf = (value: unknown, path = ''): string[] =>
 describe.each(recorded)('the OS upgrade progress file of an older muster (commit $release)', ({ turns }) => {
   const known = new Set(turns.flatMap(({ files }) => keysOf(files)))
 
-  it.each(turns)(
-    'is read correctly, and stays compatible with that older muster, if it was saved in the state "$state"',
-    async (turn) => {
+  it.each(turns.map((turn) => [WHEN[turn.state] ?? turn.state, turn] as const))(
+    'stays readable by both the current and the older muster if it was saved after %s',
+    async (_, turn) => {
       for (const [name, content] of Object.entries(turn.files))
         writeFileSync(join(directory, name), JSON.stringify(content))
       expect(await openedHere(turn)).toMatchObject(turn.told)

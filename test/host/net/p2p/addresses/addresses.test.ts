@@ -38,22 +38,22 @@ describe('peer addresses', () => {
   })
 
   it.each([
-    ['', 'no characters'],
-    ['10.0.0', 'only three octets'],
-    ['10.0.0.256', 'an octet above 255'],
-    ['10.0.0.9:70000', 'a port out of range'],
-    ['10.0.0.9:', 'no port after the colon'],
-    ['host:name', 'a non-numeric port'],
-    ['[10.0.0.9]:80', 'IPv4 in brackets'],
-    ['[fd00::9', 'an unclosed bracket'],
-    ['two words', 'a space'],
-    ['-box', 'a leading hyphen'],
-    ['http://box', 'a URL scheme'],
-    ['/ip4/10.0.0.9', 'no port'],
-    ['/ip4/10.0.0.9/udp/80/quic-v1', 'an unsupported transport'],
-    ['/ip4/10.0.0.9/tcp/80/p2p/nobody', 'an invalid peer ID'],
-    ['x'.repeat(300), 'too many characters for a host name'],
-  ])('parsing rejects %j, which has %s', (words) => {
+    ['no characters', ''],
+    ['only three octets', '10.0.0'],
+    ['an octet above 255', '10.0.0.256'],
+    ['a port out of range', '10.0.0.9:70000'],
+    ['no port after the colon', '10.0.0.9:'],
+    ['a non-numeric port', 'host:name'],
+    ['IPv4 in brackets', '[10.0.0.9]:80'],
+    ['an unclosed bracket', '[fd00::9'],
+    ['a space', 'two words'],
+    ['a leading hyphen', '-box'],
+    ['a URL scheme', 'http://box'],
+    ['multiaddr syntax but no port', '/ip4/10.0.0.9'],
+    ['an unsupported transport', '/ip4/10.0.0.9/udp/80/quic-v1'],
+    ['an invalid peer ID', '/ip4/10.0.0.9/tcp/80/p2p/nobody'],
+    ['too many characters for a host name', 'x'.repeat(300)],
+  ])('parsing rejects an address with %s', (_, words) => {
     expect(codeOf(words)).toBe('MUSTER_E_ADDRESS')
   })
 
