@@ -22,7 +22,7 @@ export function rolloutOutcome(status: StatusDocument, kind: StatusRollout['kind
   const scheduled = nodes.find(({ detail }) => detail?.includes('waits for its maintenance window'))
   const shown = changing ?? scheduled
   const details = (shown ? [shown] : nodes.filter((node) => node.state === 'waiting').slice(0, 3)).map(
-    ({ name, detail }) => `; ${name} ${detail}`,
+    ({ name, detail }) => `; ${name}: ${detail}`,
   )
   const { done, all } = countDone(latest)
   return {
