@@ -21,18 +21,21 @@ export function createQuorums(world: () => World, plans: PlanOracle): Quorums {
     machine: Machine,
     seats: readonly (Machine | undefined)[],
     reaches: (a: number, b: number) => boolean,
+    votes: (seat: Machine) => boolean = () => true,
   ): boolean => {
     const on = seats.filter((seat) => seat !== undefined).filter(isOn)
     const isQuorum = (some: readonly Machine[]): boolean =>
       some.some((hub) => some.filter(({ index }) => reaches(hub.index, index)).length * 2 > seats.length)
-    return isQuorum(on) && !isQuorum(on.filter((other) => other !== machine))
+    return isQuorum(on.filter(votes)) && !isQuorum(on.filter((other) => other !== machine))
   }
   const missesNow = (machine: Machine): boolean => {
     const { machineOf, network } = world()
     const voters = plans.newest()?.plan.voters ?? []
     const members = machine.datastore.data?.store?.members.filter(({ voter }) => voter) ?? []
+    // A blocked server does not vote, but its datastore member may still run.
+    const votes = (seat: Machine): boolean => seat === machine || seat.state?.blocked == null
     return (
-      isNeeded(machine, voters.map(machineOf), network.connects) ||
+      isNeeded(machine, voters.map(machineOf), network.connects, votes) ||
       isNeeded(
         machine,
         members.map((member) => member.machine),
