@@ -93,19 +93,19 @@ async function addApps(shop: Shop, from: number, to: number): Promise<void> {
       .replace('replicas: 1', 'replicas: 3')
       .replace(/( +)containers:/, '$1schedulerName: none\n$&'),
   )
+  const podsIn = async (phase: string): Promise<string[]> => {
+    const selector = `spec.schedulerName=none,status.phase=${phase}`
+    const { items } = await shop.read(`${PODS}?fieldSelector=${selector}`, Pods)
+    return items.map(({ metadata }) => metadata.name)
+  }
+  const wanted = (await podsIn('Running')).length + 3 * apps.length
   await shop.kubectl(['create', '--validate=false', '-f', '-'], apps.join('---\n'))
   const host = shop.serverCalled(shop.status().self.name)
-  let left = 3 * apps.length
   await eventually('the new pods are ready', async () => {
-    const { items } = await shop.read(
-      `${PODS}?fieldSelector=spec.schedulerName=none,status.phase=Pending`,
-      Pods,
-    )
+    const names = await podsIn('Pending')
     // curl expands the braces into one request for each pod.
-    const names = items.map(({ metadata }) => metadata.name)
     if (names.length > 0) await callAs(host, ADMINS.k3s, 'PATCH', `${PODS}/{${names.join()}}/status`, READY)
-    left -= names.length
-    return left <= 0 && names.length === 0
+    return names.length === 0 && (await podsIn('Running')).length >= wanted
   })
   await shop.untilWell()
 }
