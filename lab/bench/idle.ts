@@ -99,7 +99,7 @@ async function addApps(shop: Shop, from: number, to: number): Promise<void> {
     return items.map(({ metadata }) => metadata.name)
   }
   const wanted = (await podsIn('Running')).length + 3 * apps.length
-  await shop.kubectl(['create', '--validate=false', '-f', '-'], apps.join('---\n'))
+  await shop.kubectl(['create', '--validate=false', '-f', '-'], apps.join('---\n'), 600_000)
   const host = shop.serverCalled(shop.status().self.name)
   await eventually('the new pods are ready', async () => {
     const names = await podsIn('Pending')
