@@ -45,11 +45,10 @@ export async function updates(bench: Bench): Promise<Figure[]> {
   }
 }
 
-async function type(host: LabHost, line: string): Promise<string> {
-  const { exitCode, stdout, stderr } = await host.muster(line.split(' '), {
-    env: { MUSTER_CONTEXTS: `${DISK_PATH}/contexts.yaml` },
-    timeoutMs: 1_800_000,
-  })
+const ON_LAPTOP: Readonly<Record<string, string>> = { MUSTER_CONTEXTS: `${DISK_PATH}/contexts.yaml` }
+
+async function type(host: LabHost, line: string, env = ON_LAPTOP): Promise<string> {
+  const { exitCode, stdout, stderr } = await host.muster(line.split(' '), { env, timeoutMs: 1_800_000 })
   if (exitCode !== 0) throw new Error(stderr)
   return stdout.trim() || 'done'
 }
@@ -67,7 +66,7 @@ async function send({ lab }: Setting, disk: string, slot: string | null): Promis
   await machines.start(member)
   await machines.stop()
   const key = await type(laptop, `operator new ${DISK_PATH}/key.pem`)
-  await until('the key is authorized', () => type(member, `operator add ${key} --yes`), {
+  await until('the key is authorized', () => type(member, `operator add ${key} --yes`, {}), {
     timeoutMs: 300_000,
     everyMs: 1_000,
   })
