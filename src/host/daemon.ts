@@ -12,7 +12,6 @@ import { openApi, viewOf } from './daemon/api.ts'
 import { type DaemonOptions, openContext } from './daemon/context.ts'
 import { runFirstChecks, startCore } from './daemon/core.ts'
 import { closeWithin, type Daemon, type DaemonExit, runUntilEnded, STOP_MS } from './daemon/ending.ts'
-import { limitHeapGrowth } from './daemon/heap-growth.ts'
 import { openNetwork } from './daemon/network.ts'
 import {
   startControllers,
@@ -81,7 +80,6 @@ async function startDaemon(given: DaemonOptions): Promise<Daemon> {
       await api.close()
       throw error
     }
-    limitHeapGrowth()
     const { stateDirectory, socketPath } = base.config
     const tookMs = Math.round(performance.now())
     log.write('info', 'daemon.started', { id: identity.id, stateDirectory, socket: socketPath, tookMs })
