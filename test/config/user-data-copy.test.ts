@@ -17,7 +17,7 @@ const writeCopy = (yaml = `muster:\n    token: ${TOKEN}\nruncmd:\n- date\n`): st
 const read = (env: Record<string, string> = {}): NodeConfig =>
   readConfig({ files: [], env, flags: {}, root: files.directory })
 
-describe('a top-level muster block in cloud-init’s cached user data', () => {
+describe('the `muster:` block in cloud-init’s cached user data', () => {
   it('is used as muster’s configuration if the machine has no other configuration', () => {
     const sources = [writeCopy()]
     expect(read()).toMatchObject({ sources, settings: { expect: 3 }, warnings: [] })
@@ -39,7 +39,7 @@ describe('a top-level muster block in cloud-init’s cached user data', () => {
     ['muster.conf', `muster: {token: ${tokenFor(5)}}`, 'does not end in .yaml'],
     ['extra.yaml', 'muster: {discovery: {mdns: false}}', 'cloud-config.txt: muster: is ignored, because'],
   ])(
-    'is not used as a fallback if /etc/muster/%s exists but is unusable, so loading the configuration fails',
+    'does not hide an error in /etc/muster/%s: loading the configuration still fails',
     (name, text, message) => {
       writeCopy()
       files.write(`etc/muster/${name}`, text)
@@ -52,7 +52,7 @@ describe('a top-level muster block in cloud-init’s cached user data', () => {
     expect(read).toThrow(`${copy}:8: muster.tokn`)
   })
 
-  it('must be present on a machine without configuration files, or loading fails with "no configuration found"', () => {
+  it('is required if the machine has no configuration files: without the block, loading fails with "no configuration found"', () => {
     writeCopy('k3s:\n    enabled: true\n')
     expect(read).toThrow('no configuration found')
   })

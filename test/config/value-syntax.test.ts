@@ -40,7 +40,7 @@ describe('the configured shared address', () => {
     ['address: 10.52.0.9, distribution: {args: [--cluster-cidr=10.52.0.0/16]}', '10.52.0.0/16'],
     ['address: 10.96.0.9, distribution: {kind: k0s}', '10.96.0.0/12'],
   ] as const)(
-    'is rejected for being inside the Kubernetes pod or service range if the settings are `%s`',
+    'is rejected if it is inside the Kubernetes pod or service range, as in `%s`',
     ([keys, range]) => {
       expect(refusal(write(keys))).toContain(`muster.address: this address is in ${range}`)
       expect(read([write(keys)], { mayBeMember: true }).newcomerErrors).toHaveLength(1)
@@ -55,7 +55,7 @@ describe('the configured shared address', () => {
   })
 })
 
-describe('cloud-init user data', () => {
+describe('loading cloud-init user data', () => {
   const JINJA = '## template: jinja\n#cloud-config\n'
   it.for([
     [
@@ -70,13 +70,13 @@ describe('cloud-init user data', () => {
     ],
     ['gzip', gzipSync(BLOCK)],
   ] as const)(
-    'is rejected with an error that mentions "%s" if it uses that unsupported cloud-init feature',
+    'fails with an error that mentions "%s" if the data uses this unsupported feature',
     ([cause, text]) => {
       expect(refusal(files.write('user-data', text))).toContain(cause)
     },
   )
 
-  it('causes the warning config.template if a k3s argument contains an unexpanded Jinja placeholder', () => {
+  it('gives the warning config.template if a k3s argument contains an unexpanded Jinja placeholder', () => {
     const text = `${JINJA}${BLOCK}  distribution: {args: ["--node-label=zone={{ v1.zone }}"]}\n`
     expect(read([files.write('user-data', text)]).warnings).toMatchObject([
       { code: 'config.template', message: expect.stringContaining(':5: muster.distribution.args.0') },
@@ -123,7 +123,7 @@ describe('editing a setting with `muster config`', () => {
   )
 
   it.for(['shop', 'apps/shop.yaml', '{file: shop.yaml}'])(
-    'removes the manifest named shop from distribution.manifests if the value to remove is "%s"',
+    'removes the Kubernetes manifest "shop" from `distribution.manifests` if the operator refers to the manifest as "%s"',
     (value) => {
       expect(edited({ kind: 'remove', key: 'distribution.manifests', value }).k3s?.manifests).toMatchObject([
         { name: 'till' },
@@ -138,7 +138,7 @@ describe('editing a setting with `muster config`', () => {
   })
 })
 
-it('a manifest in /etc/muster is exempt from the size limit for configuration files', () => {
+it('a Kubernetes manifest in /etc/muster is loaded even if it exceeds the size limit for configuration files', () => {
   files.write('etc/muster/muster.yaml', `${BLOCK}  distribution: {manifests: [argo.yaml]}\n`)
   files.write('etc/muster/argo.yaml', `${SHOP}#${'x'.repeat(1_100_000)}\n`)
   expect(read([], { root: files.directory }).manifests).toHaveLength(1)
@@ -188,7 +188,7 @@ describe('reading a registry password file that contains JSON', () => {
   })
 })
 
-describe('an EdgeVPN token with e-mail line wrapping', () => {
+describe('a Kairos (EdgeVPN) token that e-mail software has wrapped over several lines', () => {
   const configWith = (token: string) => {
     files.write('token', token)
     return read([files.write('mailed.yaml', 'muster: {token_file: token, expect: 3}')])
@@ -206,7 +206,7 @@ describe('an EdgeVPN token with e-mail line wrapping', () => {
     }
   })
 
-  it('keeps the network ID of an existing cluster that derived its ID from only the token’s first line', () => {
+  it('still matches a cluster that was formed with only the first line of the token', () => {
     const lines = mailed(tokenOf(0), '\n').split('=\n')
     const founded = configWith(lines[0] ?? '').settings.networkId
     expect(asBootstrapped(configWith(lines.join('= ')), founded).settings.networkId).toBe(founded)

@@ -37,7 +37,7 @@ const idleFor = (ms: number): Partial<SourceView> => ({ idleSince: millis(NOW - 
 const from = (place: number, others = 0): FileSource => ({ kind: 'member', id: at(place), others })
 
 describe('when choosing a peer to download a file from, a node', () => {
-  it('picks a peer that has more of the file than itself, preferring a peer that uploads to no other node', () => {
+  it('prefers an idle peer among the peers that have downloaded more of the file', () => {
     expect(choose(0, [holder(1, { bytes: 10 }), holder(2)])).toEqual(from(1))
     expect(choose(0, [holder(1, { bytes: 10, followers: 1 }), holder(2, { bytes: 9 })])).toEqual(from(2))
     expect(choose(0, [whole(1), holder(2, { bytes: 2_000 })])).toEqual(from(1))
@@ -59,7 +59,7 @@ describe('when choosing a peer to download a file from, a node', () => {
     expect(choose(0, [busy, next], { ...half, isPatient: false })).toEqual(from(1, 1))
   })
 
-  it('stays with its current peer after catching up with that peer, unless the peer’s own download has stalled', () => {
+  it('keeps its current peer even when both have the same amount of the file, unless the peer’s download has stalled', () => {
     const source = holder(1, { bytes: 50, asks: true })
     const following = { bytes: 50, source: at(1) }
     expect(choose(0, [source], following)).toEqual(from(1))
@@ -73,7 +73,7 @@ describe('when choosing a peer to download a file from, a node', () => {
     expect(choose(0, [slow, whole(2, { followers: 2 })], { source: at(1) })).toEqual(from(1))
   })
 
-  it('prefers its own site, so that only one machine downloads over the WAN link', () => {
+  it('prefers a peer at the same site, so that only one machine downloads over the WAN link', () => {
     const far = whole(1, { isFar: true })
     expect(choose(0, [far, holder(2)])).toEqual(from(1))
     expect(choose(2, [far, holder(0)]).kind).toBe('none')
@@ -85,7 +85,7 @@ describe('when choosing a peer to download a file from, a node', () => {
 })
 
 describe('in peer-to-peer file sharing, a node', () => {
-  it('that has no peers downloads from the origin URL immediately', () => {
+  it('downloads from the origin URL immediately if there are no peers', () => {
     expect(choose(0, [])).toEqual({ kind: 'origin' })
     expect(choose(0, [], { originAt: null }).kind).toBe('none')
   })

@@ -124,7 +124,7 @@ test('the leader replaces a server with an agent if the server stays in its reco
   expect([voters.length, voters.includes(machine.id)]).toEqual([3, false])
 })
 
-test('a machine that booted its passive slot stays an active member, and every node reports the fallback', async () => {
+test('a machine that fell back to the OS image in its passive slot stays ready, and both the machine and its peers report a problem', async () => {
   const { world, machine, other, repair } = await withStandIn('boot.passive')
   expect(eventsOn(world, machine)).toEqual([`problem.appeared: ${machine.claim.name}: it fell`])
   expect(statusIn(world, machine).self.stage).toBe('ready')

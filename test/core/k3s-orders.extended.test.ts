@@ -177,7 +177,7 @@ describe('k3s servers', () => {
 })
 
 describe('k3s agents', () => {
-  test('are started by muster, with the join secret for agents, only after a server has initialised the datastore', async () => {
+  test('start only after a server has initialised the datastore', async () => {
     const world = await formed({ count: 5, cluster: K3S })
     world.pass(3_000)
     for (const agent of agentsOf(world)) {
@@ -249,7 +249,7 @@ describe('k3s agents', () => {
     expect(logged(agent, 'message.refused')).toHaveLength(before + 2)
   })
 
-  test('take over the name of a machine that they replace only after the old machine’s Kubernetes Node is deleted', async () => {
+  test('inherit a replaced machine’s name only after that machine’s Kubernetes Node is deleted', async () => {
     const world = await running({ count: 5 })
     const [old, heir] = atLeast(2, agentsOf(world))
     const leader = leaderOf(world)

@@ -69,7 +69,7 @@ describe('a network token', () => {
     )
   })
 
-  test('is always encoded as the same expected string for a fixed secret, cluster size and network name', () => {
+  test('is encoded as a known reference string if its secret, cluster size and network name have fixed test values', () => {
     expect(encodeToken(token())).toBe(
       'muster1UxaSmnpDSo2RwC3PYK4VWBK38eLakvmRmtob4EeTmK1K1SXxSam3Xjxu3yJcFSc',
     )
@@ -95,7 +95,7 @@ describe('a network token', () => {
     )
   })
 
-  test('is either parsed or rejected with a TokenError if its text is random', () => {
+  test('never makes the parser throw anything but a TokenError, even if the token is random text', () => {
     fc.assert(
       fc.property(
         fc.oneof(
@@ -113,7 +113,7 @@ describe('a network token', () => {
     )
   })
 
-  test('is either parsed or rejected with a TokenError if its payload is random bytes with a valid checksum', () => {
+  test('never makes the parser throw anything but a TokenError, even if the payload is random bytes with a valid checksum', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 200 }), (body) => {
         try {
@@ -160,8 +160,8 @@ describe('network token validation', () => {
   })
 })
 
-describe('a rotated token', () => {
-  test('keeps the network ID, has a new pre-shared key, and is valid only for the existing cluster', () => {
+describe('rotating the network token', () => {
+  test('produces a pinned token with the same network ID and a new pre-shared key', () => {
     const { networkId, psk } = deriveKeys(token())
     const rotated = rotatedToken(token(), new Uint8Array(32).fill(9), digest(PIN), networkId)
     const read = parseToken(encodeToken(rotated))

@@ -32,11 +32,11 @@ describe('the number of machines that must agree to form a new cluster', () => {
     [6, 4],
     [7, 5],
     [10, 6],
-  ])('with `expect: %i` is %i', (expected, quorum) => {
+  ])('for an expected cluster size of %i is %i', (expected, quorum) => {
     expect(bootstrapQuorum(expected)).toBe(quorum)
   })
 
-  test('is so large that two separate groups cannot both reach it, even if one more machine than expected is present', () => {
+  test('is too high for two separate groups to each form a cluster, even with one more machine than expected', () => {
     for (let machines = 2; machines <= 512; machines++) {
       expect(2 * bootstrapQuorum(machines)).toBeGreaterThan(machines + 1)
       expect(bootstrapQuorum(machines)).toBeLessThanOrEqual(machines)
@@ -99,13 +99,13 @@ describe('bootstrap', () => {
     expect(genesisIn(world.actor(1)).genesis.members.map(({ name }) => name)).toContain('rack-7')
   })
 
-  test('has only one machine become a Paxos candidate if five machines start together', async () => {
+  test('is proposed by only one machine if five machines start at the same time', async () => {
     const world = await createWorld({ count: 5 })
     world.pass(5_000)
     expect(world.actors.filter((actor) => logged(actor, 'founding.candidate').length > 0)).toHaveLength(1)
   })
 
-  test('chooses the remaining machine as the only server if two of three machines have the server preference "never"', async () => {
+  test('forms a cluster with one server if two of the three machines are configured never to be servers', async () => {
     for (let able = 0; able < 3; able++) {
       const world = await createWorld({
         count: 3,
@@ -116,7 +116,7 @@ describe('bootstrap', () => {
     }
   })
 
-  test('does not start if every machine has the server preference "never", and the status says that a server is needed', async () => {
+  test('does not start if every machine is configured never to be a server, and the status says that a server is needed', async () => {
     const world = await createWorld({ count: 3, claim: () => ({ serverPreference: 'never' }) })
     world.pass(600_000)
     expect(world.actors.flatMap((actor) => sent(actor, 'prepare'))).toEqual([])
@@ -151,7 +151,7 @@ describe('bootstrap', () => {
     expect(genesis.members.map(({ id }) => id).sort()).toEqual([...founders].sort())
   })
 
-  test('refuses a Paxos prepare request from a machine that the `founders` setting does not list', async () => {
+  test('cannot be proposed by a machine that is missing from the `founders` list', async () => {
     const ids = (await createWorld({ count: 2 })).actors.map(({ id }) => id)
     const world = await createWorld({ count: 3, expect: 9, settings: () => ({ founders: ids }) })
     const [a, b, c] = [world.actor(0), world.actor(1), world.actor(2)]
@@ -198,7 +198,7 @@ describe('a node that receives a Paxos prepare request for bootstrap', () => {
     expect(lastOf(a, 'founding.refused')).toMatchObject({ reason: 'term', promised: 1 })
   })
 
-  test('sends its promise again if the same candidate repeats the request', async () => {
+  test('resends its Paxos promise if the same candidate repeats the request', async () => {
     const world = await quiet()
     const [a, b] = [world.actor(0), world.actor(1)]
     world.hear(a, b.id, prepare(1))
@@ -258,7 +258,7 @@ describe('a node that receives a Paxos prepare request for bootstrap', () => {
   })
 })
 
-describe('in the Paxos round of bootstrap, a genesis proposal', () => {
+describe('in the Paxos round of bootstrap,', () => {
   /** The proposal reaches `reach` other nodes before its candidate crashes. */
   async function halfAccepted(reach: number): Promise<{ world: TestWorld; candidate: Actor; first: string }> {
     const world = await createWorld({ count: 5, off: () => true })
@@ -278,7 +278,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     return { world, candidate, first: JSON.stringify(first.genesis.members.map(({ id }) => id)) }
   }
 
-  test('is reused by the next proposer if a node’s Paxos promise reports the proposal as already accepted', async () => {
+  test('a new proposer reuses an earlier genesis proposal if a node reports having accepted that proposal', async () => {
     const { world, candidate, first } = await halfAccepted(1)
     world.until(() => geneses(world).size > 0)
     const others = world.actors.filter((actor) => actor !== candidate)
@@ -291,7 +291,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     expect(geneses(world).size).toBe(1)
   })
 
-  test('is replaced by a new proposal if only its proposer accepted it, and that proposer crashed', async () => {
+  test('the nodes agree on a new genesis if the first proposer crashes before any other node accepts its proposal', async () => {
     const { world, candidate } = await halfAccepted(0)
     world.until(() => geneses(world).size > 0)
     expect(world.actors.flatMap((actor) => logged(actor, 'founding.adopt'))).toEqual([])
@@ -300,7 +300,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     expect(geneses(world).size).toBe(1)
   })
 
-  test('records both its original term and the new term if a second candidate adopts the proposal', async () => {
+  test('a genesis proposal that a second proposer takes over records the terms of both proposers', async () => {
     const { world } = await halfAccepted(1)
     world.until(() => geneses(world).size > 0)
     const adopter = defined(world.actors.find((actor) => logged(actor, 'founding.adopt').length > 0))
@@ -309,7 +309,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     expect(terms[0]).toBeLessThan(terms[1] ?? 0)
   })
 
-  test('is preferred over other already accepted proposals if it has the highest term', async () => {
+  test('the proposer picks the genesis with the highest term if the nodes have already accepted different ones', async () => {
     const world = await quiet()
     const [a, b] = [world.actor(0), world.actor(1)]
     world.hear(a, b.id, prepare(9))

@@ -46,8 +46,8 @@ function delayMs(world: TestWorld, founders: readonly Actor[], attack: (round: n
   return world.now - from
 }
 
-describe('despite a malicious node, bootstrap', () => {
-  test('completes after a timeout if that node keeps claiming to have the datastore of an earlier cluster', async () => {
+describe('bootstrap', () => {
+  test('completes after a timeout even if a malicious node keeps claiming to have the datastore of an earlier cluster', async () => {
     const { world, founders, attacker } = await withAttacker(3)
     for (const founder of founders) world.switchOn(founder)
     const claim = { datastore: true, founding: false }
@@ -62,7 +62,7 @@ describe('despite a malicious node, bootstrap', () => {
     expect(ms).toBeLessThan(ORPHAN_DATA_MS + 10_000)
   })
 
-  test('completes after a timeout if that node keeps advertising clusters that do not exist', async () => {
+  test('completes after a timeout even if a malicious node keeps advertising clusters that do not exist', async () => {
     const { world, founders, attacker } = await withAttacker(3)
     world.drop = () => true
     for (const founder of founders) world.switchOn(founder)
@@ -76,7 +76,7 @@ describe('despite a malicious node, bootstrap', () => {
   })
 
   test.each([3, 4, 5])(
-    'completes within a minute with %i machines if the malicious node keeps starting new Paxos rounds',
+    'completes within a minute with %i machines even if a malicious node keeps starting new Paxos rounds',
     async (count) => {
       for (const leap of [1, 1_000]) {
         for (const reach of [1, 2, count]) {
@@ -97,7 +97,7 @@ describe('despite a malicious node, bootstrap', () => {
     },
   )
 
-  test('completes within a minute if that node refuses the Paxos requests of all honest nodes', async () => {
+  test('completes within a minute even if a malicious node refuses the Paxos requests of all honest nodes', async () => {
     for (const stands of [false, true]) {
       const { world, founders, attacker } = await withAttacker(3)
       world.drop = (_from, _to, message) => message.kind === 'propose'
@@ -122,7 +122,7 @@ describe('despite a malicious node, bootstrap', () => {
     }
   })
 
-  test('completes within a minute if that node keeps repeating the same Paxos prepare request', async () => {
+  test('completes within a minute even if a malicious node keeps repeating the same Paxos prepare request', async () => {
     const { world, founders, attacker } = await withAttacker(3)
     world.drop = () => true
     for (const founder of founders) world.switchOn(founder)

@@ -104,7 +104,7 @@ describe('a node that has not joined a cluster', () => {
     expect(problem?.message).toContain(genesisIn(world.actor(0)).id.slice(0, 12))
   })
 
-  test('joins the cluster that its token is pinned to, even if it sees two clusters', async () => {
+  test('picks the cluster that its pinned token names if two clusters are visible', async () => {
     const { world, other } = await two('own')
     const newcomer = world.actor(3)
     world.drop = (_from, to, message) => to === newcomer && message.kind !== 'records'
@@ -128,7 +128,7 @@ describe('a node that has not joined a cluster', () => {
 })
 
 describe('a cluster member', () => {
-  test('keeps its genesis when it sees a second cluster, and reports a conflict', async () => {
+  test('stays in its own cluster and reports a conflict after discovering a second cluster', async () => {
     const { world, other } = await two()
     const member = world.actor(0)
     const before = genesisIn(member).id

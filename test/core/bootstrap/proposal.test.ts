@@ -63,15 +63,15 @@ function signedAnew({ world, candidate }: { world: TestWorld; candidate: Actor }
   return { promise, layer }
 }
 
-describe('in the Paxos round of bootstrap, a genesis proposal', () => {
-  test('is accepted and persisted if it is valid', async () => {
+describe('in the Paxos round of bootstrap, a node', () => {
+  test('accepts a valid genesis proposal and saves the proposal to disk', async () => {
     const { world, candidate, acceptor, message } = await caught()
     world.hear(acceptor, candidate.id, message)
     expect(sent(acceptor, 'accepted')).toHaveLength(1)
     expect(acceptor.disk?.founding.accepted?.layers.at(-1)?.term).toBe(message.term)
   })
 
-  test('is rejected without a quorum of promises', async () => {
+  test('rejects a genesis proposal that lacks a quorum of promises', async () => {
     const { world, candidate, acceptor, message } = await caught()
     const layer = defined(message.proposal.layers[0])
     const layers = [{ ...layer, promises: layer.promises.slice(0, 2) }]
@@ -80,7 +80,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     expect(refused(acceptor)).toContain('it lacks a quorum')
   })
 
-  test('is rejected if it repeats one promise to reach the quorum', async () => {
+  test('rejects a genesis proposal that repeats one promise to reach the quorum', async () => {
     const { world, candidate, acceptor, message } = await caught()
     const [layer] = atLeast(1, message.proposal.layers)
     const one = defined(layer?.promises[0])
@@ -89,7 +89,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     expect(refused(acceptor)).toContain('it lacks a quorum')
   })
 
-  test('is rejected if a promise has an invalid signature', async () => {
+  test('rejects a genesis proposal that includes a promise with an invalid signature', async () => {
     const { world, candidate, acceptor, message } = await caught()
     const layer = defined(message.proposal.layers[0])
     const promises = layer.promises.map((promise) => ({ ...promise, claim: { ...promise.claim, cpus: 64 } }))
@@ -98,7 +98,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     expect(refused(acceptor)).toContain('a promise in it is not valid')
   })
 
-  test('is rejected if its genesis was modified after the candidate signed it', async () => {
+  test('rejects a proposed genesis that was modified after the proposer signed it', async () => {
     const { world, candidate, acceptor, message } = await caught()
     const { genesis, layers } = message.proposal
     const altered = { ...genesis, nextAddress: genesis.nextAddress + 1 }
@@ -108,7 +108,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     expect(refused(acceptor)).toContain('its candidate did not sign it')
   })
 
-  test('is rejected by a node that has promised a higher term', async () => {
+  test('rejects a genesis proposal after making a promise for a higher term', async () => {
     const { world, candidate, acceptor, message } = await caught()
     world.hear(acceptor, 'nobody' as Actor['id'], {
       kind: 'prepare',
@@ -123,7 +123,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     })
   })
 
-  test('stops a node from sending further Paxos promises in that term once the node has accepted the proposal', async () => {
+  test('sends no more promises for a term in which it has already accepted a proposal', async () => {
     const { world, candidate, acceptor, message } = await caught()
     world.hear(acceptor, candidate.id, message)
     expect(sent(acceptor, 'accepted')).toHaveLength(1)
@@ -132,7 +132,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     expect(sent(acceptor, 'promise')).toHaveLength(before)
   })
 
-  test('is rejected by a node that accepted a different proposal in the same term, even after the node restarts', async () => {
+  test('rejects a second, different genesis proposal in the same term, even after a restart', async () => {
     const { world, candidate, acceptor, message } = await caught()
     world.hear(acceptor, candidate.id, message)
     world.switchOff(acceptor)
@@ -148,7 +148,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     expect(refused(acceptor)).toContain('a second genesis in one term')
   })
 
-  test('is rejected if it includes an invalid promise, such as one for another term, candidate or cluster size', async () => {
+  test('rejects a genesis proposal that includes a promise for another term, proposer or cluster size', async () => {
     const { world, candidate, acceptor, message } = await caught()
     const { genesis, layers } = message.proposal
     const first = defined(layers[0])
@@ -171,7 +171,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     )
   })
 
-  test('is rejected if it does not carry over the genesis that, according to its Paxos promises, was already accepted', async () => {
+  test('rejects a genesis proposal if the attached promises show that a different genesis was already accepted', async () => {
     const { world, candidate, acceptor, message } = await caught()
     const { genesis, layers } = message.proposal
     const first = defined(layers[0])
@@ -192,7 +192,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     expect(proposalError(stepOf(world, acceptor), { genesis, layers: [alone] })).toContain('proposes another')
   })
 
-  test('is rejected if it contradicts the attached Paxos promises, or lacks the encrypted secrets for one of its servers', async () => {
+  test('rejects a proposed genesis that contradicts the attached promises or lacks a server’s encrypted secrets', async () => {
     const { world, candidate, acceptor, message } = await caught()
     const first = defined(message.proposal.layers[0])
     const { layer } = signedAnew({ world, candidate })
@@ -210,7 +210,7 @@ describe('in the Paxos round of bootstrap, a genesis proposal', () => {
     expect(error({ secrets: secrets.slice(1) })).toMatch(/secrets.*servers/)
   })
 
-  test('is rejected if it has the wrong term or sender, or if the receiving node cannot take part in bootstrap', async () => {
+  test('rejects a genesis proposal whose message has the wrong term or does not come from the proposer', async () => {
     const { world, candidate, acceptor, message } = await caught()
     const later = { ...message, term: term(message.term + 1) }
     world.hear(acceptor, candidate.id, later)
@@ -253,7 +253,7 @@ describe('a Paxos promise during bootstrap', () => {
     expect(counts(node, promised)).toBe(true)
   })
 
-  test('can report an already accepted genesis only if the matching proposal is attached as proof', async () => {
+  test('must include the matching proposal as proof if the sender claims to have already accepted a genesis', async () => {
     const { world, acceptor, message } = await caught()
     const { proposal } = message
     const step = stepOf(world, acceptor)

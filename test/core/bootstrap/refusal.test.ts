@@ -37,7 +37,7 @@ describe('bootstrap with failed preflight checks', () => {
     },
   )
 
-  test('does not wait for problems that can be fixed after the cluster has formed', async () => {
+  test('still forms the cluster if the problems, such as disk.small, can be fixed afterwards', async () => {
     const world = await three()
     for (const actor of world.actors) find(world, actor, 'disk.small', 'mesh.no-wg', 'mesh.port-taken')
     world.drop = () => false

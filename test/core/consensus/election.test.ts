@@ -59,7 +59,7 @@ async function orphans(): Promise<{ world: TestWorld; voter: Actor; other: Actor
 }
 
 describe('in Raft leader elections, a node', () => {
-  test('grants only one vote per term, and persists it at once', async () => {
+  test('grants only one vote per term, and saves the vote to disk at once', async () => {
     const { world, voter, other, former } = await orphans()
     world.hear(voter, other.id, poll(voter))
     expect(isGranted(voter)).toBe(true)
@@ -133,7 +133,7 @@ describe('in Raft leader elections, a node', () => {
     expect(voter.disk?.voting).toMatchObject({ term: inTerm + TERM_JUMP_MAX, vote: null })
   })
 
-  test('follows a new leader after a partition even if that leader’s term is very far ahead of its own', async () => {
+  test('catches up after a network partition even if the other servers are thousands of terms ahead', async () => {
     const world = await formed({ count: 3 })
     const sleeper = defined(followersOf(world)[0])
     const { term: before } = sleeper.state.durable.voting
@@ -167,7 +167,7 @@ describe('in Raft leader elections, a node', () => {
     expect(isGranted(voter)).toBe(false)
   })
 
-  test('replies to pre-vote requests even if it is an agent, but not while it is blocked or is checking whether its disk is an old copy', async () => {
+  test('does not answer pre-vote requests while it is blocked or is checking whether its disk is an old copy', async () => {
     const world = await formed({ count: 4 })
     const { voters } = planIn(world.actor(0)).plan
     const agent = defined(world.actors.find(({ id }) => !voters.includes(id)))
@@ -266,7 +266,7 @@ describe('in Raft leader elections, a node', () => {
     expect(voter.state.replication.electionAt).toBe(soon)
   })
 
-  test('drops its old leader when it receives a plan from a later term, and follows the new leader once that leader answers a heartbeat', async () => {
+  test('stops following its old leader after receiving a plan from a later term', async () => {
     const world = await formed({ count: 4 })
     const agent = world.actors.find(({ id, state }) => !state.durable.certified?.plan.voters.includes(id))
     const former = leaderOf(world)
@@ -307,8 +307,8 @@ describe('in Raft leader elections, a node', () => {
   })
 })
 
-describe('an election candidate', () => {
-  test('does not count a vote with an invalid signature', async () => {
+describe('in a Raft election,', () => {
+  test('a candidate does not count a vote with an invalid signature', async () => {
     const world = await formed({ count: 3 })
     const former = leaderOf(world)
     const [candidate, voter] = atLeast(2, followersOf(world))
@@ -326,7 +326,7 @@ describe('an election candidate', () => {
     expect(stands.state.replication.role).toBe('leader')
   })
 
-  test('does not count a pre-vote for an earlier term', async () => {
+  test('a candidate does not count a pre-vote for an earlier term', async () => {
     const { world, voter, other } = await orphans()
     world.drop = () => true
     world.until(() => voter.state.replication.role === 'pre-candidate')
@@ -338,14 +338,14 @@ describe('an election candidate', () => {
     expect(voter.state.replication.role).toBe('candidate')
   })
 
-  test('never becomes leader without a majority', async () => {
+  test('a candidate never becomes leader without a majority', async () => {
     const world = await formed({ count: 3 })
     for (const voter of followersOf(world)) world.switchOff(voter)
     world.pass(600_000)
     expect(world.actors.some(({ isOn, state }) => isOn && state.replication.leadership !== null)).toBe(false)
   })
 
-  test('that restarts mid-election causes a new election in a higher term', async () => {
+  test('a leader is elected in a higher term if the candidate restarts before the votes arrive', async () => {
     const world = await formed({ count: 3 })
     const former = leaderOf(world)
     world.switchOff(former)
@@ -361,8 +361,8 @@ describe('an election candidate', () => {
   })
 })
 
-describe('a leader', () => {
-  test('that goes down is replaced within two election timeouts', async () => {
+describe('the Raft leader', () => {
+  test('is replaced within two election timeouts after it goes down', async () => {
     const world = await formed({ count: 3 })
     const former = leaderOf(world)
     world.switchOff(former)
@@ -379,7 +379,7 @@ describe('a leader', () => {
     expect(logged(leader, 'leader.stepped-down').at(-1)?.fields.why).toBe('no majority answers')
   })
 
-  test('stays leader while one of its two followers responds', async () => {
+  test('keeps its role if one of its two followers goes down', async () => {
     const world = await formed({ count: 3 })
     const [voter] = atLeast(1, followersOf(world))
     const leader = leaderOf(world)
@@ -388,7 +388,7 @@ describe('a leader', () => {
     expect(leaderOf(world)).toBe(leader)
   })
 
-  test('does not step down after a pause of its process if a follower’s reply is waiting in its message queue', async () => {
+  test('does not step down after its process was paused, if a follower’s heartbeat reply is still waiting to be read', async () => {
     const world = await formed({ count: 3 })
     const leader = leaderOf(world)
     const voter = defined(followersOf(world)[0])
@@ -403,7 +403,7 @@ describe('a leader', () => {
     expect(state.replication.role).toBe('follower')
   })
 
-  test('steps down when a reply has a higher term', async () => {
+  test('steps down if a follower replies with a higher term', async () => {
     const world = await formed({ count: 3 })
     const leader = leaderOf(world)
     const voter = defined(followersOf(world)[0])

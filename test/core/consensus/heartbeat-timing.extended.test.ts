@@ -40,7 +40,7 @@ async function large(members = TIMES * FULL_RATE_HEARTBEATS_MAX) {
   return { world, leader, agent, beatsIn, isAlive }
 }
 
-test('an agent whose heartbeats are a few seconds late counts as alive in a large cluster, but not in a small one', async () => {
+test('the leader tolerates a longer gap in an agent’s heartbeats in a large cluster than in a small one', async () => {
   const aliveAfter = async (members: number): Promise<boolean> => {
     const { world, agent, isAlive } = await large(members)
     world.drop = (from) => from === agent
@@ -67,7 +67,7 @@ describe('the cluster leader', () => {
     expect(world.actors.map(({ state }) => state.durable.voting.term)).toEqual([term, term, term])
   })
 
-  test('still counts a server as responsive after one lost and one late heartbeat reply, but not after a longer silence', async () => {
+  test('counts a server as reachable after two heartbeat intervals without a reply, but not after three', async () => {
     const world = await formed({ count: 3 })
     const { state } = leaderOf(world)
     const [voter] = atLeast(1, followersOf(world))
@@ -83,7 +83,7 @@ describe('the cluster leader', () => {
 })
 
 describe('an agent of a large cluster', () => {
-  test('sends fewer heartbeats while nothing changes, and still counts as alive', async () => {
+  test('sends heartbeats less often while idle, without being marked unreachable', async () => {
     const { leader, agent, beatsIn, isAlive } = await large()
     beatsIn(TIMES * MEMBER_HEARTBEAT_MS)
     let [beats, alive] = [0, 0]
@@ -103,7 +103,7 @@ describe('an agent of a large cluster', () => {
     expect(leader.state.heartbeats.facts.get(agent.id)?.mesh).toBe(false)
   })
 
-  test('becomes unreachable soon after its connection breaks, or after two missed heartbeats if it hangs', async () => {
+  test('is marked unreachable within seconds of powering off, but only after two missed heartbeats if the connection stays open', async () => {
     const { world, agent, beatsIn, isAlive } = await large()
     beatsIn(TIMES * MEMBER_HEARTBEAT_MS)
     world.drop = (from) => from === agent
@@ -118,7 +118,7 @@ describe('an agent of a large cluster', () => {
     expect(isAlive()).toBe(false)
   })
 
-  test('detects the loss of its leader without extra delay when the connection breaks', async () => {
+  test('stops following the leader if their connection breaks and is not restored within the reconnect timeout', async () => {
     const { world, leader, agent, beatsIn } = await large()
     beatsIn(TIMES * MEMBER_HEARTBEAT_MS)
     world.drop = () => true

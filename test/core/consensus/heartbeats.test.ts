@@ -60,7 +60,7 @@ test('the leader’s heartbeats carry the health of only those nodes whose healt
   for (const nodes of views) expect(nodes.map(({ id }) => id)).toEqual([gone.id])
 })
 
-test('the leader discards a node’s last health report once that node is blocked', async () => {
+test('the leader discards a blocked node’s last health report, so the status shows the node as blocked instead of ready', async () => {
   const world = await formed({ count: 3 })
   world.pass(30_000)
   const [leader, [blocked, other]] = [leaderOf(world), followersOf(world)]
@@ -110,7 +110,7 @@ test('the leader ignores heartbeats from non-members', async () => {
   expect(isAnswered(nodeId('stranger'))).toBe(false)
 })
 
-test('an agent that knows no leader follows a server’s redirect only if the named leader is a voting server and the Raft term is current', async () => {
+test('an agent without a leader ignores a redirect that names an unknown node as the leader or has an old Raft term', async () => {
   const { world, server, other, agent, leaderTerm, answer } = await beside()
   const turnsTo = (of: Actor, named: Actor['id'], inTerm = leaderTerm): boolean => {
     const before = of.outbox.length
@@ -154,7 +154,7 @@ async function calm() {
   return { world, leader, agent, isAlive }
 }
 
-test('an idle agent sends a heartbeat every four seconds, and is unreachable after six seconds without one', async () => {
+test('an idle agent sends a heartbeat every four seconds, and the leader marks the agent unreachable if the heartbeats stop', async () => {
   const { world, agent, isAlive } = await calm()
   const before = sent(agent, 'beat').length
   world.pass(40_000)
@@ -166,7 +166,7 @@ test('an idle agent sends a heartbeat every four seconds, and is unreachable aft
   expect(world.now - lost).toBeLessThanOrEqual(CONNECTED_TIMEOUT_MS)
 })
 
-test('a newly elected leader includes the members’ health in its first heartbeats, even if it has unread incoming messages', async () => {
+test('a newly elected leader sends the members’ health in its first heartbeats, even with a backlog of incoming messages', async () => {
   const world = await formed({ count: 3 })
   const leader = leaderOf(world)
   const { keys, state } = leader
@@ -183,7 +183,7 @@ test('a newly elected leader includes the members’ health in its first heartbe
   expect(state.heartbeats.view.term).toBe(state.replication.leaderTerm)
 })
 
-test('an agent is not marked unreachable by a brief disconnection', async () => {
+test('the leader waits for a short grace period before marking a disconnected agent as unreachable', async () => {
   const { world, leader, agent, isAlive } = await calm()
   world.drop = (from) => from === agent
   world.pass(3_900)

@@ -58,7 +58,7 @@ describe('the DHT record that announces the elected leader', () => {
     expect(holds({ ...record, votes: [vote], chain: [invented] })).toBe(false)
   })
 
-  test('makes a node dial the leader, unless the record is forged', async () => {
+  test('prompts a disconnected node to connect to the leader, unless the record is forged', async () => {
     const { world, record, leader } = await published()
     const finder = defined(world.actors.find((actor) => actor !== leader))
     world.isolate(finder)
@@ -100,7 +100,7 @@ describe('the DHT record that announces the elected leader', () => {
     expect(decodeLeaderRecord(new Uint8Array(65 * 1024))).toBeNull()
   })
 
-  test('is chosen by highest Raft term if a lookup returns several records, and unreadable records are skipped', async () => {
+  test('is selected from several lookup results by the highest Raft term', async () => {
     const { record } = await published()
     const values = [3, 9, 5].map((n) => encodeLeaderRecord({ ...record, term: term(n) }))
     expect(newestLeaderRecord([new Uint8Array([7]), ...values])).toBe(2)

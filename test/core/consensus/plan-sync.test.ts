@@ -36,8 +36,8 @@ async function agentBeside(): Promise<{ world: TestWorld; agent: Actor; server: 
   return { world, agent, server }
 }
 
-describe('a majority-signed plan', () => {
-  test('is adopted and saved by a node that has an older plan, whoever sends it', async () => {
+describe('synchronising the plan:', () => {
+  test('a node adopts and saves a newer majority-signed plan, even if the sender is unknown', async () => {
     const { world, agent } = await agentBeside()
     const base = planIn(agent)
     const next = certify(world, base, { index: base.index + 5, plan: { ...base.plan, acts: 1 } })
@@ -46,7 +46,7 @@ describe('a majority-signed plan', () => {
     expect(agent.disk?.certified?.index).toBe(base.index + 5)
   })
 
-  test('is ignored by a node that has a newer plan, even after that node restarts', async () => {
+  test('a node ignores a plan that is older than its own, even after a restart', async () => {
     const { world, agent, server } = await agentBeside()
     const base = planIn(agent)
     const older = certify(world, base, { index: base.index, plan: { ...base.plan, acts: 1 } })
@@ -62,7 +62,7 @@ describe('a majority-signed plan', () => {
     expect(agent.state.blocked).toBeNull()
   })
 
-  test('is rejected if it is forged', async () => {
+  test('a node rejects a forged plan', async () => {
     const { world, agent, server } = await agentBeside()
     const base = planIn(agent)
     const forged = { ...base, index: base.index + 5, plan: { ...base.plan, acts: 9 } }
@@ -71,7 +71,7 @@ describe('a majority-signed plan', () => {
     expect(logged(agent, 'message.refused').at(-1)?.fields.what).toBe('plan')
   })
 
-  test('makes a newly promoted server check that its disk is not an old copy before the server votes', async () => {
+  test('an agent that learns of its promotion to server checks that its disk is not an old copy before voting', async () => {
     const { world, agent, server } = await agentBeside()
     world.drop = () => true
     const base = planIn(agent)
@@ -87,7 +87,7 @@ describe('a majority-signed plan', () => {
     expect(agent.state.replication.role).not.toBe('idle')
   })
 
-  test('blocks a node with the problem plan.conflict if the node has a different plan at the same Raft log index', async () => {
+  test('a node is blocked with plan.conflict after receiving a second, different majority-signed plan for the same Raft log index', async () => {
     const { world, agent, server } = await agentBeside()
     const base = planIn(agent)
     const twin = certify(world, base, { plan: { ...base.plan, acts: 7 } })
@@ -97,7 +97,7 @@ describe('a majority-signed plan', () => {
     expect(statusIn(world, agent).cluster.state).toBe('conflict')
   })
 
-  test('raises a server’s Raft term if the plan has a higher term', async () => {
+  test('a server raises its Raft term after receiving a plan with a higher term', async () => {
     const { world, agent, server } = await agentBeside()
     const base = planIn(server)
     const next = certify(world, base, {
@@ -113,7 +113,7 @@ describe('a majority-signed plan', () => {
     expect(server.state.replication.leadership).toBeNull()
   })
 
-  test('is passed on to a requesting peer only if that peer has an older plan', async () => {
+  test('a server answers a request for the plan only if the requester’s plan is older', async () => {
     const { world, agent, server } = await agentBeside()
     const { index, plan } = planIn(server)
     const before = sent(server, 'plan.share').length
@@ -124,7 +124,7 @@ describe('a majority-signed plan', () => {
     expect(sent(server, 'plan.share')).toHaveLength(before + 1)
   })
 
-  test('reaches a node by gossip after a partition heals', async () => {
+  test('an isolated node receives the newest plan once the network partition heals', async () => {
     const world = await formed({ count: 5, expect: 4, off: (i) => i === 4 })
     const sleeper = world.actor(0)
     world.isolate(sleeper)

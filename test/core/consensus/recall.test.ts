@@ -65,7 +65,7 @@ describe('a server whose disk was restored from an old copy', () => {
     expect(sent(voter, 'poll.answer')).toHaveLength(votes)
   })
 
-  test('can be detected because its peers remember the newest Raft log entry that it signed, even if an older entry arrives later', async () => {
+  test('stays detectable: its peers never replace the newest Raft log entry that the server signed with an older entry', async () => {
     const { world, voter } = await backup()
     const [other] = atLeast(1, followersOf(world))
     const known = defined(other?.state.recall.entries.get(voter.id))
@@ -76,7 +76,7 @@ describe('a server whose disk was restored from an old copy', () => {
     expect(other.state.recall.entries.has(other.id)).toBe(false)
   })
 
-  test('still helps a peer to check the peer’s own disk, by sending the last Raft log entry that the peer signed', async () => {
+  test('still answers a peer that asks for the last Raft log entry with the peer’s signature', async () => {
     const { world, voter, copy } = await backup()
     const newest = planIn(voter)
     const other = defined(newest.signatures.find(({ node }) => node !== voter.id)?.node)
@@ -134,8 +134,8 @@ describe('a server whose disk was restored from an old copy', () => {
   })
 })
 
-describe('a starting server’s check that its disk is not an old copy', () => {
-  test('prevents voting until all peers have responded', async () => {
+describe('while checking at startup that its disk is not an old copy, a server', () => {
+  test('does not vote as long as it is waiting for a peer’s reply', async () => {
     const world = await formed({ count: 3, cluster: { distribution: 'etcd' } })
     const [voter, other] = atLeast(2, followersOf(world))
     world.switchOff(voter)
@@ -156,7 +156,7 @@ describe('a starting server’s check that its disk is not an old copy', () => {
     expect(voter.order).not.toBeNull()
   })
 
-  test('prevents the server from signing a Raft log entry while the check is still waiting for peers to respond', async () => {
+  test('signs no Raft log entry as long as it is waiting for a peer’s reply', async () => {
     const world = await formed({ count: 4, expect: 3, off: (i) => i === 3 })
     world.pass(5_000)
     const former = leaderOf(world)
@@ -180,7 +180,7 @@ describe('a starting server’s check that its disk is not an old copy', () => {
     expect(sent(voter, 'signed')).toHaveLength(signed)
   })
 
-  test('passes after a timeout if no peer responds', async () => {
+  test('stops waiting after a timeout and resumes normal operation if no peer responds', async () => {
     const world = await formed({ count: 3 })
     const voter = leaderOf(world)
     for (const actor of world.actors) world.switchOff(actor)
@@ -191,7 +191,7 @@ describe('a starting server’s check that its disk is not an old copy', () => {
     expect(voter.state.replication.role).not.toBe('idle')
   })
 
-  test('fails if the leader has an uncommitted Raft log entry that the server signed but no longer has on disk', async () => {
+  test('reports state.restored if the leader has the server’s signature on an uncommitted Raft log entry that is missing from the disk', async () => {
     const world = await formed({ count: 6, expect: 5, off: (i) => i >= 5, cluster: { servers: 5 } })
     world.pass(2_000)
     const leader = leaderOf(world)
@@ -209,7 +209,7 @@ describe('a starting server’s check that its disk is not an old copy', () => {
     expect(voter.state.blocked?.code).toBe('state.restored')
   })
 
-  test('fails if the elected leader holds a vote from that server that the disk lacks', async () => {
+  test('reports state.restored if its vote for the current leader is missing from the disk', async () => {
     const world = await formed({ count: 3 })
     const [voter, other] = atLeast(2, followersOf(world))
     const copies = new Map([voter, other].map((actor) => [actor, actor.disk]))
@@ -224,7 +224,7 @@ describe('a starting server’s check that its disk is not an old copy', () => {
     expect(elector.state.blocked?.code).toBe('state.restored')
   })
 
-  test('fails if a peer has the server’s signed vote for the current Raft term, and the disk records a different vote', async () => {
+  test('reports state.restored if a peer proves that the server’s vote in the current Raft term differs from the vote on disk', async () => {
     const world = await formed({ count: 3 })
     const [voter, other] = atLeast(2, followersOf(world))
     const { era } = planIn(voter).plan
@@ -243,7 +243,7 @@ describe('a starting server’s check that its disk is not an old copy', () => {
     expect(voter.state.blocked?.code).toBe('state.restored')
   })
 
-  test('uses the server’s newest Raft vote, which a peer keeps even if an older vote arrives later', async () => {
+  test('can rely on its peers to remember its newest Raft vote, even if they receive an older vote afterwards', async () => {
     const world = await formed({ count: 3 })
     const [voter, other] = atLeast(2, followersOf(world))
     const signature = new Uint8Array(1)
@@ -252,7 +252,7 @@ describe('a starting server’s check that its disk is not an old copy', () => {
     expect(other.state.recall.votes.get(voter.id)?.term).toBe(7)
   })
 
-  test('ignores forged signatures that peers present as that server’s', async () => {
+  test('ignores forgeries of its own signature in the peers’ replies', async () => {
     const world = await formed({ count: 3 })
     const [voter, other] = atLeast(2, followersOf(world))
     const { era } = planIn(voter).plan
@@ -269,7 +269,7 @@ describe('a starting server’s check that its disk is not an old copy', () => {
 })
 
 describe('a server with an up-to-date disk', () => {
-  test('never reports a stale disk, however often it restarts', async () => {
+  test('passes the startup check for an outdated disk on each of five restarts', async () => {
     const { world, voter } = await backup()
     for (let i = 0; i < 5; i++) {
       world.switchOff(voter)

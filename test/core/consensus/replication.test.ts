@@ -82,8 +82,8 @@ async function intercepted() {
   return { world, leader, voter, other, offer: offerOf(leader) }
 }
 
-describe('a Raft log entry', () => {
-  test('is committed once a majority has signed it, and reaches every node', async () => {
+describe('in Raft log replication,', () => {
+  test('an entry is committed and reaches every node once a majority of the servers has signed it', async () => {
     const { world, leader, voter } = await three()
     const before = planIn(leader).index
     proposeInitialise(world, leader, voter)
@@ -94,7 +94,7 @@ describe('a Raft log entry', () => {
     }
   })
 
-  test('is not committed if only the leader has signed it', async () => {
+  test('an entry stays uncommitted if only the leader has signed it', async () => {
     const { world, leader, voter } = await three()
     world.drop = (from, to) => from === leader || to === leader
     const before = planIn(leader).index
@@ -104,14 +104,14 @@ describe('a Raft log entry', () => {
     expect(leader.state.durable.voting.accepted?.plan.act?.node).toBe(voter.id)
   })
 
-  test('is written to disk by a server at the moment when that server signs it', async () => {
+  test('a server saves an entry to disk when signing the entry', async () => {
     const { world, leader, voter, offer } = await intercepted()
     world.hear(voter, leader.id, offer)
     expect(sent(voter, 'signed').at(-1)).toMatchObject({ term: offer.term, index: offer.index })
     expect(voter.disk?.voting.accepted).toMatchObject({ term: offer.term, index: offer.index })
   })
 
-  test('is not signed by a server if the entry’s list of changes does not produce the plan that the entry proposes', async () => {
+  test('a server refuses to sign an entry whose listed changes do not produce the proposed plan', async () => {
     const { world, leader, voter, other, offer } = await intercepted()
     const count = sent(voter, 'signed').length
     world.hear(voter, leader.id, { ...offer, causes: [] })
@@ -126,7 +126,7 @@ describe('a Raft log entry', () => {
     expect(sent(voter, 'signed')).toHaveLength(count + 1)
   })
 
-  test('is rejected by a server that has signed a different plan for the same term and index, even after a restart', async () => {
+  test('a server refuses to sign a second, different entry for the same term and index, even after a restart', async () => {
     const { world, leader, voter, other, offer } = await intercepted()
     world.hear(voter, leader.id, offer)
     const count = sent(voter, 'signed').length
@@ -150,7 +150,7 @@ describe('a Raft log entry', () => {
     expect(sent(voter, 'signed')).toHaveLength(count + 1)
   })
 
-  test('is not signed by a voter that has moved to a higher term', async () => {
+  test('a server refuses to sign an entry from an earlier term', async () => {
     const { world, leader, voter, other, offer } = await intercepted()
     world.hear(voter, other.id, pollAnswer(voter, offer.term + 1))
     const count = sent(voter, 'signed').length
@@ -158,7 +158,7 @@ describe('a Raft log entry', () => {
     expect(sent(voter, 'signed')).toHaveLength(count)
   })
 
-  test('is not signed at an index that is already committed', async () => {
+  test('a server refuses to sign an entry whose index is already committed', async () => {
     const { world, leader, voter, other } = await three()
     const count = sent(voter, 'signed').length
     const what = { kind: 'initialise', node: other.id } as const
@@ -169,7 +169,7 @@ describe('a Raft log entry', () => {
     expect(sent(voter, 'signed')).toHaveLength(count + 1)
   })
 
-  test('is not signed by an agent, unless the entry promotes that agent to server', async () => {
+  test('an agent refuses to sign an entry that does not promote the agent to server', async () => {
     const world = await formed({ count: 4, cluster: { distribution: 'none', servers: 3 } })
     world.pass(2_000)
     const leader = leaderOf(world)
@@ -179,7 +179,7 @@ describe('a Raft log entry', () => {
     expect(agent.state.durable.voting.accepted).toBeNull()
   })
 
-  test('updates the Raft term on an agent’s disk when the agent signs the entry to be promoted to server', async () => {
+  test('an agent saves the new term to disk when signing its own promotion to server', async () => {
     const world = await formed({ count: 4, cluster: { distribution: 'none', servers: 3 } })
     world.pass(2_000)
     const leader = leaderOf(world)
@@ -193,7 +193,7 @@ describe('a Raft log entry', () => {
     expect(agent.disk?.voting).toMatchObject({ term: later.term, accepted: { term: later.term } })
   })
 
-  test('is not signed by a voter that has already signed an entry with a higher index', async () => {
+  test('a server refuses to sign an entry after signing one with a higher index', async () => {
     const { world, leader, voter, other } = await three()
     const count = sent(voter, 'signed').length
     world.drop = (_from, _to, message) => message.kind === 'signed'
@@ -204,7 +204,7 @@ describe('a Raft log entry', () => {
     expect(sent(voter, 'signed')).toHaveLength(count + 1)
   })
 
-  test('counts as committed only with a majority’s signatures on that exact entry', async () => {
+  test('a follower commits an entry only after seeing a majority’s signatures on that exact entry', async () => {
     const { world, leader, voter } = await three()
     world.drop = (_from, _to, message) => message.kind !== 'offer'
     proposeInitialise(world, leader, voter)
@@ -237,7 +237,7 @@ describe('a Raft log entry', () => {
     expect(planIn(voter).index).toBe(index)
   })
 
-  test('is not committed by signatures for a different index, term or cluster generation', async () => {
+  test('the leader does not count signatures for another index, term or cluster generation towards committing an entry', async () => {
     const { world, leader, voter, other, offer } = await intercepted()
     world.hear(voter, leader.id, offer)
     const signed = defined(sent(voter, 'signed').at(-1))
@@ -248,7 +248,7 @@ describe('a Raft log entry', () => {
     expect(planIn(leader).index).toBe(index - 1)
   })
 
-  test('makes a server request a newer plan if the server lacks the plan that the entry builds on', async () => {
+  test('a server requests a newer plan if a proposed entry builds on a plan that the server lacks', async () => {
     const { world, leader, voter } = await three()
     world.isolate(voter)
     proposeInitialise(world, leader, voter)
@@ -259,7 +259,7 @@ describe('a Raft log entry', () => {
     expect(voter.outbox.at(-1)?.message).toMatchObject({ kind: 'plan.pull', index: planIn(voter).index })
   })
 
-  test('is not committed by a non-voter’s signature or by a signature on another entry', async () => {
+  test('the leader counts neither an agent’s signature nor a signature copied from another server towards committing an entry', async () => {
     const world = await formed({ count: 4, cluster: { distribution: 'none' } })
     world.pass(2_000)
     const leader = leaderOf(world)
@@ -296,7 +296,7 @@ describe('changing the set of Raft voters', () => {
     return { world, leader, voter, changes: [removal(one, acts + 1), removal(two, acts + 2)] as const }
   }
 
-  test('is rejected while an earlier change of the voter set is still uncommitted', async () => {
+  test('is rejected if a single log entry would change the set twice', async () => {
     const { world, leader, voter, changes } = await five()
     world.drop = (_from, _to, message) => message.kind === 'signed'
     const count = sent(voter, 'signed').length
@@ -307,7 +307,7 @@ describe('changing the set of Raft voters', () => {
     expect(sent(voter, 'signed')).toHaveLength(count + 1)
   })
 
-  test('succeeds for both servers if the removal of two servers is requested at the same time', async () => {
+  test('removes both servers if two removals are requested at the same time', async () => {
     const { world, leader, changes } = await five()
     for (const what of changes.flat()) ask(world, leader, what)
     world.pass(5_000)
@@ -315,8 +315,8 @@ describe('changing the set of Raft voters', () => {
   })
 })
 
-describe('the leader’s queue of proposed changes', () => {
-  test('drops a change that no longer applies to the plan, and a server removal that would lose the quorum', async () => {
+describe('when processing queued plan changes, the leader', () => {
+  test('discards obsolete changes, and discards a server removal that would break the quorum', async () => {
     const { world, leader, voter, other } = await three()
     const proposed = (what: Cause['what']): boolean => {
       const before = sent(leader, 'offer').length
@@ -335,7 +335,7 @@ describe('the leader’s queue of proposed changes', () => {
     expect(proposed({ kind: 'remove', node: voter.id, why: 'dead' })).toBe(true)
   })
 
-  test('is split over several Raft log entries if it is too long for one', async () => {
+  test('uses several Raft log entries if the changes do not fit into one', async () => {
     const { world, leader } = await three()
     const { leadership } = leader.state.replication
     const before = sent(leader, 'offer').length

@@ -99,8 +99,8 @@ describe('the datastore', () => {
   })
 })
 
-describe('the server that initialises the datastore', () => {
-  test('is replaced by another server, which starts a new datastore, if it crashes before finishing', async () => {
+describe('during datastore initialisation,', () => {
+  test('another server starts over with a new datastore if the initialising server crashes', async () => {
     const { world, first } = await begun()
     world.switchOff(first)
     world.pass(2 * INITIALISE_DEADLINE_MS)
@@ -110,7 +110,7 @@ describe('the server that initialises the datastore', () => {
     if (next !== undefined) expect(planIn(next).plan.datastore.epoch).toBeGreaterThan(1)
   })
 
-  test('stops its datastore after a network partition if another server has taken over the initialisation in the meantime', async () => {
+  test('a server that returns from a network partition stops its own datastore if another server has taken over', async () => {
     const { world, first } = await begun()
     world.isolate(first)
     works(world, first, 'ds-late')
@@ -126,7 +126,7 @@ describe('the server that initialises the datastore', () => {
     expect(planIn(first).plan.datastore.clusterId).toBe('ds-2')
   })
 
-  test('keeps the disruption lock for twice the normal initialisation timeout if it stays reachable', async () => {
+  test('the initialising server keeps the disruption lock for twice the normal timeout if the server stays reachable', async () => {
     const { world, first } = await begun()
     world.pass(INITIALISE_DEADLINE_MS + 5_000)
     expect(holderOf(world)).toBe(first)
@@ -134,7 +134,7 @@ describe('the server that initialises the datastore', () => {
     expect(holderOf(world)).not.toBe(first)
   })
 
-  test('gets no extra time to finish if it reports a fatal problem, even though it is reachable', async () => {
+  test('the initialising server gets no extension of its timeout if the server is reachable but blocked', async () => {
     const { world, first } = await begun()
     // Simulate a stale disk: the node stops voting, but still requests plans.
     first.state.blocked = { code: 'state.restored', message: 'an old copy', hint: 'reset it' }
@@ -147,14 +147,14 @@ describe('the server that initialises the datastore', () => {
     expect(holderOf(world)).not.toBe(first)
   })
 
-  test('keeps the disruption lock past the initialisation timeout if it is the only server', async () => {
+  test('a cluster’s only server keeps the disruption lock even after the initialisation times out', async () => {
     const world = await formed({ count: 1, cluster: { distribution: 'etcd' } })
     world.pass(5 * INITIALISE_DEADLINE_MS)
     expect(planIn(world.actor(0)).plan.datastore.epoch).toBe(1)
     expect(logged(world.actor(0), 'act.given-up')).toEqual([])
   })
 
-  test('continues with the same datastore after a restart', async () => {
+  test('the initialising server resumes with the same datastore after a restart', async () => {
     const { world, first } = await begun()
     world.switchOff(first)
     world.pass(1_000)
@@ -219,7 +219,7 @@ describe('a server with existing datastore data', () => {
   })
 })
 
-describe('a server that joins the datastore', () => {
+describe('adding a server to the datastore:', () => {
   async function joining(): Promise<{ world: TestWorld; first: Actor; joiner: Actor }> {
     const { world, first } = await begun()
     works(world, first)
@@ -228,13 +228,13 @@ describe('a server that joins the datastore', () => {
     return { world, first, joiner }
   }
 
-  test('is given the current members and the datastore’s cluster ID', async () => {
+  test('the joining server is given the datastore’s member list and cluster ID', async () => {
     const { first, joiner } = await joining()
     expect(joiner.order).toMatchObject({ clusterId: 'ds-1', epoch: 1 })
     expect(joiner.order?.kind === 'etcd' ? joiner.order.members.map(({ id }) => id) : []).toEqual([first.id])
   })
 
-  test('reports success only if the datastore has the cluster ID that is recorded in the plan', async () => {
+  test('the joining server reports success only if the datastore’s cluster ID matches the plan', async () => {
     const { world, joiner } = await joining()
     world.drop = () => true
     const doneCount = (): number => logged(joiner, 'act.done').length
@@ -250,7 +250,7 @@ describe('a server that joins the datastore', () => {
     expect(doneCount()).toBe(2)
   })
 
-  test('does not lose the disruption lock because of an expired timer left over from an earlier lock holder', async () => {
+  test('the joining server keeps the disruption lock even if an earlier lock holder’s timer has expired', async () => {
     const { world, joiner } = await joining()
     const leader = leaderOf(world)
     const at = millis(world.now - 10 * JOIN_DEADLINE_MS)
@@ -259,7 +259,7 @@ describe('a server that joins the datastore', () => {
     expect(planIn(leader).plan.act).toMatchObject({ kind: 'join', node: joiner.id })
   })
 
-  test('loses the disruption lock if it crashes, and retries the join after the next server has joined', async () => {
+  test('a server that crashes while joining loses the disruption lock, and retries after the next server has joined', async () => {
     const { world, joiner } = await joining()
     world.switchOff(joiner)
     world.pass(JOIN_DEADLINE_MS + 10_000)
@@ -272,7 +272,7 @@ describe('a server that joins the datastore', () => {
     world.until(() => action(joiner) === 'join')
   })
 
-  test('has its join aborted by the leader after the join timeout if its success report has an invalid signature', async () => {
+  test('the leader aborts the join after a timeout if the server’s success report has an invalid signature', async () => {
     const { world, joiner } = await joining()
     const { act } = planIn(joiner).plan
     if (act === null) throw new Error('no lock')
@@ -304,7 +304,7 @@ describe('a server that joins the datastore', () => {
     return order?.kind === 'etcd' ? order.evict : []
   }
 
-  test('is removed from etcd if it leaves the cluster after an aborted join, unless another machine has taken its name', async () => {
+  test('the etcd member left over from an aborted join is removed once its server leaves the cluster, unless another machine now has the same name', async () => {
     const { world, first, joiner } = await joining()
     world.until(() => planIn(first).plan.datastore.aborted.includes(joiner.id))
     const { plan } = planIn(first)
@@ -323,7 +323,7 @@ describe('a server that joins the datastore', () => {
     expect(evicted(left.name)).toEqual([])
   })
 
-  test('is removed from etcd after an aborted join if a different server is next to join', async () => {
+  test('the etcd member left over from an aborted join is removed when another server starts joining, but not when the same server retries', async () => {
     const { world, first, joiner } = await joining()
     world.until(() => planIn(first).plan.datastore.aborted.includes(joiner.id))
     const { plan } = planIn(first)
@@ -334,7 +334,7 @@ describe('a server that joins the datastore', () => {
     expect(evictedBy(world, first, { act: turnOf(joiner.id) })).toEqual([])
   })
 
-  test('retries a timed-out join ahead of the other waiting servers if etcd already lists it as a member', async () => {
+  test('a server whose join timed out gets to retry before the other servers if it is already an etcd member', async () => {
     const { world, first, joiner } = await joining()
     const name = planIn(first).plan.members.find(({ id }) => id === joiner.id)?.name ?? ''
     const self = planIn(first).plan.members.find(({ id }) => id === first.id)?.name ?? ''

@@ -28,8 +28,8 @@ function apart(world: TestWorld, far: Actor, ms: number | null): void {
 const heartbeat = (world: TestWorld): number | null => heartbeatIn(planIn(leaderOf(world)).plan.settings)
 const K0S = { distribution: 'k0s', k3s: plainKubernetes() } as const
 
-describe('with high latency between servers, the etcd heartbeat interval', () => {
-  test('is raised before the datastore is initialised', async () => {
+describe('the etcd heartbeat interval', () => {
+  test('is raised before the datastore is initialised if the latency between servers is high', async () => {
     const world = await formed({ count: 3, cluster: K0S })
     apart(world, world.actor(2), 180)
     workUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 3)
@@ -38,7 +38,7 @@ describe('with high latency between servers, the etcd heartbeat interval', () =>
     expect(planIn(world.actor(0)).plan.history.filter(({ cause }) => cause === 'upgrade')).toEqual([])
   })
 
-  test('is raised through a rollout in a running cluster, but only if the latency persists', async () => {
+  test('is raised by a rollout in a running cluster only if the latency between servers stays high', async () => {
     const world = await running({ count: 3, cluster: K0S }, {})
     const [far = world.actor(0)] = serversOf(world)
     const past = (ms: number): void => {
@@ -71,7 +71,7 @@ describe('with high latency between servers, the etcd heartbeat interval', () =>
     expect(planIn(world.actor(0)).plan.settings.k3s?.server.env).toEqual(env)
   })
 
-  test('stays unchanged in a k3s cluster if the latency is only 400 ms', async () => {
+  test('stays at the k3s default if the latency between k3s servers is 400 ms', async () => {
     const world = await formed({ count: 3, cluster: { distribution: 'k3s', k3s: plainKubernetes() } })
     apart(world, world.actor(2), 400)
     workUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 3)
@@ -79,7 +79,7 @@ describe('with high latency between servers, the etcd heartbeat interval', () =>
   })
 })
 
-test('muster omits its automatic etcd heartbeat interval if adding it would make the Kubernetes settings exceed their size limit', async () => {
+test('muster does not add a tuned etcd heartbeat interval to Kubernetes settings that are already at their size limit', async () => {
   const world = await formed({ count: 3, cluster: K0S })
   apart(world, world.actor(2), 180)
   workUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 3)

@@ -151,7 +151,7 @@ describe('a server’s lease to apply Kubernetes manifests', async () => {
 
 describe('a new version of a Kubernetes manifest', () => {
   test.each([1, 3])(
-    'is applied by every server of a %i-server cluster within three heartbeats, and stays applied',
+    'is applied on every server within six seconds if the number of servers is %i',
     async (count) => {
       const world = await withShop(count)
       const begun = world.now
@@ -189,7 +189,7 @@ describe('a new version of a Kubernetes manifest', () => {
     untilAllHave(world, '2')
   })
 
-  test('is not applied while servers in a minority partition still hold a lease to apply the old version', async () => {
+  test('is held back until the servers on the minority side of a network partition have stopped applying the old version', async () => {
     const world = await withShop(5)
     const deposed = leaderOf(world)
     const minority = [deposed, follower(world)]

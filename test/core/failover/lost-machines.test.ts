@@ -65,7 +65,7 @@ function without(...dead: Actor[]) {
   }
 }
 
-test('the leader checks for failed machines only every four seconds while all are reachable', () => {
+test('the leader runs its failover check only every four seconds while all machines are reachable', () => {
   const own = without()
   own.after(60_000)
   const looks = new Set<number>()
@@ -95,7 +95,7 @@ describe('an unreachable machine', () => {
     expect([own.rounds.length, own.sentTo(agents[1].id).length]).toEqual([3, 1])
   })
 
-  test('is not failed over while the leader has unread incoming messages, or during the machine’s grace period for reconnecting', () => {
+  test('is not failed over during its grace period for reconnecting, or while the leader has a backlog of incoming messages', () => {
     expect(without(agent).after(30_000, true)).toBe(0)
     const own = without(agent)
     own.state.heartbeats.backBy.set(agent.id, millis(own.step().now + 30_000))
@@ -117,7 +117,7 @@ describe('an unreachable machine', () => {
     expect([own.after(59_000), own.after(1_000)]).toEqual([0, 1])
   })
 
-  test('is marked as failed after the normal timeout, not the longer timeout for relayed machines, if it was directly connected until it went down', () => {
+  test('is failed over without the extra delay for relayed connections if its last working connection was direct', () => {
     const own = without(agent)
     own.path('relayed')
     expect(own.after(20_000)).toBe(1)
@@ -161,7 +161,7 @@ describe('servers’ reports that a machine is unreachable', () => {
     expect(own.after(100)).toBe(0)
   })
 
-  test('do not count towards failover if the leader requested them before it lost contact with that machine', () => {
+  test('do not count towards failover if they answer a probe request from before the machine’s outage', () => {
     const own = without(agent)
     own.after(1_000)
     own.unanswered.add(agents[1].id)
@@ -193,7 +193,7 @@ describe('the rule that failover needs at least half of the machines to be reach
   })
 })
 
-test('a new leader fails over the previous leader first, because the timeout for other unreachable machines starts only at the election', () => {
+test('a new leader fails over the unreachable previous leader sooner than other unreachable machines, whose timeouts restart at the election', () => {
   const own = without(third, agent)
   const { replication } = own.state
   const leadership = replication.leadership ?? expect.fail('it leads')
@@ -209,9 +209,12 @@ test.each<[string, (actor: Actor) => unknown]>([
   ['has lost leadership', ({ state }) => Object.assign(state.replication, { leadership: null })],
   ['is found to be a clone', ({ state }) => Object.assign(state, { blocked: { code: 'node.cloned' } })],
   ['is shutting down', ({ state }) => Object.assign(state, { shutdown: 'going' })],
-  ['has failover disabled', (actor) => amend(actor, { settings: { ...plan.settings, failoverAfterMs: 0 } })],
   [
-    'has cluster settings without Kubernetes',
+    'finds that failover is now disabled',
+    (actor) => amend(actor, { settings: { ...plan.settings, failoverAfterMs: 0 } }),
+  ],
+  [
+    'finds that the cluster no longer runs Kubernetes',
     (actor) => amend(actor, { settings: { ...plan.settings, k3s: null } }),
   ],
   ['no longer has a stored plan', ({ state }) => Object.assign(state.durable, { certified: null })],
@@ -222,7 +225,7 @@ test.each<[string, (actor: Actor) => unknown]>([
   expect([own.after(100), failoverDeadlines(own.state).length]).toEqual([0, 0])
 })
 
-test('in a large cluster, the leader asks only some agents to probe unreachable machines, and lists a bounded number of machines in each request', () => {
+test('in a large cluster, the leader asks only some agents to probe unreachable machines, and limits the number of machines per request', () => {
   const own = without()
   const crowd = Array.from({ length: 100 }, (_, i) => ({ ...memberOf(agent), id: `crowd-${i}` as NodeId }))
   amend(own.actor, { members: [...plan.members, ...crowd] })

@@ -42,25 +42,25 @@ test('a server that is asked to probe a machine reports it as unreachable only i
 })
 
 test.each([
-  ['the request is about the machine itself', { nodes: [second.id] }],
+  ['the node to probe is the machine itself', { nodes: [second.id] }],
   ['the request does not come from the leader', { from: third.id }],
-  ['the machine that got the request is an agent', { who: agents[1] }],
-  ['its own mesh is down', { before: loseMesh }],
-])('a machine refuses a request to confirm that a node is unreachable if %s', (_, how) => {
+  ['the machine is an agent', { who: agents[1] }],
+  ['the machine’s own mesh interface is down', { before: loseMesh }],
+])('a machine declines to probe a possibly failed node if %s', (_, how) => {
   const own = asked(how)
   own.knocked()
   expect(own.answers()).toEqual([null])
 })
 
 describe('a request to probe an unreachable peer', () => {
-  test('is ignored if it comes from a non-member, or if the receiver has not joined a cluster', () => {
+  test('is ignored if the sender or the receiver is not a cluster member', () => {
     const before = (state: NodeState): void => {
       state.durable = { ...state.durable, certified: null }
     }
     expect([...asked({ from: 'stranger' as NodeId }).effects, ...asked({ before }).effects]).toEqual([])
   })
 
-  test('gets no reply if the probing machine loses its mesh, is paused or receives a newer request during the probe', () => {
+  test('gets no reply if, during the probe, the receiver’s mesh goes down, its process freezes or a newer request arrives', () => {
     const [meshless, frozen, overtaken] = [asked({}), asked({}), asked({})]
     loseMesh(meshless.state)
     meshless.knocked()

@@ -66,7 +66,7 @@ describe('when a peer advertises a different cluster generation, a node', () => 
     expect(asked()).toBe(2)
   })
 
-  test('reports era.conflict only after a grace period if the peer is still in the node’s previous generation', async () => {
+  test('waits for a grace period before reporting era.conflict if the peer is just one generation behind', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     expect(recover(world, left, proposed(survey(world, left)).id)).toBe(true)
@@ -99,7 +99,7 @@ describe('the signed record that authorises a new cluster generation', () => {
 })
 
 describe('a quorum recovery proposal from another server', () => {
-  test('is ignored by a server that the proposal does not list as a survivor', async () => {
+  test('is ignored if the receiver is not on the proposal’s list of surviving servers', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other, third] = gone
     const start = startOf(left, { survivors: [other.id, third.id].sort() })
@@ -169,7 +169,7 @@ describe('a server that has confirmed a quorum recovery', () => {
     expect(told()).toEqual(before)
   })
 
-  test('stays blocked in the new cluster generation if its disk was moved to another machine', async () => {
+  test('stays blocked with state.other-machine after the recovery if the server’s disk was moved to different hardware', async () => {
     const { world, left, gone, id, confirm } = await leaving()
     const [other, third] = gone
     world.switchOff(left)
@@ -184,7 +184,7 @@ describe('a server that has confirmed a quorum recovery', () => {
 })
 
 describe('a node that enters a new cluster generation', () => {
-  test('discards its Kubernetes join secret if the secret is newer than the last token rotation in the recovered plan', async () => {
+  test('discards a Kubernetes join secret that comes from a token rotation unknown to the recovered plan', async () => {
     for (const generation of [0, 1]) {
       const { world, left } = await lostQuorum()
       const { era } = planIn(left).plan

@@ -60,7 +60,7 @@ const give = (world: TestWorld, command: object) => {
 const serversIn = (world: TestWorld): Actor[] =>
   world.actors.filter(({ id }) => planIn(leaderOf(world)).plan.voters.includes(id))
 
-test('a cluster that has reached its limit of server additions and removals replaces no more servers, but accepts other changes', async () => {
+test('a cluster stops replacing servers, but still accepts settings changes, once its history of server changes is full (era.full)', async () => {
   const world = await full()
   const { voters, members } = planIn(leaderOf(world)).plan
   const agent = defined(members.find(({ role }) => role === 'agent'))
@@ -79,7 +79,7 @@ test('a cluster that has reached its limit of server additions and removals repl
   expect(planIn(leader).plan.settings.admission).toBe('approve')
 })
 
-test('repeatedly removing and adding the same server does not use up the cluster’s limit of server additions and removals', async () => {
+test('repeatedly removing and adding the same server does not fill the cluster’s limited history of server changes (era.full)', async () => {
   const world = await after((voters) =>
     Array.from({ length: VOTER_CHANGES_MAX - 1 }, (_, i) => (i % 2 === 0 ? voters.slice(1) : voters)),
   )
@@ -94,7 +94,7 @@ test('repeatedly removing and adding the same server does not use up the cluster
   expect(planIn(sleeper).chain).toHaveLength(2)
 })
 
-test('once a cluster has reached its limit of server additions and removals, confirming `muster recover` on each server starts a new cluster generation', async () => {
+test('confirming `muster recover` on every server starts a new cluster generation, which clears a full history of server changes (era.full)', async () => {
   const world = await full()
   const servers = serversIn(world)
   const before = generationIn(leaderOf(world))
@@ -113,7 +113,7 @@ test('once a cluster has reached its limit of server additions and removals, con
   world.until(() => planIn(leaderOf(world)).chain.length > 0)
 })
 
-test('an operator-signed `muster recover` starts a new cluster generation on all machines if the cluster has reached its limit of server additions and removals', async () => {
+test('`muster recover` with an operator key moves all machines to a new cluster generation if the history of server changes is full (era.full)', async () => {
   const operator = (await createWorld({ count: 1, off: () => true })).actor(0)
   const world = await full([operator.id])
   const leader = leaderOf(world)

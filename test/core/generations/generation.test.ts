@@ -86,7 +86,7 @@ describe('the first plan after a quorum recovery', () => {
     expect(new Set([...ids, planIn(left).plan.era]).size).toBe(4)
   })
 
-  test('requires the survivors to be a sorted, duplicate-free list of previous servers', async () => {
+  test('cannot be created if the list of surviving servers is unsorted, has duplicates or names an unknown machine', async () => {
     const { world, left } = await lostQuorum()
     const all = world.actors.map(({ id }) => id).sort()
     const holds = (survivors: NodeId[]): boolean =>
@@ -172,8 +172,8 @@ describe('the first plan after a quorum recovery', () => {
   })
 })
 
-describe('a new cluster generation is valid', () => {
-  test('if all surviving servers have confirmed the quorum recovery, but not if only some have', async () => {
+describe('validation of a new cluster generation', () => {
+  test('treats the quorum recovery as confirmed only once all surviving servers have signed', async () => {
     const { world, left, gone } = await lostQuorum()
     const { crypto } = left.keys
     const survivors = world.actors.map(({ id }) => id).sort()
@@ -189,7 +189,7 @@ describe('a new cluster generation is valid', () => {
     expect(proofOf(crypto, id, confirmedBy(digest('0'.repeat(64)), start, left, ...gone))).toBeNull()
   })
 
-  test('only if each surviving server signed its own confirmation, so forged confirmations do not count', async () => {
+  test('discards a server’s confirmation that carries another server’s signature', async () => {
     const { left, gone } = await lostQuorum()
     const [other] = gone
     const start = startOf(left, { survivors: [left.id, other.id].sort() })
@@ -207,7 +207,7 @@ describe('a new cluster generation is valid', () => {
     expect(combined([...swapped, theirs]).confirmations).toEqual([mine, theirs])
   })
 
-  test('with an operator’s signature only if the previous plan lists that operator’s key', async () => {
+  test('accepts an operator’s signature only if the previous plan lists the operator’s key', async () => {
     const { world, left, gone } = await lostQuorum()
     const [person] = gone
     const base = planIn(left)
@@ -229,7 +229,7 @@ describe('a new cluster generation is valid', () => {
     expect(world.actors).toHaveLength(3)
   })
 
-  test('only if it builds on a plan that a majority of the previous generation’s servers signed', async () => {
+  test('fails if the generation builds on a plan that was altered after the servers signed it', async () => {
     const { left } = await lostQuorum()
     const { crypto } = left.keys
     const { root } = left.state
@@ -254,7 +254,7 @@ describe('a proposal to recover from the loss of quorum', () => {
     }
   })
 
-  test('lists the surviving and dropped servers without changing any state', async () => {
+  test('lists which servers would stay and which would be removed, and changes nothing on disk', async () => {
     const { world, left } = await lostQuorum()
     const before = left.disk
     const found = proposed(survey(world, left))
@@ -290,8 +290,8 @@ describe('a proposal to recover from the loss of quorum', () => {
   })
 })
 
-describe('a cluster generation created by a quorum recovery', () => {
-  test('has the only surviving server as its leader, even after that server reboots', async () => {
+describe('in a quorum recovery,', () => {
+  test('the only surviving server becomes leader of the new cluster generation, and is re-elected after a reboot', async () => {
     const { world, left } = await lostQuorum()
     const old = generationIn(left)
     expect(recover(world, left, proposed(survey(world, left)).id)).toBe(true)
@@ -307,7 +307,7 @@ describe('a cluster generation created by a quorum recovery', () => {
     expect(left.state.root?.id).toBe(generationIn(left))
   })
 
-  test('does not start if only one of two surviving servers has confirmed the recovery', async () => {
+  test('the new cluster generation does not start if only one of two surviving servers has confirmed', async () => {
     const world = await settled({ count: 5, cluster: { servers: 5 } })
     const [a, b, ...gone] = atLeast(2, world.actors)
     for (const actor of gone) world.switchOff(actor)
@@ -339,7 +339,7 @@ describe('a cluster generation created by a quorum recovery', () => {
     expect(a.state.durable.consent).not.toBeNull()
   })
 
-  test('is not adopted automatically by other members unless an operator has signed it', async () => {
+  test('a server that is not listed as a survivor does not automatically adopt the new cluster generation without an operator’s signature', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     world.switchOn(other)
@@ -353,7 +353,7 @@ describe('a cluster generation created by a quorum recovery', () => {
     expect(other.state.durable.eras).toEqual([])
   })
 
-  test('is adopted by a member that was offline only after an operator runs `muster recover` on that member', async () => {
+  test('a member that was offline adopts the new cluster generation only after an operator runs `muster recover` on that member', async () => {
     const { world, left, gone } = await lostQuorum()
     const [back] = gone
     const { id } = proposed(survey(world, left))
@@ -372,7 +372,7 @@ describe('a cluster generation created by a quorum recovery', () => {
     expect(statusIn(world, back).problems.map(({ code }) => code)).toContain('node.removed')
   })
 
-  test('is not adopted by a member whose plan is newer than the recovered plan, even if an operator signed the generation', async () => {
+  test('a member refuses even an operator-signed cluster generation if its own plan is newer than the recovered plan', async () => {
     const key = (await formed({ count: 3 })).actor(2)
     const { world, left, gone } = await lostQuorum({ cluster: { operators: [key.id] } })
     const [ahead, back] = gone

@@ -84,7 +84,7 @@ const WORDS: Readonly<
 }
 
 test.each(Object.entries(WORDS))(
-  'a node ignores %s if it comes from another cluster generation',
+  'a node ignores %s if the sender is in another cluster generation',
   async (_kind, wordsOf) => {
     const here = await fixture()
     const isMovedBy = (era: Digest): boolean => {

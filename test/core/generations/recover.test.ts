@@ -91,7 +91,7 @@ describe('`muster recover`', () => {
     expect(proposed(found()).dropped).toEqual(['host-1', 'host-2'])
   })
 
-  test('refuses recovery if a majority of the servers responds, even if one of them is still checking its disk after a restart', async () => {
+  test('refuses recovery if a majority of the servers responds, even if one of them is still starting up', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     const found = (word: NonNullable<Parameters<typeof replyTo>[1]>) =>
@@ -141,7 +141,7 @@ describe('`muster recover`', () => {
     expect(led.refused?.message).toMatch(/nothing to recover.* host-2 is the leader, says host-1$/)
   })
 
-  test('explains its refusal if no server has datastore data, the cluster was recovered too often, or the local node has a clone', async () => {
+  test('refuses recovery and says why if no server has datastore data, the maximum number of recoveries is reached, or the local node has a clone', async () => {
     const { world, left, datastore, settings } = await etcdWithoutQuorum()
     const why = (): string | undefined => survey(world, left).refused?.message
     expect(why()).toMatch(/^no server .* datastore data/)
@@ -179,7 +179,7 @@ describe('in a quorum recovery, the datastore', () => {
     expect(source({}, {})).toBe('host-0')
   })
 
-  test('can be rebuilt even while the cluster still has a leader, unless it is an external datastore', async () => {
+  test('can be rebuilt despite a working muster leader if etcd is unhealthy, but not if the datastore is external', async () => {
     const { world, left, gone, settings } = await etcdWithoutQuorum()
     const [other] = gone
     const found = () => survey(world, left, null, [[other, { leader: other.id }]])
@@ -210,7 +210,7 @@ describe('in a quorum recovery, the datastore', () => {
     expect(survey(world, left, 'host-0').refused?.message).toMatch(/^--from .* the datastore works/)
   })
 
-  test('can be rebuilt from any surviving server, and servers with newer data are preferred', async () => {
+  test('can be rebuilt from any surviving server, and the recovery proposal ranks the servers from newest to oldest data', async () => {
     const { world, left, gone } = await etcdWithoutQuorum()
     const [second, third] = gone
     find(world, left, { healthy: false, logIndex: 9 })
@@ -287,7 +287,7 @@ describe('the preview of a quorum recovery', () => {
 })
 
 describe('confirming a quorum recovery', () => {
-  test('fails for a recovery proposal once eight newer proposals have been made', async () => {
+  test('fails if eight newer recovery proposals have displaced the one being confirmed', async () => {
     const { world, left } = await lostQuorum()
     const ids = Array.from({ length: 9 }, () => proposed(survey(world, left)).id)
     const [first = ELSEWHERE, second = ELSEWHERE] = ids
@@ -295,7 +295,7 @@ describe('confirming a quorum recovery', () => {
     expect(recover(world, left, second)).toBe(true)
   })
 
-  test('is refused if the cluster has changed since the proposal', async () => {
+  test('fails if a leader was elected or the plan changed after the recovery was proposed', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     const { id } = proposed(survey(world, left))

@@ -30,8 +30,8 @@ async function startedAt(host: string): Promise<{ world: TestWorld; server: Acto
   return { world, server }
 }
 
-describe('a starting server’s check for another machine with the same identity', () => {
-  test('contacts the server’s previous IP address if that has changed, and stops the server if a clone responds there', async () => {
+describe('a server’s startup check for a clone of itself', () => {
+  test('blocks the server with node.cloned if a clone responds at the server’s previous IP address', async () => {
     const { world, server } = await startedAt('10.0.0.2')
     world.pass(1_500)
     expect(isRecalling(server.state)).toBe(true)
@@ -52,7 +52,7 @@ describe('a starting server’s check for another machine with the same identity
     expect(isRecalling(server.state)).toBe(false)
   })
 
-  test('causes no delay after a cluster-wide power cut, even if every address changed', async () => {
+  test('does not delay startup after a cluster-wide power cut, even if every IP address has changed', async () => {
     const world = await formed({ count: 3 })
     const move = (net: number) => {
       for (const [i, actor] of world.actors.entries()) world.tell(actor, at(`10.0.${net}.${i}`))
@@ -65,7 +65,7 @@ describe('a starting server’s check for another machine with the same identity
     expect(world.actors.filter(({ state }) => isRecalling(state))).toEqual([])
   })
 
-  test('causes no delay in a single-node cluster', async () => {
+  test('does not delay startup in a single-node cluster', async () => {
     const world = await formed({ count: 1 })
     const server = world.actor(0)
     world.tell(server, at('10.0.0.1'))
@@ -74,14 +74,14 @@ describe('a starting server’s check for another machine with the same identity
     expect(isRecalling(server.state)).toBe(false)
   })
 
-  test('causes no delay if the server’s IP address is unchanged', async () => {
+  test('does not delay startup if the server’s IP address is unchanged', async () => {
     const { world, server } = await startedAt('10.0.0.1')
     world.pass(1_100)
     expect(isRecalling(server.state)).toBe(false)
   })
 })
 
-test('a machine with a copied disk stays out of service despite `muster adopt` while the original machine still responds', async () => {
+test('`muster adopt` does not unblock a machine with a copied disk while the original machine still responds', async () => {
   const world = await formed({ count: 3 })
   const { state } = world.actor(0)
   state.blocked = { code: 'state.other-machine', message: '', hint: '' }

@@ -46,7 +46,7 @@ describe('gossiped node records', () => {
     for (const actor of world.actors) expect(actor.state.gossip.records.size).toBe(5)
   })
 
-  test('that were lost in transit still reach every node within five seconds after message delivery resumes', async () => {
+  test('reach every node within five seconds after a period of message loss ends', async () => {
     const world = await createWorld({ count: 4, expect: 9, off: () => true })
     world.drop = (_from, _to, message) => message.kind === 'records'
     for (const actor of world.actors) world.switchOn(actor)
@@ -90,7 +90,7 @@ describe('gossiped node records', () => {
     expect(logged(a, 'message.refused').map(({ fields }) => fields.from)).toEqual([c.id, c.id])
   })
 
-  test('of non-members are limited in number, and never evict members’ records', async () => {
+  test('are stored up to a limit, beyond which only non-members’ records are evicted', async () => {
     const world = await formed({ count: 3 })
     const a = leaderOf(world)
     const list: SignedRecord[] = []
@@ -191,7 +191,7 @@ describe('gossip with many peers', () => {
 })
 
 describe('the sequence number of a node’s gossip record', () => {
-  test('is reserved on disk before the node signs a record with it', async () => {
+  test('never exceeds the number that the node has reserved on disk', async () => {
     const world = await createWorld({ count: 2, expect: 9 })
     world.pass(120_000)
     const a = world.actor(0)
@@ -251,7 +251,7 @@ describe('the detection of two machines with the same node identity', () => {
     expect(a.state.blocked).toBeNull()
   })
 
-  test('takes a server out of service while its identity key is in use at another IP address, and returns it to service afterwards', async () => {
+  test('blocks a server with node.cloned while its clone is running, and unblocks the server once the clone is gone', async () => {
     const world = await formed({ count: 3 })
     const server = world.actors.find(({ id, state }) => state.durable.certified?.plan.voters.includes(id))
     if (server === undefined) throw new Error('nobody serves')

@@ -18,24 +18,27 @@ async function withOne(release: number) {
   return { world, one, others }
 }
 
-describe('a server', () => {
+describe('in a cluster with mixed muster releases, a server', () => {
   test.each([
-    ['the same format level as', 0],
-    ['a format level one higher than', 1],
-  ])('counts towards the quorum if it supports %s the other servers do', async (_level, step) => {
-    const { world, one, others } = await withOne(LEVEL + step)
-    const [a, b] = atLeast(2, others)
-    world.switchOff(a)
-    world.until(() => b.state.replication.role === 'leader' || one.state.replication.role === 'leader')
-    expect(statusIn(world, b).problems.map(({ code }) => code)).not.toContain('release.too-old')
-  })
+    ['the same as', 0],
+    ['one higher than', 1],
+  ])(
+    'counts towards the quorum if its format level is %s that of the other servers',
+    async (_level, step) => {
+      const { world, one, others } = await withOne(LEVEL + step)
+      const [a, b] = atLeast(2, others)
+      world.switchOff(a)
+      world.until(() => b.state.replication.role === 'leader' || one.state.replication.role === 'leader')
+      expect(statusIn(world, b).problems.map(({ code }) => code)).not.toContain('release.too-old')
+    },
+  )
 
   test.each([
     ['two lower', -2, 'release.too-old', 'there'],
     ['one lower', -1, 'release.below-level', 'there'],
     ['two higher', 2, 'release.too-new', 'here'],
   ])(
-    'does not count towards the quorum if the format level that it supports is %s than that of the other servers',
+    'does not count towards the quorum if its format level is %s than that of the other servers',
     async (_level, step, code, where) => {
       const { world, one, others } = await withOne(LEVEL + step)
       const [a, b] = atLeast(2, others)

@@ -94,7 +94,7 @@ describe('a guarded command (`muster run`)', () => {
     expect(historyOf(a.state).at(-2)).toMatchObject({ text: expect.stringContaining('by kured: kernel') })
   })
 
-  test('that reboots holds the disruption lock until its node is back and healthy', async () => {
+  test('holds the disruption lock through a requested reboot, until the machine is healthy again', async () => {
     const { world, a } = await running(true)
     over(world, a)
     world.pass(600_000)
@@ -130,7 +130,7 @@ describe('a guarded command (`muster run`)', () => {
     expect(durableSchema.parse(a.disk)).toEqual(a.disk)
   })
 
-  test('keeps the disruption lock across a daemon restart, and the new daemon resumes monitoring its process', async () => {
+  test('keeps the disruption lock and is still monitored after the muster daemon restarts', async () => {
     const { world, a } = await running()
     world.switchOff(a)
     a.effects.length = 0
@@ -157,7 +157,7 @@ describe('a guarded command (`muster run`)', () => {
     expect(begin(world, a).ok).toBe(true)
   })
 
-  test('releases the disruption lock if too few servers permit it to start', async () => {
+  test('releases the disruption lock if too few servers give permission to start the command', async () => {
     const { world, a } = await three()
     expect(askFor(world, a).ok).toBe(true)
     world.until(() => planIn(a).plan.act !== null)
@@ -261,7 +261,7 @@ describe('a guarded command (`muster run`)', () => {
     expect(lockIn(world)).toBeNull()
   })
 
-  test('on the leader waits until leadership has been transferred', async () => {
+  test('waits for a leadership transfer if the command is to run on the leader', async () => {
     const { world, leader } = await three()
     const first = askFor(world, leader)
     expect(first).toMatchObject({ ok: false, later: true })
@@ -273,7 +273,7 @@ describe('a guarded command (`muster run`)', () => {
     expect(leaderOf(world)).not.toBe(leader)
   })
 
-  test('is refused while another server is unreachable', async () => {
+  test('is refused on a server while another server is unreachable', async () => {
     const { world, a, b } = await three()
     world.switchOff(b)
     world.pass(10_000)
@@ -303,7 +303,7 @@ describe('a guarded command (`muster run`)', () => {
     },
   )
 
-  test('is refused if one node requests it for another node, or if an agent requests it without an operator key', async () => {
+  test('is refused if the request comes from a different node, or from an agent without an operator key', async () => {
     const { world, a, b } = await three({ count: 5 })
     expect(askFor(world, a, false, b)).toMatchObject({ ok: false, later: false })
     const agent = defined(world.actors.find(({ id }) => !planIn(a).plan.voters.includes(id)))
@@ -373,8 +373,8 @@ describe('the on-disk record that a guarded command has started', () => {
   })
 })
 
-describe('a machine that holds the disruption lock', () => {
-  test('appears as a problem in the status, with a hint to run `muster lock break`, only while the machine is unreachable', async () => {
+describe('the problem act.ghost', () => {
+  test('is reported, with a hint to run `muster lock break`, only while the holder of the disruption lock is unreachable', async () => {
     const { world, a, leader } = await running()
     const codes = (): string[] => statusIn(world, leader).problems.map(({ code }) => code)
     world.pass(HOLDER_UNREACHABLE_MS + 10_000)
@@ -392,7 +392,7 @@ describe('a machine that holds the disruption lock', () => {
 })
 
 describe('a reboot that muster did not coordinate', () => {
-  test('is detected at boot: a server treats every reboot as uncoordinated unless it held the disruption lock for a reboot or an upgrade', async () => {
+  test('is detected when a server boots without holding the disruption lock for a reboot or an upgrade', async () => {
     const { world, a, b } = await three()
     const isTold = (kind: 'join' | 'reset' | 'reboot' | 'upgrade', { id: node }: Actor): boolean => {
       world.drop = () => true

@@ -19,7 +19,7 @@ const settingsOf = (distribution: ClusterSettings['distribution']): ClusterSetti
   k3s: distribution === 'k3s' || distribution === 'k0s' ? plainKubernetes() : null,
 })
 
-describe('the automatic choice of the etcd heartbeat interval', () => {
+describe('automatic tuning of the etcd heartbeat interval', () => {
   test.each([
     ['k0s', 1, 100],
     ['k0s', 80, 100],
@@ -30,13 +30,13 @@ describe('the automatic choice of the etcd heartbeat interval', () => {
     ['k3s', 650, 1_000],
     ['k3s', 4_000, 1_000],
   ] as const)(
-    'gives %s servers with %i ms of latency between them an interval of %i ms',
+    'for %s with a latency of %i ms between servers chooses %i ms',
     (kind, longestMs, heartbeatMs) => {
       expect(heartbeatFor(kind, longestMs, heartbeatsOf(kind)[0] ?? 0)).toBe(heartbeatMs)
     },
   )
 
-  test('keeps the current interval while the latency lies between the thresholds for lowering and raising it', () => {
+  test('keeps the current interval while the latency stays between the lower and the upper threshold', () => {
     expect(heartbeatFor('k0s', 95, 250)).toBe(250)
     expect(heartbeatFor('k0s', 45, 250)).toBe(100)
     fc.assert(
@@ -50,7 +50,7 @@ describe('the automatic choice of the etcd heartbeat interval', () => {
   })
 })
 
-describe('the automatic etcd heartbeat interval', () => {
+describe('the automatically tuned etcd heartbeat interval', () => {
   test.each(['k3s', 'k0s', 'etcd'] as const)(
     'can be stored in the cluster settings and read back unchanged if the distribution is %s',
     (kind) => {
@@ -68,7 +68,7 @@ describe('the automatic etcd heartbeat interval', () => {
     { args: ['--etcd-arg', 'election-timeout=3000'] },
     { env: { ETCD_HEARTBEAT_INTERVAL: '300' } },
     { replaceArgs: true },
-  ])('is not applied if the operator’s k3s server settings contain %j', (fields) => {
+  ])('is not applied if the operator overrides etcd’s timing or all k3s arguments, as in %j', (fields) => {
     const k3s = plainKubernetes()
     const settings = { ...settingsOf('k3s'), k3s: { ...k3s, server: { ...k3s.server, ...fields } } }
     expect(heartbeatToStore(settings, 1_000)).toBeUndefined()
