@@ -17,8 +17,8 @@ const leader = leaderOf(world)
 const late = world.actors.slice(LARGE_CLUSTER_FROM)
 const agent = world.actors.find(({ id, isOn }) => isOn && !planIn(leader).plan.voters.includes(id)) ?? leader
 
-describe('a large cluster', () => {
-  test('admits several new nodes in one plan change, and the leader sends agents a diff instead of the whole plan', () => {
+describe('in a large cluster,', () => {
+  test('the leader admits several new nodes in one plan change, and sends agents a diff instead of the whole plan', () => {
     const { index } = planIn(leader)
     for (const actor of late) {
       world.switchOn(actor)
@@ -38,7 +38,7 @@ describe('a large cluster', () => {
     expect(leader.outbox.at(-1)).toMatchObject({ to: agent.id, message: { kind: 'plan.share' } })
   })
 
-  test('uses plan diffs, which an agent applies only if the diff builds on the agent’s current plan', () => {
+  test('an agent applies a plan diff only if the diff is based on the agent’s current plan', () => {
     const patch = defined(sent(leader, 'plan.patch').at(-1))
     const { certified } = agent.state.durable
     const former = defined(agent.state.formerPlans.find(({ index }) => index === patch.patch.baseIndex))

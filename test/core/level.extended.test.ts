@@ -53,7 +53,7 @@ function install(world: TestWorld, actors: readonly Actor[], core: Core = PRESEN
 }
 
 describe('a new cluster', () => {
-  test('gets the newest format level with its first Raft log entry, and has a genesis that muster 0.2.0 can parse', async () => {
+  test('starts at the newest format level, although its genesis stays readable by muster 0.2.0', async () => {
     const world = await running({ count: 3, cluster: HIDDEN })
     expect(planOf(world)).toMatchObject({ level: LEVEL, settings: HIDDEN })
     expect(sent(leaderOf(world), 'offer')[0]?.causes.map(({ what }) => what.kind)).toEqual(['level', 'lead'])
@@ -108,14 +108,14 @@ describe('after a power cut between bootstrap and the first Raft log entry,', ()
   }
 
   test.each(['present', 'previous', '0.3.0'] as const)(
-    'the cluster still gets its initial format level and settings, even if a member that runs the %s muster release stays powered off',
+    'the cluster still gets its initial format level and settings while a member that runs the %s release of muster stays powered off',
     async (release) => {
       const world = await cutPower([PRESENT, PRESENT, coreOf(release)])
       expect(planOf(world)).toMatchObject({ level: coreOf(release).level, settings: BACKUPS })
     },
   )
 
-  test('the leader delays that entry while it does not know which format level a member supports', async () => {
+  test('the leader delays writing the first entry while a member’s supported format level is unknown', async () => {
     const world = await cutPower([], { losesLevels: true })
     world.pass(30_000)
     expect(planIn(leaderOf(world)).index).toBe(0)
@@ -124,20 +124,17 @@ describe('after a power cut between bootstrap and the first Raft log entry,', ()
   })
 
   test.each([
-    ['a member that stays off runs muster 0.2.0', [PRESENT, PRESENT, OLDEST], false],
+    ['a powered-off member runs muster 0.2.0', [PRESENT, PRESENT, OLDEST], false],
     ['the leader cannot learn which level a powered-off member supports', [], true],
-    ['all machines ran muster 0.3.0 at the time', Array<Core>(3).fill(coreOf('0.3.0')), false],
-  ])(
-    'the cluster keeps the old format level 15 until an operator raises the level, if %s',
-    async (_, cores, losesLevels) => {
-      const world = await cutPower(cores, { losesLevels })
-      world.pass(90_000)
-      expect(logged(leaderOf(world), 'level.founders-unknown')).toHaveLength(losesLevels ? 1 : 0)
-      install(world, world.actors.toReversed())
-      expect(levelOf(planOf(world))).toBe(15)
-      expect(give(world, RAISE)).toBe('ok')
-    },
-  )
+    ['all machines ran muster 0.3.0 during bootstrap', Array<Core>(3).fill(coreOf('0.3.0')), false],
+  ])('the cluster starts at the older format level 15 if %s', async (_, cores, losesLevels) => {
+    const world = await cutPower(cores, { losesLevels })
+    world.pass(90_000)
+    expect(logged(leaderOf(world), 'level.founders-unknown')).toHaveLength(losesLevels ? 1 : 0)
+    install(world, world.actors.toReversed())
+    expect(levelOf(planOf(world))).toBe(15)
+    expect(give(world, RAISE)).toBe('ok')
+  })
 })
 
 test.each([
@@ -165,7 +162,7 @@ test.each([
 })
 
 describe('a cluster formed by muster 0.2.0', () => {
-  test('keeps its format level and allows downgrades until all machines are updated and an operator raises the level', async () => {
+  test('refuses to raise its format level until every machine reports a new enough muster release', async () => {
     const world = await formed({ count: 3, core: (i) => (i === 2 ? OLDEST : PRESENT) })
     const [first, old] = [world.actor(0), world.actor(2)]
     expect(give(world, RAISE, null, first)).toMatch(/on host-2 is too old .* 16$/)
@@ -205,7 +202,7 @@ describe('a cluster formed by muster 0.2.0', () => {
   })
 
   test.each(['etcd', 'k3s'] as const)(
-    'adapts the etcd heartbeat interval to high latency even with mixed muster releases, if the distribution is %s',
+    'lengthens the etcd heartbeat interval on a high-latency network if its machines run %s and a mix of muster releases',
     async (distribution) => {
       const k3s = distribution === 'k3s' ? plainKubernetes() : null
       const world = await createWorld({
@@ -243,7 +240,7 @@ describe('a cluster formed by muster 0.2.0', () => {
   })
 })
 
-test('the format level cannot be raised during an OS rollout, and once raised, it prevents a rollback to an OS image whose muster is too old', async () => {
+test('the cluster refuses to raise its format level during an OS rollout, and refuses an OS rollback to a muster release that is too old for the raised level', async () => {
   const world = await slotted({ count: 3, core: () => OLDEST })
   install(world, world.actors)
   const tellSlots = (fallback: number): void => {
@@ -294,9 +291,17 @@ describe('the record that a machine was removed for a factory reset', () => {
   })
 
   test.each([
-    ['kept after old history is pruned if the format level was raised', true, MARK],
-    ['lost when old history is pruned if the format level was not raised', false, MARK_FORGOTTEN],
-  ])('in a cluster upgraded from muster 0.2.0 is %s', async (_, isRaised, mark) => {
+    [
+      'kept when the history is pruned in a cluster that has raised its format level since muster 0.2.0',
+      true,
+      MARK,
+    ],
+    [
+      'lost when the history is pruned in a cluster that still has the format level of muster 0.2.0',
+      false,
+      MARK_FORGOTTEN,
+    ],
+  ])('is %s', async (_, isRaised, mark) => {
     const world = await formed({ count: 4, core: () => OLDEST })
     const [{ id } = world.actor(0)] = agentsOf(world)
     give(world, { verb: 'remove', node: id }, `factory reset ${MARK}: full`)
@@ -369,7 +374,7 @@ test.each([
     ],
   ],
 ] as const)(
-  'each message or state field that the %s muster release does not know declares the format level that it needs, apart from known harmless fields',
+  'a minimum format level is declared for every message or state field added since the %s release of muster, unless the field is safe at any level',
   (release, unlisted) => {
     const earlier = coreOf(release)
     const known = ({ messageSchema: message, durableSchema: state }: Core): string[] =>
@@ -386,7 +391,7 @@ test.each([
   },
 )
 
-test('the list of container image archives uploaded for an app reaches the agents without a rollout', async () => {
+test('agents receive the updated list of an app’s container image archives without a rollout', async () => {
   const world = await running({ count: 4 })
   const add = { sha256: 'a'.repeat(64), size: 1, images: ['shop:1'], architectures: ['amd64'] }
   for (const app of ['shop', 'till', 'shop'])

@@ -21,7 +21,7 @@ test('a member updates its mesh configuration when a peer’s daemon restarts', 
 })
 
 describe('mesh DNS names', () => {
-  test('cover all members, including this node, in the network’s domain', async () => {
+  test('have the form <node>.<network>.muster and exist for every member, including the local node', async () => {
     const { peers, network, name, address, ...rest } = await order()
     const all = [{ name, address }, ...peers]
     const names = meshNames({ peers, network, name, address, ...rest })

@@ -46,7 +46,7 @@ describe('a muster node', () => {
     expect(seen).toEqual(['discovering', 'founding', 'ready'])
   })
 
-  test('has persisted all of its durable state once the cluster has formed', async () => {
+  test('has the same persistent state on disk as in memory after the cluster has formed', async () => {
     const world = await formed({ count: 3 })
     for (const actor of world.actors) {
       expect(actor.disk).toEqual(actor.state.durable)
@@ -78,7 +78,7 @@ describe('a muster node', () => {
     for (const actor of world.actors) expect(statusIn(world, actor).self.stage).toBe('ready')
   })
 
-  test('becomes ready after a start-up timeout even if one peer is unreachable over the mesh, and later reports mesh.unreachable', async () => {
+  test('stops waiting for an unreachable mesh peer at start-up, becomes ready, and later reports the problem mesh.unreachable', async () => {
     const world = await formed({ count: 3 })
     const [a, b] = atLeast(2, world.actors)
     world.switchOff(a)
@@ -99,7 +99,7 @@ describe('a muster node', () => {
 })
 
 describe('a node with an ephemeral state directory', () => {
-  test('neither bootstraps nor joins a cluster, and reports the problem', async () => {
+  test('takes no part in bootstrap and does not join an existing cluster', async () => {
     const world = await createWorld({
       count: 3,
       expect: 3,
@@ -133,8 +133,8 @@ describe('a node with an ephemeral state directory', () => {
   })
 })
 
-describe('a disk moved to another machine', () => {
-  test('keeps the node out of service until an operator runs `muster adopt`', async () => {
+describe('a node whose disk was moved or copied to another machine', () => {
+  test('is blocked until an operator runs `muster adopt`', async () => {
     const world = await formed({ count: 3 })
     const a = world.actor(0)
     world.isolate(a)
@@ -149,7 +149,7 @@ describe('a disk moved to another machine', () => {
     expect(a.state.replication.role).not.toBe('idle')
   })
 
-  test('is detected by hardware IDs even if the machine ID is unchanged, and is reported until an operator runs `muster adopt`', async () => {
+  test('detects the move from the changed hardware IDs, even if the machine ID is unchanged', async () => {
     const world = await formed({ count: 1 })
     const a = world.actor(0)
     const signsOf = (part: string): HardwareIds => ({ ...NO_HARDWARE_IDS, board: digest(part.repeat(64)) })
@@ -174,7 +174,7 @@ describe('a disk moved to another machine', () => {
     expect(state.blocked).toBeNull()
   })
 
-  test('causes the problem state.no-fingerprint, but does not block the node, if the new machine has no machine ID', async () => {
+  test('reports the problem state.no-fingerprint instead of being blocked if the new machine has no machine ID', async () => {
     const world = await formed({ count: 3 })
     const a = world.actor(0)
     a.state = startElsewhere(world, a, null)
@@ -182,7 +182,7 @@ describe('a disk moved to another machine', () => {
     expect(statusIn(world, a).problems.map(({ code }) => code)).toContain('state.no-fingerprint')
   })
 
-  test('leaves the node blocked even after `muster adopt` if the disk is a clone of a running machine’s disk', async () => {
+  test('stays blocked after `muster adopt` if the node was detected as a clone', async () => {
     const world = await formed({ count: 3 })
     const a = world.actor(0)
     a.state.blocked = { code: 'node.cloned', message: '', hint: '' }

@@ -32,7 +32,7 @@ async function setUp(policy: Partial<RolloutPolicy> = {}) {
 }
 
 describe('in an OS rollout,', () => {
-  test('restarting an unfinished upgrade with the same image keeps the record of which Kubernetes version ran before the upgrade', async () => {
+  test('the recorded pre-upgrade Kubernetes version is kept if an operator restarts the upgrade with the same image', async () => {
     const { plan } = await setUp()
     const begin = (on: Plan, digest: string, before: string): Plan => ({
       ...on,
@@ -46,7 +46,7 @@ describe('in an OS rollout,', () => {
     expect(begin({ ...half, os: back }, 'good-1', 'v1.29').os?.before).toBe('v1.29')
   })
 
-  test('a machine counts as rolled back once it runs any image other than the one being rolled back, even an unknown image', async () => {
+  test('a machine counts as rolled back as soon as it reports anything other than the upgrade’s target image', async () => {
     const { begun, apply, first } = await setUp()
     const back = steered(begun, 'rollback', {})
     if (typeof back === 'string') throw new Error(back)
@@ -71,7 +71,7 @@ describe('in an OS rollout,', () => {
     expect(apply(begun, { kind: 'reboot', node: leader.id }, first.id)).not.toBeNull()
   })
 
-  test('a server’s upgrade counts as successful only if its signed result names the target image and the disruption lock that it currently holds', async () => {
+  test('a server’s success report is accepted only if the server signed the report and named the target image and the current disruption lock', async () => {
     const { begun, apply, first, second, world } = await setUp()
     const held = defined(apply(begun, { kind: 'reboot', node: first.id }))
     const fields = { node: first.id, attempt: held.acts, number: 1, digest: 'good-1', fault: null }
@@ -89,7 +89,7 @@ describe('in an OS rollout,', () => {
     expect(apply(held, { kind: 'landed', landing: forged })).toBeNull()
   })
 
-  test('a request to release the disruption lock is accepted only if the lock holder signed it and it names the current lock', async () => {
+  test('the disruption lock can be given back only with a request that has the current lock number and the holder’s signature', async () => {
     const { begun, apply, first, second } = await setUp()
     const held = defined(apply(begun, { kind: 'reboot', node: first.id }))
     const fields = { act: 'reboot', node: first.id, attempt: held.acts } as const
@@ -105,7 +105,7 @@ describe('in an OS rollout,', () => {
     expect(giveBack({}, second)).toBeNull()
   })
 
-  test('a newly joined machine can upgrade without an operator resuming the rollout if all earlier members were canaries and have upgraded', async () => {
+  test('there is no pause after the canaries if every member was a canary, so a machine that joins later is upgraded too', async () => {
     const { plan, begun, apply, agent, leader } = await setUp({ canary: 4 })
     const others = plan.members.filter(({ id }) => id !== agent.id)
     let next: Plan = { ...begun, members: others }
@@ -116,7 +116,7 @@ describe('in an OS rollout,', () => {
     ).not.toBeNull()
   })
 
-  test('a server cannot start upgrading while an agent is upgrading as the only canary', async () => {
+  test('with a canary count of one, no server starts upgrading while the canary agent is upgrading', async () => {
     const { begun, apply, first, agent } = await setUp({ canary: 1 })
     expect(apply(begun, { kind: 'reboot', node: first.id })).not.toBeNull()
     const turned = defined(apply(begun, { kind: 'os-turn', node: agent.id }))
@@ -132,7 +132,7 @@ describe('in an OS rollout,', () => {
     }
   })
 
-  test('at most maxUnavailable agents upgrade at once, and a server cannot start an upgrade without the disruption lock', async () => {
+  test('no more agents upgrade at once than `--max-unavailable` allows', async () => {
     const { begun, apply, first, agent, other } = await setUp()
     const one = defined(apply(begun, { kind: 'os-turn', node: agent.id }))
     expect(apply(one, { kind: 'os-turn', node: other.id })).toBeNull()

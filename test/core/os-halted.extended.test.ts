@@ -27,7 +27,7 @@ const actorOf = (world: SlotWorld, id: string | undefined): Actor =>
   defined(world.actors.find((one) => one.id === id))
 
 describe('an agent that does not come back from its reboot in an OS rollout', () => {
-  test('halts the rollout, and blocks rollbacks and guarded commands until an operator runs `muster lock break`', async () => {
+  test('causes the rollout to halt, and a rollback is refused until an operator runs `muster lock break`', async () => {
     const world = await upgrading({ count: 5 })
     world.workUntil(() => (osIn(world)?.under.length ?? 0) > 0)
     const { node, attempt = 0 } = osIn(world)?.under[0] ?? {}
@@ -53,8 +53,8 @@ describe('an agent that does not come back from its reboot in an OS rollout', ()
   })
 })
 
-describe('a machine that falls back while the OS rollout is paused', () => {
-  test('halts the rollout, and the status shows why the new image failed', async () => {
+describe('a paused OS rollout', () => {
+  test('changes to "halted" and shows the boot failure if a machine falls back to its previous image', async () => {
     const world = await slotted({ count: 5 })
     world.bad.set('panics-1', 'it died')
     upgrade(world, leaderOf(world), 'panics-1')
@@ -74,7 +74,7 @@ describe('a machine that falls back while the OS rollout is paused', () => {
 describe.for(['pause', 'abort'] as const)(
   'after `muster rollout %s`, an agent that went down during its OS upgrade',
   (to) => {
-    test('is reported on every machine with a hint to run `muster lock break`', async () => {
+    test('is reported in the status of every running machine, with a hint to run `muster lock break`', async () => {
       const world = await upgrading({ count: 5 }, { canary: 1 })
       world.workUntil(() => world.boots.length === 1)
       const { node, attempt } = osIn(world)?.under[0] ?? {}
@@ -121,7 +121,7 @@ async function endedOnTrial(role: 'server' | 'agent') {
   return { world, unhealthy, slot }
 }
 
-describe.for(['server', 'agent'] as const)('the %s that is unhealthy in a trial boot', (role) => {
+describe.for(['server', 'agent'] as const)('an unhealthy %s in a trial boot', (role) => {
   test('returns to its previous image if an operator cancels the machine’s upgrade and then starts a rollback', async () => {
     const { world, unhealthy, slot } = await endedOnTrial(role)
     expect(steer(world, 'rollback')).toBe('ok')
@@ -146,7 +146,7 @@ describe('a machine that stays unhealthy in a trial boot after an operator cance
     ])
   })
 
-  test('falls back to its previous image if an operator starts an upgrade to another image, and then installs that other image', async () => {
+  test('returns to its previous image and then upgrades normally if an operator rolls out a different image', async () => {
     const { world, unhealthy, slot } = await endedOnTrial('server')
     expect(upgrade(world, leaderOf(world), 'good-2')).toBe('ok')
     world.workUntil(() => slot.facts.booted.digest === OLD)
@@ -176,7 +176,7 @@ describe('an unhealthy server that never booted the new OS image', () => {
 })
 
 describe('an OS rollout in which a server falls back to its previous image', () => {
-  test('gives the boot failure as its reason for halting, even if a health check was already failing before the rollout', async () => {
+  test('halts with the boot failure as the reason, not with a health check that was already failing before the rollout', async () => {
     const world = await slotted({ count: 5 })
     for (const [actor, slot] of world.slots) {
       slot.facts = { ...slot.facts, failedCheck: 'a check fails' }
@@ -237,8 +237,8 @@ describe('an OS rollout that halted because the last machine to upgrade went dow
   })
 })
 
-describe('removing the only machine that a halted OS rollout has left to upgrade', () => {
-  test('makes the status show the rollout as done, with no problems', async () => {
+describe('a halted OS rollout', () => {
+  test('is shown as done, with no problems, after an operator removes the only machine that was not yet upgraded', async () => {
     const world = await upgrading({ count: 5 })
     world.workUntil(() => world.boots.length === 5)
     const last = actorOf(world, osIn(world)?.under[0]?.node)
@@ -263,7 +263,7 @@ describe('in an OS rollout, a server without A/B slots', () => {
     ])
   })
 
-  test('is not named in the status as a machine for which the agents’ upgrades are waiting', async () => {
+  test('is not shown in the status as holding up the agents’ upgrades', async () => {
     const world = await slotted({ count: 5 })
     const without = defined(followersOf(world)[0])
     world.tell(without, { kind: 'os', facts: null })
@@ -286,7 +286,7 @@ describe('an OS rollout that upgrades agents in parallel', () => {
     expect(osIn(world)?.moved.length).toBeLessThan(9)
   })
 
-  test('is shown in the status as waiting while a server’s guarded command is queued', async () => {
+  test('shows in the status that the remaining agents are waiting for a server to run its guarded command', async () => {
     const world = await upgrading({ count: 9, cluster: { servers: 3 } }, { maxUnavailable: 2 })
     world.workUntil(() => osIn(world)?.under.length === 2)
     const [server] = atLeast(1, followersOf(world))
@@ -303,8 +303,8 @@ describe('an OS rollout that upgrades agents in parallel', () => {
   })
 })
 
-describe('an agent whose OS upgrade takes a long time', () => {
-  test('does not block another agent from replacing a dead server', async () => {
+describe('a slow OS upgrade on one agent', () => {
+  test('does not prevent the promotion of another agent to replace a dead server', async () => {
     const world = await slotted({ count: 5, cluster: { replaceAfterMs: 60_000, promote: 'any' } })
     const voters = () => planIn(leaderOf(world)).plan.voters
     upgrade(world, leaderOf(world), 'good-1')
@@ -364,7 +364,7 @@ describe('an OS rollout in a cluster that has shrunk from three servers to two',
 })
 
 describe('while k3s settings and an OS image are both being rolled out,', () => {
-  test('`muster rollout` pauses or aborts the OS rollout only with `--os`', async () => {
+  test('`muster rollout pause` and `muster rollout abort` affect the OS rollout only if `--os` is given', async () => {
     const world = await slottedK3s(3)
     const server = leaderOf(world)
     upgrade(world, server, 'good-1')

@@ -74,7 +74,7 @@ describe.for(['server', 'agent'] as const)(
       expect(world.boots).toHaveLength(boots)
     })
 
-    test('muster cancels a reboot that it has already requested if that reboot does not happen within a timeout', async () => {
+    test('muster withdraws an already issued reboot request if the machine has not rebooted within a timeout', async () => {
       const { world, holder } = await inStep(role, 'reboot')
       become(world, false)
       world.pass(5_000)

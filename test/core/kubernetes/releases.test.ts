@@ -15,13 +15,13 @@ describe('the table of k3s and k0s features', () => {
     ['pods-on-mesh', 'not supported in', 'v1.28.15+k0s.0', false],
     ['pods-on-mesh', 'supported in', 'v1.36.1+k0s.0', true],
     // An unknown version is assumed to be recent.
-    ['registry', 'assumed to be supported given the missing', null, true],
-    ['registry', 'assumed to be supported in the unknown', 'a build of my own', true],
+    ['registry', 'assumed to be supported for a node that reports the', null, true],
+    ['registry', 'assumed to be supported in the unparsable', 'a build of my own', true],
   ])('says that the feature "%s" is %s version %j', (feature, _result, version, hasIt) => {
     expect(releasesWith(feature, version) === null).toBe(hasIt)
   })
 
-  it('lists the minimum k3s releases that support token rotation', () => {
+  it('names the first patch release that supports token rotation for each of k3s 1.25 to 1.28', () => {
     expect(releasesWith('token-rotation', 'v1.21.3+k3s1')).toBe(
       'v1.25.15, v1.26.10, v1.27.7, v1.28.3 and later',
     )
@@ -51,7 +51,7 @@ describe('the check that a Kubernetes upgrade can safely move to etcd 3.6', () =
     ['v1.34.1+k3s1', 'v1.35.0+k3s1'],
     ['v1.30.0+k3s1', 'v1.31.2+k3s1'],
     ['a build of my own', 'v1.34.1+k3s1'],
-  ])('allows an upgrade from version %j to version %j', (before, wanted) => {
+  ])('raises no objection if the installed version string is %j and the target is %j', (before, wanted) => {
     expect(etcdError(before, wanted)).toBeNull()
   })
 })

@@ -19,7 +19,7 @@ describe('parsing a k3s or k0s version', () => {
   })
 
   test.each(['1.33.4+k3s1', 'v1.33.4', 'v1.33+k3s1', 'v1.33.4+k3s', 'stable', 'v1.33.4+rke2r1', ''])(
-    'rejects %j',
+    'rejects %j, which is not a full k3s or k0s version such as v1.33.4+k3s1',
     (text) => {
       expect(k3sVersion(text)).toBeNull()
     },
@@ -60,7 +60,7 @@ describe('k3s settings', () => {
     expect(kubernetesSettingsSchema.safeParse(settings).success).toBe(false)
   })
 
-  test('are compared between a machine’s configuration and the cluster, and each differing field is reported', () => {
+  test('are reported field by field where a machine’s configuration differs from the cluster’s', () => {
     const other = { ...plainKubernetes(), version: 'v1.33.10+k3s1', registry: true }
     expect(sameKubernetes(plainKubernetes(), plainKubernetes())).toBe(true)
     expect(sameKubernetes(other, plainKubernetes())).toBe(false)
@@ -88,17 +88,17 @@ describe('a node label rule', () => {
   test.each([
     ['without a name or role filter applies to an agent', null, null, 'rack-1', true],
     ['with the name pattern "rack-*" matches the node rack-1', ['rack-*'], null, 'rack-1', true],
-    ['with the name pattern "rack-?" skips the node rack-12', ['rack-?'], null, 'rack-12', false],
-    ['with the name pattern "rack" skips the node rack-1', ['rack'], null, 'rack-1', false],
+    ['with the name pattern "rack-?" does not match the node rack-12', ['rack-?'], null, 'rack-12', false],
+    ['with the name pattern "rack" does not match the node rack-1', ['rack'], null, 'rack-1', false],
     ['for all servers does not apply to an agent', ['*'], 'server', 'rack-1', false],
     [
-      'for agents named shelf or rack-1 applies to the agent rack-1',
+      'with several name patterns applies to an agent whose name matches just one pattern',
       ['shelf', 'rack-1'],
       'agent',
       'rack-1',
       true,
     ],
-    ['with the name pattern "rack.1" skips the node rack-1', ['rack.1'], null, 'rack-1', false],
+    ['with the name pattern "rack.1" does not match the node rack-1', ['rack.1'], null, 'rack-1', false],
   ] as const)('%s', (_, names, role, name, isFor) => {
     expect(matchesRule(rule(names === null ? null : [...names], role), name, 'agent')).toBe(isFor)
   })

@@ -52,7 +52,7 @@ async function cutOff(seen: Seen = {}): Promise<{ world: SlotWorld; server: Acto
 
 const stepOf = (server: Actor) => osOrderOf(server)?.step
 
-describe('a server that is cut off from the cluster during the trial boot of a new OS image', () => {
+describe('a server that loses contact with the leader during a trial boot', () => {
   test('reboots into its previous image after 90 seconds, without the other servers’ permission', async () => {
     const { world, server } = await cutOff()
     world.pass(ISOLATED_MS - 10_000)
@@ -65,9 +65,15 @@ describe('a server that is cut off from the cluster during the trial boot of a n
   })
 
   test.each<[string, Seen]>([
-    ['it still reaches peers over the mesh and its datastore does not respond', { path: 'direct' }],
-    ['its datastore has a leader', { path: 'direct', datastore: { healthy: false, voter: true } }],
-    ['the datastore’s quorum depends on it', { path: 'direct', datastore: { healthy: true }, others: 1 }],
+    ['the mesh still works but the local datastore does not respond', { path: 'direct' }],
+    [
+      'the datastore still has an etcd leader',
+      { path: 'direct', datastore: { healthy: false, voter: true } },
+    ],
+    [
+      'the datastore would lose its quorum without this server',
+      { path: 'direct', datastore: { healthy: true }, others: 1 },
+    ],
   ])('stays on the new image, and suggests a manual reboot, if %s', async (_, seen) => {
     const { world, server } = await cutOff(seen)
     world.pass(2 * ISOLATED_MS)
@@ -137,7 +143,7 @@ describe('a server that is cut off from the cluster during the trial boot of a n
     expect(stepOf(late.server)).toEqual({ kind: 'wait' })
   })
 
-  test('does not count time in which its process was frozen towards the fallback timeout', async () => {
+  test('does not count time during which its daemon was suspended towards the timeout for falling back to the previous image', async () => {
     const { world, server } = await cutOff()
     world.pass(10_000)
     const { leaderless } = server.state.os
@@ -157,7 +163,7 @@ describe('a server that is cut off from the cluster during the trial boot of a n
     expect(permitsAnother(world, server)).toBe(true)
   })
 
-  test('still refuses to let other servers restart if its daemon restarts between the decision to fall back and the reboot', async () => {
+  test('keeps denying other servers permission to reboot while its own fallback is pending, even after a daemon restart', async () => {
     const { world, server } = await cutOff()
     world.pass(2 * ISOLATED_MS)
     world.restart(server)

@@ -42,7 +42,7 @@ const permitBy = (
 }
 const orders = (holder: Actor): string => (holder.order?.kind === 'etcd' ? holder.order.action : 'none')
 
-describe('a server that holds the disruption lock and asks the other servers for permission to proceed', () => {
+describe('a server that holds the disruption lock and needs the other servers’ permission to act', () => {
   test('does not start its operation before a majority has given permission', async () => {
     const { world, holder, voters } = await asking()
     expect(orders(holder)).toBe('stop')
@@ -82,7 +82,7 @@ describe('a server that holds the disruption lock and asks the other servers for
     expect(orders(holder)).toBe('initialise')
   })
 
-  test('ignores a permission that arrived while its own process was paused', async () => {
+  test('ignores a permission that has expired while the daemon was suspended', async () => {
     const { world, holder, voters } = await asking()
     const permit = defined(permitBy(world, voters[0], holder))
     world.now = millis(world.now + 60_000)
@@ -102,7 +102,7 @@ describe('a server that holds the disruption lock and asks the other servers for
     expect(logged(holder, 'act.permitted')).toEqual([])
   })
 
-  test('asks again if it is granted the lock a second time', async () => {
+  test('requests permission again if the lock is reissued under a new lock number', async () => {
     const { world, holder, voters } = await asking()
     const [voter] = voters
     const { act } = planIn(holder).plan
@@ -159,7 +159,7 @@ describe('a server that holds the disruption lock and asks the other servers for
 })
 
 describe('a server that is asked to permit a disruptive operation', () => {
-  test('agrees only if its copy of the plan says that the requester holds the disruption lock for that operation', async () => {
+  test('gives permission only if the plan shows that the requester holds the disruption lock for the operation', async () => {
     const { world, holder, voters } = await asking()
     const [voter, other] = voters
     const ask = askOf(holder)
@@ -221,7 +221,7 @@ describe('a server that is asked to permit a disruptive operation', () => {
     }
   })
 
-  test('refuses while it has a fatal problem itself', async () => {
+  test('gives no permission while it is in the blocked state, for example as a cloned machine', async () => {
     const { world, holder, voters } = await asking()
     voters[0].state.blocked = { code: 'node.cloned', message: '', hint: '' }
     expect(permitBy(world, voters[0], holder)).toBeUndefined()

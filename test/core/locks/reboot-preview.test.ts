@@ -23,17 +23,17 @@ async function leading(isLastWell: boolean) {
   return { step, plan: planIn(leader).plan, goes: goes.id }
 }
 
-test('a server may reboot while the other servers are reachable and their datastore is healthy', async () => {
+test('the quorum check allows a server to reboot if the other servers are reachable and have a healthy datastore', async () => {
   const { step, plan, goes } = await leading(true)
   expect(whyNotSpared(step, plan, goes)).toBeNull()
 })
 
-test('the check that a reboot leaves a quorum does not count a server whose datastore is unhealthy', async () => {
+test('the quorum check refuses to let one of three servers reboot if another server’s datastore is unhealthy', async () => {
   const { step, plan, goes } = await leading(false)
   expect(whyNotSpared(step, plan, goes)).toEqual({ among: 'servers', well: 1, all: 3, unwell: ['host-1'] })
 })
 
-test('the check that a reboot leaves a quorum does not count an unhealthy server, even with an external datastore', async () => {
+test('the quorum check refuses to let one of three servers reboot if another server is unhealthy, even with an external datastore', async () => {
   const { step, plan, goes } = await leading(false)
   const { k3s: settings } = plan.settings
   if (settings === null) throw new Error('no settings of k3s')

@@ -21,7 +21,7 @@ const dayTwo = (cluster = {}, extra = 1): Promise<TestWorld> =>
 
 const memberOf = (of: Actor, actor: Actor) => planIn(of).plan.members.find(({ id }) => id === actor.id)
 
-describe('a node that joins an existing cluster', () => {
+describe('a node that asks to join an existing cluster', () => {
   test('becomes an agent, even if it prefers to be a server', async () => {
     const world = await formed({
       count: 4,
@@ -103,7 +103,7 @@ describe('a node that joins an existing cluster', () => {
     expect(planIn(leader).plan.members).toHaveLength(4)
   })
 
-  test('dials known addresses and queries the DHT when no server is reachable', async () => {
+  test('searches for the servers at their known addresses and in the distributed hash table (DHT) after losing contact with them', async () => {
     const world = await dayTwo()
     const newcomer = world.actor(3)
     world.tell(world.actor(0), {
@@ -122,7 +122,7 @@ describe('a node that joins an existing cluster', () => {
   })
 })
 
-describe('a reply that redirects a joining node to the leader', () => {
+describe('a reply that redirects a join request to the leader', () => {
   test('is followed only if it comes from a server of the cluster that the node is joining', async () => {
     const world = await dayTwo({ admission: 'approve' }, 2)
     const [newcomer, stranger] = [world.actor(3), world.actor(4)]
@@ -170,7 +170,7 @@ describe('a reply that redirects a joining node to the leader', () => {
 })
 
 describe('a leader whose queue of pending plan changes is full', () => {
-  test('tells joining nodes to retry, without growing the queue', async () => {
+  test('answers a further join request with "queued", but does not grow the queue beyond its limit', async () => {
     const world = await dayTwo({}, 2)
     const leader = leaderOf(world)
     const { leadership } = leader.state.replication
@@ -192,7 +192,7 @@ describe('a leader whose queue of pending plan changes is full', () => {
 })
 
 describe('a node’s cluster-internal IP address', () => {
-  test('is not given to a newly joining machine while the node that has the address is powered off', async () => {
+  test('stays reserved while the node is powered off, so a new machine gets the next address', async () => {
     const world = await dayTwo({}, 2)
     world.switchOn(world.actor(3))
     world.pass(5_000)

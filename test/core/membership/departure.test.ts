@@ -23,7 +23,7 @@ test('a removed node is told why it was removed, and can still fetch the signed 
   expect(sent(server, 'genesis.share')).toHaveLength(shared + 1)
 })
 
-test('`muster reset` sends a request to leave the cluster if it runs on an agent, but not if it runs on a server', async () => {
+test('a machine that is being reset asks to leave the cluster if it is an agent, but not if it is a server', async () => {
   const world = await formed({ count: 4, cluster: { servers: 3 } })
   const leader = leaderOf(world)
   const { voters } = planIn(leader).plan

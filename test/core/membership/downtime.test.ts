@@ -33,7 +33,7 @@ const off = (world: TestWorld, actor: Actor, ms: number): void => {
   world.until(() => isFormed(world))
 }
 
-describe('the timer after which an unreachable server is replaced', () => {
+describe('the countdown to replacing an unreachable server', () => {
   test('continues after a leader change', async () => {
     const { world, lost } = await withOneLost(5)
     world.pass(15 * MINUTE)
@@ -43,7 +43,7 @@ describe('the timer after which an unreachable server is replaced', () => {
     expect(minutes).toBeLessThan(6)
   })
 
-  test('continues after all other daemons restart, excluding the time they were down', async () => {
+  test('resumes where it stopped after all other machines were powered off for four minutes', async () => {
     const { world, lost } = await withOneLost(3)
     world.pass(15 * MINUTE)
     for (const actor of world.actors) if (actor.isOn) world.switchOff(actor)
@@ -55,7 +55,7 @@ describe('the timer after which an unreachable server is replaced', () => {
     expect(minutes).toBeLessThan(5 + (2 * DOWNTIME_SAVE_MS) / MINUTE)
   })
 
-  test('starts again from zero if that server was up while the leader was powered off', async () => {
+  test('restarts if the server briefly came back while the leader was powered off', async () => {
     const { world, lost } = await withOneLost(3)
     world.pass(19 * MINUTE)
     const leader = leaderOf(world)
@@ -70,7 +70,7 @@ describe('the timer after which an unreachable server is replaced', () => {
     expect(minutes).toBeLessThan(21)
   })
 
-  test('starts again from zero if the leader that runs the timer was itself powered off for over ten minutes', async () => {
+  test('restarts if the leader was powered off for over ten minutes', async () => {
     const { world, lost } = await withOneLost(3)
     world.pass(15 * MINUTE)
     const leader = leaderOf(world)

@@ -16,7 +16,7 @@ import { target } from '../os-harness.ts'
 const told = (world: TestWorld, actor: Actor, changes: Partial<Plan>): string[] =>
   membershipProblems(actor.state, { ...planIn(actor).plan, ...changes }, world.now).map(({ code }) => code)
 
-test('a machine is listed as awaiting approval only if it announces that it wants to join this cluster', async () => {
+test('the status does not list a machine as awaiting approval if the machine announces a different cluster ID', async () => {
   const cluster = { admission: 'approve' } as const
   const world = await formed({ count: 4, expect: 3, off: (index) => index === 3, cluster })
   const [server, newcomer] = [leaderOf(world), world.actor(3)]
@@ -125,7 +125,7 @@ test('in an OS rollout, the status reports an agent’s overdue upgrade as a pro
   expect(told(world, leader, { history, os })).toEqual(['act.ghost'])
 })
 
-test('muster reads the time at which the disruption lock was granted from the lock holder’s entry in the cluster history, and ignores later entries for other machines', async () => {
+test('muster takes the disruption lock’s start time from the history entry about the lock holder, not from a later entry about another machine', async () => {
   const world = await formed({ count: 3 })
   const { plan } = planIn(world.actor(0))
   const [node = world.actor(0).id, other = node] = plan.voters

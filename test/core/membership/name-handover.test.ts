@@ -61,7 +61,7 @@ test('a machine that replaces a dead server starts Kubernetes only after taking 
   expect(memberOf(planIn(leader).plan, replacement.id)).toMatchObject({ name, role: 'server' })
 })
 
-test('a running agent that replaces a removed server cannot be promoted until it has taken over that server’s name', async () => {
+test('`muster node promote` is temporarily refused for an agent that is waiting to take over a removed server’s name', async () => {
   const { world, leader, replacement, name, send, leaveDatastore } = await withDeadServer()
   world.switchOn(replacement)
   workUntil(world, () => replacement.state.distribution.ready)

@@ -21,8 +21,8 @@ const rack = (more: { readonly admission?: 'approve' } = {}): Promise<TestWorld>
     claim: (i) => (i > 2 ? { name: 'rack-4' } : {}),
   })
 
-describe('a machine that was removed, reset and joined again', () => {
-  test('gets its old name back, and the history distinguishes its old identity from its new one', async () => {
+describe('node names:', () => {
+  test('a removed machine that rejoins with a new node ID gets its old name back, and the history labels the old ID as "the former"', async () => {
     const world = await rack()
     const [old, again] = [world.actor(3), world.actor(4)]
     world.switchOn(old)
@@ -37,7 +37,7 @@ describe('a machine that was removed, reset and joined again', () => {
     expect(lines).toContain('rack-4 was admitted')
   })
 
-  test('can be revoked by its host name, rack-4, while its node name is still the temporary rack-4-<suffix>', async () => {
+  test('`muster node revoke` finds a rejoined machine by its host name while its node name still has a temporary suffix', async () => {
     const world = await rack()
     const [old, again] = [world.actor(3), world.actor(4)]
     world.switchOn(old)
@@ -51,7 +51,7 @@ describe('a machine that was removed, reset and joined again', () => {
     expect(planIn(world.actor(0)).plan.departed.at(-1)?.id).toBe(again.id)
   })
 
-  test('can have its former identity revoked by the former node name or by the last six characters of the former node ID', async () => {
+  test('`muster node revoke` finds a removed machine by its former name or by the last six characters of its node ID', async () => {
     for (const wordOf of [() => 'rack-4', (id: string) => `…${id.slice(-6)}`]) {
       const world = await rack()
       const old = world.actor(3)
@@ -64,7 +64,7 @@ describe('a machine that was removed, reset and joined again', () => {
     }
   })
 
-  test('is not revoked by a mistyped node name, and the error suggests similar names', async () => {
+  test('`muster node revoke` refuses an unknown name and suggests similar names', async () => {
     const world = await rack()
     const answer = give(world, { verb: 'revoke', node: 'host-9' })
     expect(answer).toMatchObject({ ok: false, message: 'no node is called host-9' })
@@ -84,7 +84,7 @@ describe('an agent on which `muster reset` is run', () => {
     expect(historyOf(world.actor(0).state).at(-1)?.text).toContain('muster reset on rack-4')
   })
 
-  test('does not remove itself from the cluster if its daemon has only just started and is still checking whether the machine is a clone', async () => {
+  test('stays a member if its daemon has not finished the start-up check for cloned machines', async () => {
     const world = await rack()
     const agent = world.actor(3)
     world.switchOn(agent)

@@ -16,7 +16,7 @@ async function lacking(more: Partial<WorldOptions> = {}) {
   return { world, agent, server, other, era }
 }
 
-test('an agent accepts a Kubernetes join secret only if it comes from a server, is the current secret, and is encrypted for that agent', async () => {
+test('an agent stores a received Kubernetes join secret only if the sender is a server and the secret is current and well-formed', async () => {
   const { world, agent, server, other, era } = await lacking()
   world.drop = () => true
   agent.state.durable = { ...agent.state.durable, agentSecret: null }
@@ -41,7 +41,7 @@ test('an agent accepts a Kubernetes join secret only if it comes from a server, 
   expect(kept()?.sealed).toEqual(secret.sealed)
 })
 
-test('a server refuses a request for the agents’ Kubernetes join secret if the requester is not a member, or names the wrong cluster generation or secret version', async () => {
+test('a server hands out the agents’ Kubernetes join secret only to a member that requests the current secret of the current cluster generation', async () => {
   const { world, agent, server, era } = await lacking()
   const isGiven = (changes: object): boolean => {
     const before = sent(server, 'secret').length

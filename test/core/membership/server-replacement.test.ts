@@ -74,7 +74,7 @@ describe('a server that has gone down', () => {
     expect(back.members.find(({ id }) => id === dead.id)).toMatchObject({ name, address, mayServe: true })
   })
 
-  test('is no longer eligible for automatic promotion to server once it has been replaced for the second time', async () => {
+  test('loses its eligibility for automatic promotion if it rejoins as an agent after being replaced twice', async () => {
     const world = await threeAndTwo({ promote: 'founders' })
     const lost = world.actors.find((actor) => actor !== leaderOf(world) && roleOf(world, actor) === 'server')
     if (lost === undefined) throw new Error('no server')
@@ -176,7 +176,7 @@ describe('a cluster', () => {
     expect(second.some(({ index }) => index === first?.index)).toBe(true)
   })
 
-  test('keeps its only server as leader and adds no second server until the agent being promoted has signed the promotion', async () => {
+  test('does not promote an agent to be its second server until the agent has signed the plan change', async () => {
     const world = await formed({
       count: 3,
       expect: 1,
@@ -302,7 +302,7 @@ describe('a cluster', () => {
     world.until(() => roleOf(world, demoted) === 'agent')
   })
 
-  test('waits for etcd to be healthy before it completes the demotion of a server whose etcd join was aborted', async () => {
+  test('completes the demotion of a server that failed to join etcd only while etcd is healthy', async () => {
     const world = await running({ count: 3, cluster: { servers: 3 } })
     world.until(() => leaderOf(world).state.heartbeats.view.datastore !== null)
     const { state, step } = copyOf(leaderOf(world), world.now)
@@ -340,7 +340,7 @@ describe('a cluster', () => {
     expect(answer.message).toContain('only 1 of 2 servers answer')
   })
 
-  test('can cancel a server’s demotion, but not a server’s revocation', async () => {
+  test('can cancel the pending removal of a demoted server, but not of a revoked server', async () => {
     const world = await formed({ count: 3, cluster: { servers: 3 } })
     const { plan } = planIn(leaderOf(world))
     const node = defined(plan.voters[0])
@@ -372,7 +372,7 @@ describe('a cluster', () => {
     expect(leaveDatastore({ ...dropped, act }, node, 4, next)).toBeNull()
   })
 
-  test('keeps a revoked server on a rollout’s list of updated machines until that server has left the datastore', async () => {
+  test('drops a revoked server from a rollout’s list of updated machines only when the server’s removal is complete', async () => {
     const world = await formed({ count: 3, cluster: { servers: 3 } })
     const { plan } = planIn(leaderOf(world))
     const member = defined(plan.members[0])

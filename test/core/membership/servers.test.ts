@@ -48,7 +48,7 @@ async function setUp() {
 const gone = (changes: Partial<DepartedMember> = {}): DepartedMember => ({ ...DEPARTED, ...changes })
 
 describe('a server', () => {
-  test('cannot be removed if the datastore is unhealthy, if another server is still joining the datastore, or if it is the only server', async () => {
+  test('cannot be removed if it is the only server, the datastore is unhealthy, or another server is still joining the datastore', async () => {
     const { world, state, server, other, plan, members, nameOf, view } = await setUp()
     const error = (seen: Partial<DatastoreView>, changes: Partial<Plan> = {}): string | null => {
       state.heartbeats.view.datastore = view(seen)
@@ -92,7 +92,7 @@ describe('a server', () => {
     expect(state.membership.damagedSince.size).toBe(0)
   })
 
-  test('cannot be added if the cluster already has seven servers, or if too few servers respond', async () => {
+  test('cannot be added if the cluster already has seven servers or an existing server does not respond', async () => {
     const { world, state, server, plan } = await setUp()
     const error = (changes: Partial<Plan>): string | null =>
       promotionError(state, { ...plan, ...changes }, world.now)
@@ -104,7 +104,7 @@ describe('a server', () => {
     expect(error({})).toBe('only 2 of 3 servers answer')
   })
 
-  test('is chosen as the next leader only if it passes the filter that is given to `successorOf`', async () => {
+  test('is not chosen to take over leadership unless it meets the outgoing leader’s criteria for a successor', async () => {
     const { world, state, server, plan } = await setUp()
     const next = (suits: (id: NodeId) => boolean) => successorOf(state, plan, world.now, suits)
     expect(next((id) => id === server.id)).toBe(server.id)
@@ -123,7 +123,7 @@ describe('the leader', () => {
     expect(serversChange(step, known)).toBe('the servers to be complete again')
   })
 
-  test('does not give a removed machine’s name to its replacement if the replacement is already a server', async () => {
+  test('passes a removed machine’s name on to the replacement machine only if the replacement is an agent', async () => {
     const { world, leader, state, server, plan, nameOf } = await setUp()
     const step = { now: world.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     const settings = { ...plan.settings, distribution: 'none' as const }
@@ -136,7 +136,7 @@ describe('the leader', () => {
   })
 })
 
-describe('when it decides which servers to add or remove, the leader', () => {
+describe('when managing the set of servers, the leader', () => {
   test('removes a revoked server only if the remaining reachable servers form a quorum', async () => {
     const { world, leader, state, server, other, plan, nameOf } = await setUp()
     const step = { now: world.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
@@ -202,7 +202,7 @@ describe('when it decides which servers to add or remove, the leader', () => {
     expect(isGiven({})).toBe(false)
   })
 
-  test('treats a reachable server as dropped from etcd only if a non-empty etcd member list lacks that server', async () => {
+  test('concludes that etcd has dropped a reachable server if the server is missing from etcd’s member list, unless the list is empty', async () => {
     const { world, leader, state, server, plan, members, nameOf, view } = await setUp()
     amend(leader, { datastore: plan.datastore, settings: plan.settings })
     const facts = defined(state.heartbeats.facts.get(server.id))
@@ -244,7 +244,7 @@ describe('a leader', () => {
     expect(stays({})).toBe(true)
   })
 
-  test('hands leadership to an etcd member if a quorum recovery has left a stale member in etcd and the leader itself is not in etcd', async () => {
+  test('hands leadership to a server in etcd if the leader is outside etcd and a stale etcd member must be removed after a quorum recovery', async () => {
     const hands = async ({
       isNewEra = true,
       isListed = true,

@@ -37,7 +37,7 @@ test('aborting an OS rollout cancels the pending trial boot, then releases the d
   expect(world.boots).toEqual([])
 })
 
-test('after `muster lock break` interrupts its OS upgrade, a machine cancels its scheduled trial boot before it can start a guarded command', async () => {
+test('a server may not run a guarded command until it has cancelled the trial boot left over from an upgrade that `muster lock break` interrupted', async () => {
   const { world, server } = await armed()
   const attempt = planIn(server).plan.act?.attempt ?? 0
   expect(command(world, leaderOf(world), { verb: 'act-break', attempt })).toBe('ok')
@@ -53,7 +53,7 @@ test('after `muster lock break` interrupts its OS upgrade, a machine cancels its
   expect(isWanted()).toBe(true)
 })
 
-test('a server that unexpectedly boots the image of an aborted OS rollout reboots into its previous image only while it holds the disruption lock', async () => {
+test('a server that has booted the image of an aborted OS rollout needs the disruption lock to reboot into its previous image', async () => {
   const { world, server } = await armed()
   const { os, act } = planIn(server).plan
   if (os === null) throw new Error('no rollout')
@@ -74,7 +74,7 @@ test('a server that unexpectedly boots the image of an aborted OS rollout reboot
   expect(stepIn({ act: null })).toBe('disown')
 })
 
-test('a server with a pending fallback to its previous OS image performs the fallback once a new OS rollout grants it the disruption lock', async () => {
+test('a server that is waiting to fall back to its previous OS image starts the fallback when the next OS rollout gives the server the disruption lock', async () => {
   const world = await slotted({ count: 3 })
   const server = defined(world.actors.find((actor) => actor !== leaderOf(world)))
   const booted = { slot: 'active', digest: 'stray', version: 'stray' }

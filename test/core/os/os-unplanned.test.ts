@@ -42,7 +42,7 @@ describe('a server that is blocked because its new OS image changed the machine 
 })
 
 describe('in a cluster without an OS rollout', () => {
-  test('an unexpected trial boot is reported as the problem os.stray-trial, and its image is kept once the machine is healthy', async () => {
+  test('a machine that finds itself in a trial boot reports the problem os.stray-trial, and keeps the new image after becoming healthy', async () => {
     const world = await slotted({ count: 3 })
     const server = world.actor(1)
     reportSlots(world, server, { trial: 7, failedCheck: 'no' })

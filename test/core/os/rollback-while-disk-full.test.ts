@@ -61,7 +61,7 @@ describe('a server whose disk rejects writes after an OS upgrade', () => {
     expect(orderedAfter({ ...fixture, server: other }, 10 * ISOLATED_MS)).toBeNull()
   })
 
-  test('does not fall back to its previous image while the datastore needs it for quorum or does not respond', async () => {
+  test('postpones falling back to its previous image if the datastore does not respond or would lose its quorum', async () => {
     const fixture = await onTrial()
     const { server } = fixture
     const [lost] = planIn(server).plan.members.filter(({ id }) => id !== server.id)
@@ -89,7 +89,7 @@ describe('a server whose disk rejects writes after an OS upgrade', () => {
     expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS, { healthy: false })?.kind).toBe('rollback')
   })
 
-  test('forgets the last instruction that it gave to the OS upgrade backend when it falls back, so that the instruction can be repeated', async () => {
+  test('clears its cache of the last OS command when falling back, so that the same command can be issued again later', async () => {
     const fixture = await onTrial()
     fixture.server.state.lastOrders.os = 'the order of before'
     expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS)?.kind).toBe('rollback')

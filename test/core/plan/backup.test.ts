@@ -81,7 +81,7 @@ describe('a restore of the datastore from a backup', () => {
   })
 
   test.each(['server', 'agent'])(
-    'stays in the status, with the name of the %s that is not ready yet, until that machine is ready',
+    'is shown in the status as waiting for a slow %s until that machine is ready',
     async (role) => {
       const world = await running({ count: 4 })
       const holder = leaderOf(world)
@@ -127,7 +127,7 @@ describe('a restore of the datastore from a backup', () => {
     expect(datastoreIn(world).backup).toBeUndefined()
   })
 
-  test('can be started while the cluster is stuck rebuilding the datastore after an earlier, abandoned restore', async () => {
+  test('succeeds even if an earlier restore was abandoned and the subsequent datastore rebuild is stuck', async () => {
     const world = await running({ count: 3 })
     const [holder, other] = atLeast(2, world.actors)
     const hangs = (): object => ({ healthy: false, ready: false, running: false })
@@ -168,7 +168,7 @@ describe('a restore of the datastore from a backup', () => {
   })
 })
 
-describe('the Kubernetes manifests in a backup that is restored', () => {
+describe('the Kubernetes manifests from a restored backup', () => {
   const shop = (sum: string): Manifest[] => [{ name: 'shop', url: null, sha256: sum.repeat(64) }]
   const [ONE, TWO] = [shop('1'), shop('2')]
   const manifestsIn = (actor: Actor): readonly Manifest[] => manifestsOf(planIn(actor).plan.settings.k3s)
@@ -206,7 +206,7 @@ describe('the Kubernetes manifests in a backup that is restored', () => {
     expect(manifestsIn(leaderOf(world))).toEqual([])
   })
 
-  test('stay in the plan when an operator abandons the restore, if the cluster had the same manifests before', async () => {
+  test('stay in the plan after an operator abandons the restore if they equal the cluster’s previous manifests', async () => {
     const world = await withOne()
     expect(takeOver(world, hangs, ONE)).toBe('ok')
     expect(giveUp(world)).toBe('ok')

@@ -45,7 +45,7 @@ test('if two concurrent commands change the same setting from the same old value
   expect(planIn(leaderOf(world)).plan.settings.operators).toEqual(['anna'])
 })
 
-test('the second of two concurrent app changes is refused as outdated only if both change the same app', async () => {
+test('concurrent changes to different apps both succeed, but a second concurrent change to the same app is refused as outdated', async () => {
   const answers = atOnce(
     await cluster(),
     [setApp('shop', '2'), { app: SHOP }],
@@ -55,7 +55,7 @@ test('the second of two concurrent app changes is refused as outdated only if bo
   expect(answers).toEqual(['ok', 'ok', 'outdated'])
 })
 
-test('an operator’s command is refused as outdated if it expects a node ID or OS rollout number that differs from the one in the plan', async () => {
+test('an operator’s command is refused as outdated if the client based the command on a node ID or an OS rollout that is not the current one', async () => {
   const world = await cluster()
   const { name = '', id = '' } = planIn(leaderOf(world)).plan.members[0] ?? {}
   const bases = [{ member: { name, id: 'former' } }, { osRollout: 1 }, { member: { name, id }, osRollout: 0 }]

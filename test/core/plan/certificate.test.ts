@@ -32,7 +32,7 @@ describe('the set of server signatures on a plan', () => {
     expect(holds(it, it.certified)).toBe(true)
   })
 
-  test('is invalid with signatures from a minority', async () => {
+  test('is invalid if fewer than a majority of the servers have signed', async () => {
     const it = await proven()
     expect(holds(it, { ...it.certified, signatures: it.certified.signatures.slice(0, 1) })).toBe(false)
     expect(holds(it, { ...it.certified, signatures: [] })).toBe(false)

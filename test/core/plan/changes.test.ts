@@ -59,7 +59,7 @@ async function setUp() {
 }
 
 describe('`muster node replace`', () => {
-  test('makes an agent eligible for promotion to server if that agent replaces a server', async () => {
+  test('makes the replacement agent eligible for promotion if the replaced machine is a server', async () => {
     const { plan, agent, server, causeOf, executed } = await setUp()
     const members = plan.members.map((member) =>
       member.id === agent.id ? { ...member, mayServe: false } : member,
@@ -72,7 +72,7 @@ describe('`muster node replace`', () => {
     expect(next.act).toMatchObject({ kind: 'remove', node: server.id, why: 'replaced', successor: agent.id })
   })
 
-  test('admits a machine that awaits approval, and gives it a new mesh address, if that machine replaces a server', async () => {
+  test('admits a machine that awaits approval if the operator names that machine as a server’s replacement', async () => {
     const { plan, server, record, causeOf, executed } = await setUp()
     const { id } = record.record
     const next = executed(
@@ -129,7 +129,7 @@ describe('an operator’s command to change the cluster', () => {
     expect(result(plan, remove(INDEX + 1))).toHaveProperty('refused')
   })
 
-  test('is refused if it was already carried out, because the plan stores the command’s ID until the command expires', async () => {
+  test('is refused as a duplicate if the plan records that a command with the same ID has already run', async () => {
     const { plan, agent, causeOf, executed, result } = await setUp()
     const approve = causeOf({ verb: 'approve', node: agent.id, as: 'server' }, [agent.id])
     const members = plan.members.map((member) =>
@@ -148,7 +148,7 @@ describe('an operator’s command to change the cluster', () => {
     expect(executed(once, later, late + 1).commands.map(({ index }) => index)).toEqual([late + 1])
   })
 
-  test('is refused if the command approves a node for the role that the node already has', async () => {
+  test('is refused if it would approve an existing server as a server, or an existing agent as an agent', async () => {
     const { plan, agent, server, causeOf, result } = await setUp()
     for (const [id, as] of [
       [server.id, 'server'],

@@ -42,7 +42,7 @@ async function four(cluster: object = {}, off: (index: number) => boolean = () =
 }
 
 describe('an operator’s command to change the cluster', () => {
-  test('has network tokens and Unicode text-direction characters stripped from the reason that is stored in the history', async () => {
+  test('is recorded in the cluster history without any network tokens or Unicode text-direction characters', async () => {
     const world = await four()
     const server = defined(followersOf(world)[0])
     const token = `muster1${'a'.repeat(40)}`
@@ -74,7 +74,7 @@ describe('an operator’s command to change the cluster', () => {
     expect(durableSchema.parse(follower.disk)).toEqual(follower.disk)
   })
 
-  test('is refused by both the agent and the leader if it is issued on an agent without an operator key', async () => {
+  test('is refused if it comes from an agent and is not signed with an operator key', async () => {
     const world = await four()
     const agent = agentOf(world)
     const leader = leaderOf(world)
@@ -89,7 +89,7 @@ describe('an operator’s command to change the cluster', () => {
     expect(planIn(leader).index).toBe(index)
   })
 
-  test('fails within a bounded time if there is no leader, and states that nothing was done', async () => {
+  test('fails with "nothing was done" if the cluster has no leader', async () => {
     const world = await four()
     const [one, two] = atLeast(2, followersOf(world))
     const leader = leaderOf(world)
@@ -104,7 +104,7 @@ describe('an operator’s command to change the cluster', () => {
     expect(answer.message).toContain('nothing was done')
   })
 
-  test('is accepted on an agent if it is signed with an operator key, unless the command is altered, replayed or expired', async () => {
+  test('is accepted from an agent only once, and only with a valid signature from an operator key', async () => {
     // Test keys are deterministic, so this node's key can also serve as the operator key.
     const { id } = (await createWorld({ count: 4, off: () => true })).actor(0)
     const world = await four({ operators: [id] })
@@ -163,8 +163,8 @@ describe('an operator’s command to change the cluster', () => {
   })
 })
 
-describe('approving a machine that is waiting to join', () => {
-  test('admits the machine as an agent that is eligible for promotion if the operator approves it as a server', async () => {
+describe('a new machine that an operator approves for the server role', () => {
+  test('first joins as an agent that is eligible for promotion', async () => {
     const world = await formed({
       count: 4,
       expect: 3,
@@ -183,8 +183,8 @@ describe('approving a machine that is waiting to join', () => {
   })
 })
 
-describe('revoking or removing a node', () => {
-  test('is permanent in the case of a revocation: a later attempt to approve the node is refused', async () => {
+describe('taking a node out of the cluster', () => {
+  test('with `muster node revoke` is permanent, so the node cannot be approved again', async () => {
     const world = await formed({ count: 5, expect: 4, cluster: { servers: 3 }, off: (index) => index === 4 })
     world.pass(5_000)
     const agent = agentOf(world)
@@ -222,7 +222,7 @@ describe('revoking or removing a node', () => {
     expect(sent(leaderOf(world), 'resign')).toEqual([])
   })
 
-  test('is refused for one of two servers until that server has been demoted', async () => {
+  test('with `muster node revoke` is refused if the node is one of only two servers, but succeeds after the node is demoted', async () => {
     const world = await formed({ count: 3 })
     const [third, second] = followersOf(world)
     const orders = [

@@ -18,7 +18,7 @@ describe('a genesis (a cluster’s initial plan)', () => {
     expect(holds({ genesis, certificate })).toBe(id)
   })
 
-  test('is invalid with fewer than a quorum of signatures, or with repeated signatures', async () => {
+  test('is invalid if too few distinct machines have signed', async () => {
     const { genesis, certificate, holds } = await made()
     const [one] = certificate.acceptances
     if (one === undefined) throw new Error('no acceptance')
@@ -29,7 +29,7 @@ describe('a genesis (a cluster’s initial plan)', () => {
     expect(with_([one, one, one, one, one])).toBeNull()
   })
 
-  test('is invalid if the term, network or expected size differs from what was signed', async () => {
+  test('fails verification if its election term, network ID or expected machine count is changed after signing', async () => {
     const { genesis, certificate, holds, id } = await made()
     expect(holds({ genesis, certificate: { ...certificate, term: certificate.term + 1 } })).toBeNull()
     expect(holds({ genesis: { ...genesis, networkId: id }, certificate })).toBeNull()
@@ -49,7 +49,7 @@ describe('a genesis (a cluster’s initial plan)', () => {
     [6, 3],
     [7, 5],
     [9, 5],
-  ])('for a %i-machine cluster assigns the server role to %i of the machines', async (count, servers) => {
+  ])('for a %i-machine cluster has a server count of %i', async (count, servers) => {
     const { genesis } = await made(count)
     expect(genesis.voters).toHaveLength(servers)
     expect(genesis.members.filter(({ role }) => role === 'server').map(({ id }) => id)).toEqual(
@@ -66,7 +66,7 @@ describe('a genesis (a cluster’s initial plan)', () => {
     expect(nextAddress).toBe(7)
   })
 
-  test('assigns the server role by each machine’s configured preference, even if a machine that avoids the role has the most CPUs', async () => {
+  test('chooses the servers by each machine’s configured role preference rather than by CPU count', async () => {
     const world = await formed({
       count: 5,
       claim: (i) =>
@@ -87,7 +87,7 @@ describe('a genesis (a cluster’s initial plan)', () => {
     expect([world.actor(3).id, world.actor(4).id]).toContain(voters[0])
   })
 
-  test('has the server secret encrypted for each server and no other node', async () => {
+  test('contains the servers’ shared secret in encrypted copies that only the servers can decrypt', async () => {
     const { world, genesis } = await made()
     const context = `servers ${world.actor(0).settings.networkId}`
     const opened = world.actors.map(({ id, keys }) =>
@@ -100,7 +100,7 @@ describe('a genesis (a cluster’s initial plan)', () => {
     expect(genesis.secrets.map(({ node }) => node)).toEqual(genesis.voters)
   })
 
-  test('has an ID that every node also uses as the ID of the first cluster generation', async () => {
+  test('provides the ID of the first cluster generation on every node', async () => {
     const { world, id } = await made()
     for (const actor of world.actors) expect(planIn(actor).plan.era).toBe(id)
   })

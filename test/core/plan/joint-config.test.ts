@@ -20,7 +20,7 @@ describe('a majority vote', () => {
     // Exactly half of the votes is not a majority, but is enough to block one.
     ['among 4 voters is undecided after 2 yes and 0 no votes', 'abcd', 'ab', '', 'open'],
     ['among 4 voters is lost after 2 yes and 2 no votes', 'abcd', 'ab', 'cd', 'lost'],
-    ['among 1 voter is won after 1 yes and 0 no votes', 'a', 'a', '', 'won'],
+    ['is won if the only voter votes yes', 'a', 'a', '', 'won'],
     ['ignores yes votes from non-voters', 'abc', 'axy', '', 'open'],
   ])('%s', (_, voters, yes, no, expected) => {
     expect(outcome(simpleConfig(ids(voters)), yes, no)).toBe(expected)
@@ -46,7 +46,7 @@ describe('a Raft joint-consensus vote', () => {
     expect(outcome(joint, 'ad', 'be')).toBe('open')
   })
 
-  test('lists a voter only once even if it is in both voter sets', () => {
+  test('counts a server only once in the list of all voters if the server is in both the old and the new voter set', () => {
     expect(everyVoter(joint)).toEqual(ids('abcde'))
   })
 })

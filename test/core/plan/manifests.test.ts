@@ -57,8 +57,8 @@ test('on a single server, a command that changes both manifests and other Kubern
   expect(manifestsIn(world)).toEqual([SHOP])
 })
 
-describe('the command that sets or removes one Kubernetes manifest', () => {
-  test('adds, replaces and removes the manifest without changing other settings', async () => {
+describe('the request with which `muster app` changes one app’s manifest', () => {
+  test('can add, replace or remove the manifest, and leaves all other Kubernetes settings unchanged', async () => {
     const world = await running({ count: 1 }, WITH_SHOP)
     const { manifests: _, ...others } = planOf(world).settings.k3s ?? { manifests: [] }
     expect(give(world, set(BLOG))).toMatchObject({ ok: true })
@@ -70,7 +70,7 @@ describe('the command that sets or removes one Kubernetes manifest', () => {
     expect(planOf(world).history.at(-1)).toMatchObject({ cause: 'manifest', by: { why: 'removed blog' } })
   })
 
-  test('keeps both changes when two operators run it concurrently', async () => {
+  test('does not overwrite a concurrent change to another app’s manifest', async () => {
     const world = await running({ count: 3 }, WITH_SHOP)
     world.drop = (_from, _to, { kind }) => kind === 'offer'
     for (const [at, follower] of followersOf(world).entries())
@@ -80,7 +80,7 @@ describe('the command that sets or removes one Kubernetes manifest', () => {
     expect(manifestsIn(world)).toEqual([NEW_SHOP, BLOG])
   })
 
-  test('is refused if it is sent unsigned from an agent, removes an unknown manifest, or exceeds the limit of 32 manifests', async () => {
+  test('is refused if it comes unsigned from an agent, removes a manifest that does not exist, or adds a 33rd manifest', async () => {
     const manifests = Array.from({ length: MANIFESTS_MAX }, (_, at) => manifest(`app-${at}`, '4'))
     const world = await running({ count: 4 }, { ...WITH_SHOP, manifests })
     expect(give(world, set(BLOG), agentsOf(world)[0])).toMatchObject({
@@ -94,7 +94,7 @@ describe('the command that sets or removes one Kubernetes manifest', () => {
     expect(manifestsIn(world)).toEqual(manifests)
   })
 
-  test('is deferred while a datastore restore is in progress', async () => {
+  test('is refused with a retryable error during a datastore restore', async () => {
     const world = await running({ count: 1 }, WITH_SHOP)
     const server = leaderOf(world)
     const { datastore } = planOf(world)

@@ -52,12 +52,12 @@ describe('mesh address allocation', () => {
     ['10.86.0.0/16', 65_534],
     ['10.86.0.0/24', 254],
     ['10.0.0.0/8', 16_777_214],
-  ])('in %s has %i addresses, excluding the network and broadcast addresses', (cidr, count) => {
+  ])('treats the range %s as having %i usable addresses', (cidr, count) => {
     expect(addressCapacity(cidr)).toBe(count)
   })
 })
 
-describe('the number of servers that muster chooses', () => {
+describe('the number of servers:', () => {
   test.each([
     ['auto', 1, 1],
     ['auto', 2, 1],
@@ -67,7 +67,7 @@ describe('the number of servers that muster chooses', () => {
     ['auto', 100, 5],
     [3, 100, 3],
     [7, 100, 7],
-  ] as const)('with `servers: %s` in a %i-machine cluster is %i', (target, nodes, count) => {
+  ] as const)('`servers: %s` gives a %i-machine cluster a server count of %i', (target, nodes, count) => {
     expect(serverTarget(target, nodes)).toBe(count)
   })
 
@@ -77,7 +77,7 @@ describe('the number of servers that muster chooses', () => {
     [3, 2, 1],
     [7, 1, 1],
   ] as const)(
-    'with `servers: %i` in a %i-machine cluster is %i, the largest odd number that fits',
+    '`servers: %i` is too high for a %i-machine cluster, so muster uses %i, the largest odd number that fits',
     async (target, count, servers) => {
       const world: TestWorld = await createWorld({ count, expect: 9 })
       const ranked = world.actors.map(({ id, claim }) => ({ node: id, claim }))

@@ -24,8 +24,8 @@ import {
   upgrading,
 } from '../os-harness.ts'
 
-describe('OS upgrade handling in a five-machine cluster', () => {
-  test('upgrades the servers one at a time with the leader last, and then the agents', async () => {
+describe('OS upgrades in a five-machine cluster:', () => {
+  test('the servers upgrade one at a time with the leader last, followed by the agents', async () => {
     const world = await slotted({ count: 5 })
     const first = leaderOf(world)
     expect(upgrade(world, first, 'good-1')).toBe('ok')
@@ -45,7 +45,7 @@ describe('OS upgrade handling in a five-machine cluster', () => {
     expect(statusIn(world, world.actor(4)).nodes.map(({ os }) => os.digest)).toEqual(Array(5).fill('good-1'))
   })
 
-  test('does not reboot a machine that already runs the target image', async () => {
+  test('a machine is not rebooted if it already runs the target image', async () => {
     const world = await slotted({ count: 5 })
     const [agent] = atLeast(1, agentsIn(world))
     reportSlots(world, agent, { booted: { slot: 'active', digest: 'good-1', version: 'good-1' } })
@@ -56,7 +56,7 @@ describe('OS upgrade handling in a five-machine cluster', () => {
     expect(world.boots).not.toContain(agent)
   })
 
-  test('reports a machine’s disk error as the problem os.not-staged even if no upgrade is in progress', async () => {
+  test('a machine reports a disk error as the problem os.not-staged, even before an upgrade is requested', async () => {
     const world = await slotted({ count: 5 })
     const actor = world.actor(0)
     const slot = defined(world.slots.get(actor))
@@ -65,7 +65,7 @@ describe('OS upgrade handling in a five-machine cluster', () => {
     expect(problems).toMatchObject([{ code: 'os.not-staged', message: 'the disk is not there' }])
   })
 
-  test('makes the status show, for each machine, the current upgrade step or what the machine is waiting for', async () => {
+  test('the status shows each machine’s current upgrade step or reason for waiting', async () => {
     const world = await upgrading({ count: 5 })
     const agent = defined(agentsIn(world)[0])
     const waits = new Set<string>()
@@ -91,7 +91,7 @@ describe('OS upgrade handling in a five-machine cluster', () => {
     expect(statusIn(world, agent).rollout?.nodes.map(({ detail }) => detail)).toEqual(Array(5).fill(null))
   })
 
-  test('halts as soon as one machine falls back to its previous image, and the status shows why the new image failed', async () => {
+  test('the rollout halts and shows the reason as soon as one machine falls back to its previous image', async () => {
     const world = await slotted({ count: 5 })
     world.bad.set('panics-1', 'it died')
     upgrade(world, leaderOf(world), 'panics-1')
@@ -111,7 +111,7 @@ describe('OS upgrade handling in a five-machine cluster', () => {
     expect(rollout?.nodes.filter(({ state }) => state === 'failed')).toHaveLength(1)
   })
 
-  test('halts before any reboot if a drain fails, with the blocking pod in the reason, and completes after an operator resumes the upgrade', async () => {
+  test('a failed drain halts the rollout before any reboot, and the reason names the pod that could not be evicted', async () => {
     const world = await slotted({ count: 5 })
     for (const actor of world.actors) world.stays.set(actor, 'did not go down: default/web did not leave')
     upgrade(world, leaderOf(world), 'good-1')
@@ -128,7 +128,7 @@ describe('OS upgrade handling in a five-machine cluster', () => {
     expect(world.boots).toHaveLength(5)
   })
 
-  test('reboots a machine into its old image, with the permission of a majority of the servers, if the machine does not become healthy in time', async () => {
+  test('a machine returns to its previous image if a health check still fails when the trial boot times out', async () => {
     const world = await slotted({ count: 5 })
     upgrade(world, leaderOf(world), 'sick-1', { healthDeadlineMs: 60_000 })
     world.workUntil(() => world.boots.length === 1)
@@ -149,7 +149,7 @@ describe('OS upgrade handling in a five-machine cluster', () => {
     expect(planIn(leaderOf(world)).plan.act).toBeNull()
   })
 
-  test('upgrades one agent first and then pauses until an operator resumes the upgrade, if one canary is requested', async () => {
+  test('a rollout with one canary upgrades one agent and then pauses until an operator runs `muster rollout resume`', async () => {
     const world = await upgrading({ count: 5 }, { canary: 1 })
     world.workUntil(() => osIn(world)?.state === 'paused')
     expect(agentsIn(world).map(({ name }) => name)).toContain(world.boots[0]?.name)
@@ -161,7 +161,7 @@ describe('OS upgrade handling in a five-machine cluster', () => {
     expect(world.boots).toHaveLength(5)
   })
 
-  test('picks an agent as the canary even if a server downloads the image first', async () => {
+  test('an agent is chosen as the canary even if the servers stage the image first', async () => {
     const world = await upgrading({ count: 5 }, { canary: 1 })
     for (const server of serversIn(world)) {
       const slot = world.slots.get(server)
@@ -177,7 +177,7 @@ describe('OS upgrade handling in a five-machine cluster', () => {
     expect(agentsIn(world)).toContain(world.boots[0])
   })
 
-  test('reboots no further server after the leader crashes, and completes the upgrade once the crashed machine is back', async () => {
+  test('no further server reboots after the leader crashes, until the crashed machine is back', async () => {
     const world = await upgrading({ count: 5 })
     world.workUntil(() => world.boots.length === 1)
     const dead = leaderOf(world)
@@ -198,7 +198,7 @@ describe('OS upgrade handling in a five-machine cluster', () => {
     world.workUntil(() => isOver(world))
   })
 
-  test('makes a server release the disruption lock if the other servers’ permission to reboot does not arrive, and retries that server later', async () => {
+  test('a server releases the disruption lock and upgrades later if the other servers do not permit its reboot in time', async () => {
     const world = await slotted({ count: 5 })
     world.drop = (_from, _to, message) => message.kind === 'permit'
     upgrade(world, leaderOf(world), 'good-1')
@@ -215,7 +215,7 @@ describe('OS upgrade handling in a five-machine cluster', () => {
     expect(world.boots).toHaveLength(5)
   })
 
-  test('does not reboot a server that has asked to release the disruption lock, even after that server’s daemon restarts', async () => {
+  test('a server does not reboot once it has asked to release the disruption lock, even if its daemon restarts', async () => {
     const world = await slotted({ count: 5 })
     const isTold = ({ id }: Actor): boolean => planIn(leaderOf(world)).plan.act?.node === id
     world.drop = (from, _to, message) =>
@@ -237,7 +237,7 @@ describe('OS upgrade handling in a five-machine cluster', () => {
     world.workUntil(() => isOver(world))
   })
 
-  test('upgrades a machine that was powered off once it returns', async () => {
+  test('a powered-off agent is upgraded after being powered on again', async () => {
     const world = await slotted({ count: 5 })
     const [, late] = atLeast(2, agentsIn(world))
     world.switchOff(late)
@@ -248,7 +248,7 @@ describe('OS upgrade handling in a five-machine cluster', () => {
     expect(bootedBy(world, late)).toBe('good-1')
   })
 
-  test('skips a machine without A/B slots, but waits for one that has not reported its slots yet', async () => {
+  test('the rollout skips a machine that has no A/B slots, but waits for a machine that has not yet reported its slots', async () => {
     const world = await slotted({ count: 5 })
     const [without, agent] = atLeast(2, agentsIn(world))
     world.tell(without, { kind: 'os', facts: null })
@@ -282,14 +282,14 @@ describe('OS upgrade handling in a five-machine cluster', () => {
     world.until(() => rollout()?.state === 'done')
   })
 
-  test('tells all machines to stage the new image before any machine gets the disruption lock to reboot', async () => {
+  test('all machines are told to stage the new image before any server gets the disruption lock', async () => {
     const world = await upgrading({ count: 5 })
     const first = defined(world.actors[0])
     for (const actor of world.actors) expect(osOrderOf(actor)?.step).toEqual({ kind: 'stage' })
     expect(planIn(first).plan.act).toBeNull()
   })
 
-  test('halts if the server that is upgrading goes down, and that server keeps the disruption lock until an operator breaks it', async () => {
+  test('the rollout halts if the upgrading server goes down, and the disruption lock stays held until an operator runs `muster lock break`', async () => {
     const world = await upgrading({ count: 5 })
     world.workUntil(() => planIn(leaderOf(world)).plan.act !== null)
     const { act } = planIn(leaderOf(world)).plan
@@ -305,7 +305,7 @@ describe('OS upgrade handling in a five-machine cluster', () => {
   })
 
   test.for(['server', 'agent'] as const)(
-    'halts with the error if the %s being upgraded cannot set up its trial boot, and still counts that machine as upgrading',
+    'the rollout halts and shows the error if the upgrading %s cannot set up its trial boot',
     async (role) => {
       const world = await slotted({ count: 5 })
       const reason = 'the trial cannot be armed: no room for grubenv'
@@ -337,7 +337,7 @@ describe('OS upgrade handling in a five-machine cluster', () => {
     },
   )
 
-  test('halts before any reboot if a machine cannot stage the image', async () => {
+  test('the rollout halts before any reboot if a machine cannot stage the image', async () => {
     const world = await slotted({ count: 5 })
     upgrade(world, leaderOf(world), 'missing-1')
     const [, other] = atLeast(2, world.actors)

@@ -86,7 +86,7 @@ describe('a diff between two plans', () => {
     expect(encode(patch).length * 40).toBeLessThan(encode(plan).length)
   })
 
-  test('gives a result with the wrong hash if it is applied to a plan other than the one it was made from', () => {
+  test('does not reproduce the new plan’s hash when applied to the wrong base plan', () => {
     const base: Plan = { ...founded, members: [named(1)] }
     const plan: Plan = { ...founded, members: [named(1), named(2)] }
     const patch = defined(patchBetween(crypto, base, 7, plan))

@@ -82,7 +82,7 @@ function outcomeOf(actor: Actor, plan: Plan, changes: Partial<LockOutcome> = {})
 }
 
 describe('a plan change', () => {
-  test('is deterministic across nodes, and does not mutate its input', async () => {
+  test('gives the same result on different nodes, and leaves the original plan object unmodified', async () => {
     const { plan, crypto, server, newcomer, world, agent } = await setUp()
     const before = encode(plan)
     const causes: Cause[] = [
@@ -158,7 +158,7 @@ describe('admitting a node to the plan', () => {
 })
 
 describe('the disruption lock for initialising or joining the datastore', () => {
-  test('is granted for initialisation to a server, but not to an agent', async () => {
+  test('can be granted to a server, but not to an agent, when the datastore needs initialising', async () => {
     const { plan, apply, must, server, second, agent } = await setUp()
     expect(apply(plan, { kind: 'initialise', node: agent.id })).toBeNull()
     const first = must(plan, { kind: 'initialise', node: server.id })
@@ -195,7 +195,7 @@ describe('the disruption lock for initialising or joining the datastore', () => 
     expect(apply(first, { kind: 'outcome', outcome: { ...forged.outcome, clusterId: 'ds-2' } })).toBeNull()
   })
 
-  test('is not released by a late success report from a server whose initialisation attempt was superseded', async () => {
+  test('stays with its new holder if the previous holder belatedly reports a successful initialisation', async () => {
     const { plan, apply, must, server, second } = await setUp()
     const first = must(plan, { kind: 'initialise', node: server.id })
     const late = outcomeOf(server, first)

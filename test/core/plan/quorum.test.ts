@@ -5,7 +5,7 @@ import { isMajority, majorityOf, quorumLackWithout, tooFewServers } from '../../
 const votersOf = (letters: string) =>
   [...letters].map((letter) => ({ name: letter.toLowerCase(), isWell: letter !== letter.toLowerCase() }))
 
-describe('a majority of the servers', () => {
+describe('a quorum', () => {
   test.each([
     [1, 1],
     [2, 2],
@@ -13,7 +13,7 @@ describe('a majority of the servers', () => {
     [4, 3],
     [5, 3],
     [7, 4],
-  ])('in a %i-server cluster requires a vote count of at least %i', (all, least) => {
+  ])('in a %i-server cluster is reached when the number of votes is %i or more', (all, least) => {
     const ids = Array.from({ length: all }, (_, i) => i)
     expect(majorityOf(all)).toBe(least)
     expect(isMajority(ids, new Set(ids.slice(0, least)))).toBe(true)
@@ -27,21 +27,41 @@ describe('a majority of the servers', () => {
 
 describe('the quorum check for a reboot', () => {
   test.each([
-    ['allows rebooting a healthy server with 3 of 3 servers healthy', 'ABC', 'a', true],
-    ['refuses rebooting a healthy server with 2 of 3 servers healthy', 'ABc', 'a', false],
-    ['allows rebooting an unhealthy server with 2 of 3 servers healthy', 'ABc', 'c', true],
+    ['allows rebooting a healthy server if the cluster has 3 servers, 3 of them healthy', 'ABC', 'a', true],
+    ['refuses to reboot a healthy server if the cluster has 3 servers, 2 of them healthy', 'ABc', 'a', false],
+    [
+      'allows rebooting an unhealthy server if the cluster has 3 servers, 2 of them healthy',
+      'ABc',
+      'c',
+      true,
+    ],
     // A cluster of one or two servers can never spare one.
-    ['refuses rebooting a healthy server with 2 of 2 servers healthy', 'AB', 'a', false],
-    ['refuses rebooting a healthy server with 1 of 1 servers healthy', 'A', 'a', false],
+    ['refuses to reboot a healthy server if the cluster has 2 servers, 2 of them healthy', 'AB', 'a', false],
+    ['refuses to reboot the cluster’s only server', 'A', 'a', false],
     // An even number of servers tolerates no more failures than the odd number below it.
-    ['allows rebooting a healthy server with 4 of 4 servers healthy', 'ABCD', 'a', true],
-    ['refuses rebooting a healthy server with 3 of 4 servers healthy', 'ABCd', 'a', false],
-    ['allows rebooting a healthy server with 4 of 5 servers healthy', 'ABCDe', 'a', true],
-    ['refuses rebooting a healthy server with 3 of 5 servers healthy', 'ABCde', 'a', false],
-    ['allows rebooting an unhealthy server with 3 of 5 servers healthy', 'ABCde', 'd', true],
+    ['allows rebooting a healthy server if the cluster has 4 servers, 4 of them healthy', 'ABCD', 'a', true],
+    [
+      'refuses to reboot a healthy server if the cluster has 4 servers, 3 of them healthy',
+      'ABCd',
+      'a',
+      false,
+    ],
+    ['allows rebooting a healthy server if the cluster has 5 servers, 4 of them healthy', 'ABCDe', 'a', true],
+    [
+      'refuses to reboot a healthy server if the cluster has 5 servers, 3 of them healthy',
+      'ABCde',
+      'a',
+      false,
+    ],
+    [
+      'allows rebooting an unhealthy server if the cluster has 5 servers, 3 of them healthy',
+      'ABCde',
+      'd',
+      true,
+    ],
     // The machine is not a server, but the servers must still have a quorum.
-    ['allows rebooting an agent with 2 of 3 servers healthy', 'ABc', 'x', true],
-    ['refuses rebooting an agent with 1 of 3 servers healthy', 'Abc', 'x', false],
+    ['allows rebooting an agent if the cluster has 3 servers, 2 of them healthy', 'ABc', 'x', true],
+    ['refuses to reboot an agent if the cluster has 3 servers, 1 of them healthy', 'Abc', 'x', false],
   ])('%s', (_, all, name, mayGo) => {
     expect(quorumLackWithout(name, { voters: votersOf(all), datastore: null }) === null).toBe(mayGo)
     expect(quorumLackWithout(name, { voters: null, datastore: votersOf(all) }) === null).toBe(mayGo)
@@ -64,14 +84,24 @@ describe('the quorum check for a reboot', () => {
 describe('the quorum check before a server is removed', () => {
   test.each([
     // The dead server of three can be removed, but neither healthy server can.
-    ['allows removing an unhealthy server with 2 of 3 servers healthy', 'ABc', 'c', true],
-    ['refuses removing a healthy server with 2 of 3 servers healthy', 'ABc', 'a', false],
+    ['allows removing an unhealthy server if the cluster has 3 servers, 2 of them healthy', 'ABc', 'c', true],
+    ['refuses to remove a healthy server if the cluster has 3 servers, 2 of them healthy', 'ABc', 'a', false],
     // The server signs its own removal, which gives three of four, then two of three.
-    ['allows removing a healthy server with 3 of 4 servers healthy', 'ABCd', 'a', true],
-    ['refuses removing an unhealthy server with 2 of 4 servers healthy', 'ABcd', 'c', false],
-    ['allows removing a healthy server with 2 of 2 servers healthy', 'AB', 'b', true],
-    ['refuses removing an unhealthy server with 1 of 2 servers healthy', 'Ab', 'b', false],
-    ['refuses removing a healthy server with 1 of 1 servers healthy', 'A', 'a', false],
+    ['allows removing a healthy server if the cluster has 4 servers, 3 of them healthy', 'ABCd', 'a', true],
+    [
+      'refuses to remove an unhealthy server if the cluster has 4 servers, 2 of them healthy',
+      'ABcd',
+      'c',
+      false,
+    ],
+    ['allows removing a healthy server if the cluster has 2 servers, 2 of them healthy', 'AB', 'b', true],
+    [
+      'refuses to remove an unhealthy server if the cluster has 2 servers, 1 of them healthy',
+      'Ab',
+      'b',
+      false,
+    ],
+    ['refuses to remove the cluster’s only server', 'A', 'a', false],
   ])('%s', (_, all, name, mayGo) => {
     expect(quorumLackWithout(name, { voters: votersOf(all), datastore: null }, true) === null).toBe(mayGo)
   })

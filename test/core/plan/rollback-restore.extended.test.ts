@@ -118,7 +118,7 @@ describe('an OS rollback with a datastore restore', () => {
     }
   })
 
-  test('keeps Kubernetes running on the servers if an operator repeats the rollback command after the rollback has finished', async () => {
+  test('does not stop Kubernetes on the servers again if an operator repeats the command for a finished rollback', async () => {
     const { world, holder } = await upgraded()
     const { plan: upgradedPlan } = planIn(leaderOf(world))
     const again = (plan: Plan): Plan => {
@@ -137,7 +137,7 @@ describe('an OS rollback with a datastore restore', () => {
     expect(isDistributionHeldBack(holder.state, again(onTheWay))).toBe(true)
   })
 
-  test('rebuilds the datastore from another server’s data if restoring the snapshot fails and an operator aborts the rollback', async () => {
+  test('can be aborted if the restore fails, and muster then rebuilds the datastore from another server’s data', async () => {
     const { world, holder } = await upgraded()
     const before = datastoreIn(world)
     expect(back(world)).toBe('ok')
@@ -172,7 +172,7 @@ describe('an OS rollback with a datastore restore', () => {
     go(world, () => isOver(world), told(world))
   })
 
-  test('cannot be aborted once the restore has begun and some servers still run the newer OS image', async () => {
+  test('cannot be aborted after the snapshot has been restored, as long as a server still runs the newer OS image', async () => {
     const { world, holder } = await upgraded()
     expect(back(world)).toBe('ok')
     go(
@@ -197,7 +197,7 @@ describe('an OS rollback with a datastore restore', () => {
     for (const actor of world.actors) expect(bootedBy(world, actor)).toBe(OLD)
   })
 
-  test('shows a server as not ready if that server still runs the newer OS image after the restore', async () => {
+  test('leaves a server "not ready" after the restore while the server still runs the newer OS image', async () => {
     const { world, holder } = await upgraded(OLD, { address: '192.0.2.9' })
     expect(back(world)).toBe('ok')
     go(

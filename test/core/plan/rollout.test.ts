@@ -44,14 +44,14 @@ beforeAll(async () => {
 
 const rolloutIn = (kind: Rollout['kind']): Rollout => defined(rolloutOf(plans[kind], kind))
 
-describe.for([...ROLLOUT_KINDS])('a cluster-wide %s rollout', (kind) => {
-  test('is unchanged by a round trip through its stored form in the plan', () => {
+describe.for([...ROLLOUT_KINDS])('a rollout of the kind "%s"', (kind) => {
+  test('can be read from the plan and written back without changing the plan', () => {
     const plan = plans[kind]
     expect({ ...plan, ...storeRollout(plan, rolloutIn(kind)) }).toEqual(plan)
     expect(rolloutOf(here.plan, kind)).toBeNull()
   })
 
-  test('can be paused only while running, and cannot be resumed while running', () => {
+  test('cannot be paused if already paused, or resumed if already running', () => {
     const running = resumed(rolloutIn(kind))
     expect(running).toMatchObject({ state: 'running', reason: null, failed: [] })
     expect(running && resumed(running)).toBeNull()

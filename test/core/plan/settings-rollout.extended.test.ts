@@ -109,7 +109,7 @@ describe('new k3s settings', () => {
     }
   })
 
-  test('are refused if they raise the minor k3s version again before all machines have upgraded from their preinstalled k3s', async () => {
+  test('are refused if they request a second minor k3s upgrade while some machines have not finished the first', async () => {
     const { plan, change, changed, must, done, first } = await setUp()
     const unnamed = { ...plan, settings: { ...plan.settings, k3s: { ...plainKubernetes(), version: null } } }
     const one = must(changed(unnamed, { version: NEW }), { kind: 'upgrade', node: first.id })
@@ -120,7 +120,7 @@ describe('new k3s settings', () => {
     }
   })
 
-  test('are refused if they skip a minor k3s version, even if the leader is newly elected and must first wait for the machines to report their versions', async () => {
+  test('are refused if they skip a minor k3s version, even when sent to a new leader that does not know the installed versions yet', async () => {
     const world = await running({ count: 3 }, { version: null })
     world.switchOff(leaderOf(world))
     world.drop = (_from, _to, message) => 'facts' in message && message.facts !== null
@@ -154,7 +154,7 @@ describe('new k3s settings', () => {
     expect(revisionFor(next, first.id)).toMatchObject({ revision: 1 })
   })
 
-  test('replace a rollout in progress without reverting the machines that were already updated', async () => {
+  test('start a new rollout in place of the running one, and already updated machines are not reverted', async () => {
     const { plan, changed, must, done, first, second, leader, agent } = await setUp()
     const one = must(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
     const two = must(must(one, done(one, first)), { kind: 'upgrade', node: second.id })
@@ -173,8 +173,8 @@ describe('new k3s settings', () => {
   })
 })
 
-describe('in a rollout of k3s settings, the update of a server', () => {
-  test('waits until all other servers are updated if that server is the leader', async () => {
+describe('in a rollout of k3s settings,', () => {
+  test('the leader is updated only after all other servers', async () => {
     const { plan, changed, apply, must, done, first, second, leader } = await setUp()
     let next = changed(plan, { version: NEW })
     expect(apply(next, { kind: 'upgrade', node: leader.id })).toBeNull()
@@ -186,7 +186,7 @@ describe('in a rollout of k3s settings, the update of a server', () => {
     expect(must(next, { kind: 'upgrade', node: leader.id }).act).toMatchObject({ node: leader.id })
   })
 
-  test('finishes only when that server sends a signed result for the new settings', async () => {
+  test('a server counts as updated only after it sends a signed result for the new settings', async () => {
     const { plan, changed, apply, must, done, first, second } = await setUp()
     const held = must(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
     expect(apply(held, done(held, first, { revision: 0 }))).toBeNull()
@@ -199,7 +199,7 @@ describe('in a rollout of k3s settings, the update of a server', () => {
     expect(revisionFor(next, first.id)).toMatchObject({ revision: 1 })
   })
 
-  test('is not reverted if an operator interrupts it by breaking the disruption lock', async () => {
+  test('a server keeps the new settings if an operator breaks the disruption lock during the server’s update', async () => {
     const { plan, changed, must, first, second } = await setUp()
     const held = must(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
     const { rollout = null } = haltedWithoutLock(held, 'a person')
@@ -212,7 +212,7 @@ describe('in a rollout of k3s settings, the update of a server', () => {
     expect(withoutNode(broken, second.id).rollout).toEqual(rollout)
   })
 
-  test('must finish before any agent is updated', async () => {
+  test('no agent is updated until the servers have been updated', async () => {
     const { plan, changed, apply, must, done, first, second, leader, agent, other } = await setUp()
     let next = changed(plan, { version: NEW })
     for (const server of [first, second, leader]) {
@@ -230,7 +230,7 @@ describe('in a rollout of k3s settings, the update of a server', () => {
     expect(must(next, { kind: 'rolled', number: 1 }).rollout).toMatchObject({ state: 'done', before: null })
   })
 
-  test('cannot start once the rollout has halted, but can finish if it has already started', async () => {
+  test('a halt lets the current server finish its update, but keeps the next server from starting', async () => {
     const { plan, changed, apply, must, done, first, second } = await setUp()
     const held = must(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
     const halted = must(held, { kind: 'halt', node: first.id, number: 1, reason: 'it burns' })
@@ -361,7 +361,7 @@ describe('a k3s settings rollout', () => {
     for (const name of names) expect(waits).toContain(name)
   })
 
-  test('updates servers that use an external datastore and report no etcd members', async () => {
+  test('completes in a cluster that uses an external datastore instead of etcd', async () => {
     const world = await running({ count: 5 }, { version: OLD, external: true })
     configure(world, { version: NEW })
     workUntil(
@@ -372,7 +372,7 @@ describe('a k3s settings rollout', () => {
     for (const actor of world.actors) expect(orderOf(actor)).toMatchObject({ revision: 1, version: NEW })
   })
 
-  test('halts before updating any machine if a server reports a full disk while preparing, and runs again once an operator resumes the rollout', async () => {
+  test('halts before updating any machine if a server reports a full disk, and can then be resumed', async () => {
     const world = await running({ count: 5 })
     const [failed] = serversOf(world).filter((server) => server !== leaderOf(world))
     const problem = {
@@ -416,7 +416,7 @@ describe('a k3s settings rollout', () => {
     expect(rolloutIn(world)?.state).toBe('halted')
   })
 
-  test('releases the disruption lock when it halts if the server that holds the lock has not begun its update', async () => {
+  test('releases the disruption lock after a halt if the lock holder has not begun its update', async () => {
     const world = await running({ count: 5 })
     configure(world, { version: NEW })
     workUntil(

@@ -24,7 +24,7 @@ async function changed(k3s: Partial<KubernetesSettings>): Promise<{ world: TestW
 }
 
 describe('a server that joins k3s during a rollout', () => {
-  test('starts with the old values of settings that k3s requires to match on all servers, and gets the new values after it has joined', async () => {
+  test('applies a new `--disable` flag only after joining, because k3s requires that flag to match on all servers', async () => {
     const { world, late } = await changed(server('--disable', 'servicelb'))
     expect(orderOf(late)).toMatchObject({ revision: 0, settings: { server: { args: [] } } })
     expect(orderOf(late).members).toHaveLength(2)
@@ -51,7 +51,7 @@ describe('a server that joins k3s during a rollout', () => {
   })
 
   test.each(['--secrets-encryption-provider=secretbox', '--flannel-ip-masq-disable-random-fully'])(
-    'starts without %s if the rollout adds that flag, because newer k3s releases require the flag to match on all servers',
+    'joins without the rollout’s new flag %s, which k3s requires to match on all servers',
     async (flag) => {
       expect(orderOf((await changed(server(flag))).late)).toMatchObject({ revision: 0, action: 'join' })
     },
@@ -65,16 +65,8 @@ describe('a server that joins k3s during a rollout', () => {
   })
 
   test.each([
-    [
-      'does not halt the rollout if its k3s fails while still using the settings from before the rollout',
-      '--disable=x',
-      'running',
-    ],
-    [
-      'halts the rollout if its k3s fails with the settings that are being rolled out',
-      '--kubelet-arg=v=3',
-      'halted',
-    ],
+    ['does not cause the rollout to halt if k3s fails with the old settings', '--disable=x', 'running'],
+    ['causes the rollout to halt if k3s fails with the new settings', '--kubelet-arg=v=3', 'halted'],
   ])('%s', async (_, flag, state) => {
     const { world, late } = await changed(server(flag))
     const problem = { code: 'k3s.port-taken', severity: 'error', message: 'taken', hint: 'end it' } as const

@@ -57,8 +57,8 @@ describe('removing a machine from the plan', () => {
   })
 })
 
-describe('the update of one machine in a rollout', () => {
-  test('leaves the concurrent update of another machine in progress when it succeeds, fails or is cancelled', () => {
+describe('in a rollout,', () => {
+  test('one agent’s update stays in progress when another agent’s update succeeds, fails or is cancelled', () => {
     const { image, settings, agent, spare } = here
     const [own, others] = [
       { node: agent, attempt: 1 },
@@ -72,7 +72,7 @@ describe('the update of one machine in a rollout', () => {
     expect(applied([changing, { kind: 'turned', node: agent, number: 3 }]).rollout?.under).toEqual([spare])
   })
 
-  test('sets a halted rollout back to "running" if it is the last outstanding update, it succeeds, and no other machine has failed', () => {
+  test('the state returns from "halted" to "running" when the last machine finishes its OS upgrade, unless another machine has failed', () => {
     const { image, plan, agent: node } = here
     const moved = plan.members.flatMap(({ id }) => (id === node ? [] : [id]))
     const stateAfter = (failed: NonNullable<Plan['os']>['failed']) =>
@@ -82,7 +82,7 @@ describe('the update of one machine in a rollout', () => {
   })
 })
 
-test('`muster rollout` refuses to resume a running rollout, to abort a rollout twice, or to restore a snapshot that is stored on a machine that is no longer a server', () => {
+test('`muster rollout` refuses to resume a running rollout, abort an aborted rollout, or restore a snapshot from a demoted server', () => {
   const { image, server: node, agent } = here
   const after = (changes: Parameters<PlanFixture['image']>[0], to: Parameters<typeof steered>[1]) =>
     steered(image(changes), to)

@@ -316,14 +316,14 @@ const CASES: Readonly<
   },
 }
 
-describe('every voting server', () => {
+describe('a server that validates the leader’s proposals', () => {
   let here: PlanFixture
   beforeAll(async () => {
     here = await planFixture()
   })
 
   test.each(Object.entries(CASES))(
-    'accepts the leader’s proposal to %s only if the proposal is valid for the current plan',
+    'accepts a proposal to %s if the plan meets the preconditions for that step, and rejects the proposal otherwise',
     (_kind, caseOf) => {
       const [valid, others] = caseOf(here)
       expect(here.apply(valid)).not.toBeNull()

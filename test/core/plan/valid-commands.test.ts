@@ -72,8 +72,8 @@ const outOf = (plan: Plan, id: NodeId): Plan => ({
   members: plan.members.filter((member) => member.id !== id),
 })
 
-describe('servers accept an administrative command', () => {
-  test('from an agent only if an operator has signed that exact command', () => {
+describe('an administrative command', () => {
+  test('is accepted from an agent only if an operator has signed that exact command', () => {
     const { plan: bare, agent: origin, keys, other } = here
     const plan: Plan = { ...bare, settings: { ...bare.settings, operators: [keys.id] } }
     expect(execute(plan, asked(CLOSE, [], { ordered: { origin } }))).toMatch('is unsigned')
@@ -94,7 +94,7 @@ describe('servers accept an administrative command', () => {
     expect(new Set(wrong)).toEqual(new Set(['no operator of this cluster signed the command']))
   })
 
-  test('only if it has not already run, it has not expired, and the plan’s list of recent commands is not full', () => {
+  test('is refused if it has already run, has expired, or exceeds the limit on the number of recent commands', () => {
     const { plan } = here
     const beside = (commands: Plan['commands']): Plan | string => execute({ ...plan, commands }, asked(CLOSE))
     expect(beside([{ id: NUMBER, index: AT - 1 }])).toBe('this command was already carried out')
@@ -107,7 +107,7 @@ describe('servers accept an administrative command', () => {
     expect(beside(others(AT - COMMAND_WINDOW - 1))).toMatchObject({ commands: [{ id: NUMBER, index: AT }] })
   })
 
-  test('only if the node that it affects is the node that the operator named', () => {
+  test('is refused if the leader would apply the command to a different node than the operator named', () => {
     const { plan, agent, spare, recordOf } = here
     const records = [recordOf(spare), recordOf(agent)]
     const approve: Command = { verb: 'approve', node: agent, as: 'agent' }
@@ -119,7 +119,7 @@ describe('servers accept an administrative command', () => {
   })
 })
 
-describe('the servers’ handling of membership commands', () => {
+describe('a server that processes a `muster node` command', () => {
   test('refuses to revoke a node that is unknown or already revoked', () => {
     const { plan, agent: node, server, other, recordOf } = here
     const revoke = asked({ verb: 'revoke', node }, [node])
@@ -197,7 +197,7 @@ describe('the servers’ handling of membership commands', () => {
 describe('breaking the disruption lock', () => {
   const ended = (plan: Plan, attempt = 5) => execute(plan, asked({ verb: 'act-break', attempt }))
 
-  test('cleans up the lock holder’s interrupted operation, and is refused if the operator gives the wrong lock number', () => {
+  test('cancels the lock holder’s operation, such as a datastore join, but only if the operator gives the current lock number', () => {
     const { plan, datastore, settings, server: node, other } = here
     expect(ended(holding(plan, { kind: 'join', node, attempt: 5 }), 4)).toMatch('lock 4 is not held')
     expect(ended(holding(plan, { kind: 'join', node, attempt: 5 }))).toMatchObject({
@@ -242,11 +242,11 @@ describe('breaking the disruption lock', () => {
   })
 })
 
-describe('servers’ validation of settings and rollout commands', () => {
+describe('a server that validates an operator’s command', () => {
   const configured = (plan: Plan, settings: Partial<Plan['settings']>) =>
     execute(plan, asked({ verb: 'config', settings, acceptDowntime: false }))
 
-  test('rejects settings that are incompatible with the existing cluster', () => {
+  test('rejects settings that do not fit the cluster, such as a `max_nodes` below the current node count', () => {
     const { plan } = here
     const { vpnCidr } = plan.settings
     expect(typeof configured(plan, { vpnCidr, servers: 5 })).toBe('object')
@@ -271,7 +271,7 @@ describe('servers’ validation of settings and rollout commands', () => {
     expect(steered(plan, 'pause')).toBe('no rollout is under way')
   })
 
-  test('refuses an upgrade or restore while a conflicting operation is in progress', () => {
+  test('refuses an OS upgrade during a settings rollout, and a datastore restore during a server’s reboot', () => {
     const { plan, settings, image, agent, server: node } = here
     const upgrade = asked({ verb: 'upgrade', target: target('good-2'), policy: DEFAULT_POLICY })
     expect(execute(settings({}), upgrade)).toBe('a rollout of Kubernetes settings is under way')
