@@ -86,7 +86,7 @@ describe('the example configurations', () => {
     expect(EXAMPLES.sort()).toEqual(Object.keys(EXPECTED).sort())
   })
 
-  it.each(EXAMPLES)('include %s, which is valid apart from a warning about its sample token', (name) => {
+  it.each(EXAMPLES)('include %s, which is valid but causes a weak-token warning', (name) => {
     const config = read([path(name)])
     expect(config).toMatchObject(EXPECTED[name] ?? {})
     expect(config.warnings.map(({ code }) => code)).toContain('config.weak-token')

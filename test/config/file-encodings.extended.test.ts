@@ -108,7 +108,7 @@ describe('a cloud-config', () => {
     },
   )
 
-  it('causes no error if the file is not valid UTF-8 but contains no muster settings', () => {
+  it('is skipped without an error if the file has no muster settings, even if the file is not valid UTF-8', () => {
     const { machine, root } = inPlaces('oem/a.yaml', `#cloud-config\n${block}`)
     machine.write('oem/._a.yaml', Buffer.from([0, 5, 22, 7, 0xff, 0xfe, 0x80]))
     machine.write('oem/b.yaml', Buffer.from('#cloud-config\nhostname: z\u00fcrich\n', 'latin1'))
@@ -135,7 +135,7 @@ describe('a cloud-config', () => {
       'this token is ignored: Kairos renamed the `kairos:` block to `p2p:`',
     ],
     [
-      'has only a config_url',
+      'sets only a config_url, whose content Kairos has not passed to muster',
       'oem/a.yaml',
       '#cloud-config\nconfig_url: http://192.0.2.1/x\n',
       'this key points to a remote configuration, but kairos-agent has not passed that configuration to muster',
@@ -146,12 +146,15 @@ describe('a cloud-config', () => {
       muster(),
       'this file is ignored: its name does not end in .yaml',
     ],
-  ])('is ignored, with an error that says why, if it %s', (_, name, text, message) => {
-    const { machine, root } = inPlaces(name, text)
-    const [none, why] = errorsOf([], root)
-    expect(none?.message).toMatch(/^no configuration/)
-    expect(why).toMatchObject({ file: machine.path(name), message })
-  })
+  ])(
+    'is listed as unusable in the "no configuration found" error if the file %s',
+    (_, name, text, message) => {
+      const { machine, root } = inPlaces(name, text)
+      const [none, why] = errorsOf([], root)
+      expect(none?.message).toMatch(/^no configuration/)
+      expect(why).toMatchObject({ file: machine.path(name), message })
+    },
+  )
 
   it.each([
     ['misspelt', `networktoken: ${EDGEVPN}`, 'this is not a Kairos key: did you mean `p2p.network_token`?'],
@@ -183,24 +186,52 @@ describe('the error hint for an invalid configuration file', () => {
 
   it.each([
     [
-      'YAML with no space after a colon',
+      'points out a missing space after a colon',
       'muster:\n  token:x\n  expect: 3\n',
       'a space is missing after the colon',
     ],
-    ['an INI file', '[muster]\ntoken = "x"\n', 'write a colon and a space instead of ='],
-    ['YAML with a heredoc’s leftover EOF line', `${muster()}EOF\n`, 'this line belongs to a shell command'],
-    ['YAML with a merge conflict marker', `<<<<<<< ours\n${muster()}`, 'this line marks a merge conflict'],
-    ['an office document', 'PK\u0003\u0004\n', 'an office document'],
-    ['a binary office document', Buffer.from('PK\u0003\u0004\u0014\0\u00ff', 'latin1'), 'an office document'],
     [
-      'YAML with a line break inside the token',
+      'suggests a colon if a line uses INI’s `key = value` syntax',
+      '[muster]\ntoken = "x"\n',
+      'write a colon and a space instead of =',
+    ],
+    [
+      'says that a leftover heredoc EOF line belongs to a shell command',
+      `${muster()}EOF\n`,
+      'this line belongs to a shell command',
+    ],
+    [
+      'points out a Git merge conflict marker',
+      `<<<<<<< ours\n${muster()}`,
+      'this line marks a merge conflict',
+    ],
+    ['identifies an office document by its ZIP signature', 'PK\u0003\u0004\n', 'an office document'],
+    [
+      'identifies an office document even if the file is not valid UTF-8',
+      Buffer.from('PK\u0003\u0004\u0014\0\u00ff', 'latin1'),
+      'an office document',
+    ],
+    [
+      'points out the continuation line if the network token is split across two lines',
       muster().replace(TOKEN, `${TOKEN.slice(0, 40)}\n${TOKEN.slice(40)}`),
       'continues the one above',
     ],
-    ['a web page', `<html>${muster()}`, 'the file is a web page'],
-    ['an RTF file', `{\\rtf1 ${muster()}}`, 'the file is formatted text'],
-    ['YAML with an upper-case key', 'MUSTER: {}', 'did you mean `muster:`?'],
-  ])('says what is wrong with the file if the file is %s', (_what, text, is) => {
+    [
+      'says that the file is a web page if the file starts with <html>',
+      `<html>${muster()}`,
+      'the file is a web page',
+    ],
+    [
+      'says that the file is formatted text if the file is in RTF format',
+      `{\\rtf1 ${muster()}}`,
+      'the file is formatted text',
+    ],
+    [
+      'suggests `muster:` if the top-level key is written as `MUSTER:`',
+      'MUSTER: {}',
+      'did you mean `muster:`?',
+    ],
+  ])('%s', (_what, text, is) => {
     expect(errorsOf([files.write('stray.yaml', text)])[0]?.hint).toContain(is)
   })
 
@@ -224,30 +255,36 @@ describe('reading a network token', () => {
     ['the token in a variable assignment', `export TOKEN="${TOKEN}"\n`],
     ['a YAML key before the token', `token: '${TOKEN}'\n`],
     ['the token in a JSON object', JSON.stringify({ token: TOKEN, expect: 3 })],
-    ['a copied shell prompt', `$ muster token new --expect 3 --network shop-12\n${TOKEN}\n$ \n`],
+    [
+      'a pasted shell prompt and command above the token',
+      `$ muster token new --expect 3 --network shop-12\n${TOKEN}\n$ \n`,
+    ],
     ['line breaks inside the token', TOKEN.replace(/.{40}/g, '$&\r\n')],
     ['trailing invisible characters', `${TOKEN}\u00A0\u200B\n`],
     ['PowerShell’s UTF-16 encoding', utf16(`${TOKEN}\r\n`)],
-    ['an old token in a comment', `# muster1oldoldoldoldoldoldoldoldoldold\n${TOKEN}\n`],
-    ['e-mail quote markers', TOKEN.replace(/.{40}/g, '$&\n').replace(/^/gm, '> ')],
+    [
+      'a commented-out old token above the current token',
+      `# muster1oldoldoldoldoldoldoldoldoldold\n${TOKEN}\n`,
+    ],
+    ['the e-mail quote marker ">" before each line', TOKEN.replace(/.{40}/g, '$&\n').replace(/^/gm, '> ')],
     ['shell line continuations', TOKEN.replace(/.{40}/g, '$&\\\n')],
-    ['a second token, which is ignored', `${TOKEN}\n${tokenFor(3, 'other')}\n`],
+    ['two tokens, and uses the first token', `${TOKEN}\n${tokenFor(3, 'other')}\n`],
   ])('extracts a muster token from a file that has %s', (_what, text) => {
     expect(kept(text)).toBe(own)
   })
 
   it.each([
-    ['base64 line wrapping', wrapped],
+    ['the token wrapped at 76 characters per line', wrapped],
     ['quotes around the token', `'${EDGEVPN}'`],
     ['the token in a variable assignment', `EDGEVPNTOKEN=${EDGEVPN}\n`],
-    ['a copied shell prompt', `$ kairosctl generate-token\n${wrapped}\n`],
+    ['a pasted shell prompt and command above the token', `$ kairosctl generate-token\n${wrapped}\n`],
     ['a shell command above the token', `kairosctl generate-token\n${wrapped}\n`],
     ['spaces inside the token', wrapped.replaceAll('\n', ' ')],
     ['typographic quotes', `\u201C${EDGEVPN}\u201D`],
     ['zsh’s trailing percent sign after the token', `${EDGEVPN}%`],
     ['the token in a JSON object', JSON.stringify({ network_token: EDGEVPN, minimum_nodes: 3 })],
     ['the token inside a sentence', `The token is <b>${EDGEVPN}</b>.`],
-    ['e-mail quote markers', wrapped.replace(/^/gm, '> ')],
+    ['the e-mail quote marker ">" before each line', wrapped.replace(/^/gm, '> ')],
     ['quoted-printable line breaks', wrapped.replaceAll('\n', '=\n')],
     ['the token hyphenated across lines', wrapped.replaceAll('\n', '-\n')],
   ])('extracts a Kairos (EdgeVPN) token from a file that has %s', (_what, text) => {
@@ -264,7 +301,7 @@ describe('reading a network token', () => {
     )
   })
 
-  it('uses only the first line of a multi-line Kairos (EdgeVPN) token if the existing cluster was formed with only that line', () => {
+  it('keeps an existing cluster’s network ID if that ID was derived from only the first line of a line-wrapped Kairos (EdgeVPN) token', () => {
     files.write('token', wrapped)
     const config = read([files.write('member.yaml', 'muster: {token_file: token, expect: 3}\n')])
     const first = kept(wrapped.split('\n')[0] ?? '')
@@ -280,7 +317,7 @@ describe('reading a network token', () => {
     expect(networkOf(block(wrapped))).toBe(networkOf(block(EDGEVPN)))
   })
 
-  it('fails with an error that names the valid prefixes if an EdgeVPN token lacks its first characters', () => {
+  it('fails if the start of a Kairos (EdgeVPN) token is cut off, and the error says how valid tokens begin', () => {
     const text = `#cloud-config\np2p: {network_token: "${EDGEVPN.slice(3)}"}\n`
     const message = 'the value is not a network token: EdgeVPN’s begin with b3Rw, and muster’s with muster1'
     expect(errorsOf([files.write('start.yaml', text)])[0]).toMatchObject({ line: 2, message })
@@ -321,7 +358,7 @@ describe('the secret in a webhook’s key file', () => {
     expect(keyOf(`a=${KEY}==`)).toBe(`a=${KEY}==`)
   })
 
-  it('is rejected as ambiguous if the file has two lines', () => {
+  it('is rejected if the file contains two non-comment lines', () => {
     files.write('key', `${KEY}\n${KEY}\n`)
     const block = muster('events: {webhook: "https://alerts.example", key_file: key}')
     expect(errorsOf([files.write('webhook.yaml', block)]).map(short)).toEqual([
@@ -340,7 +377,7 @@ describe('validating a configuration file with thousands of unknown keys', () =>
       'and 9980 more keys from here on are outside the `muster:` block',
     ],
     ['inside the muster block', muster(...keys), 'and 9980 more unknown keys from here on'],
-  ])('lists twenty of the keys and counts the rest if the keys are %s', (_where, text, last) => {
+  ])('reports the first 20 keys and counts the rest if the keys are %s', (_where, text, last) => {
     const errors = errorsOf([files.write('large.yaml', text)])
     expect(errors).toHaveLength(21)
     expect(errors.at(-1)?.message).toBe(last)

@@ -30,7 +30,7 @@ describe('the k0s configuration', () => {
     expect(k3s.dataDirectory).toBeNull()
   })
 
-  it('is unchanged after being printed and parsed again if a version, download, arguments and node rules are set', () => {
+  it('keeps the same values after muster prints the configuration as YAML and parses the output', () => {
     const original = withKeys(
       'version: v1.36.1+k0s.0',
       `download: {amd64: {checksum: ${HASH}}}`,
@@ -52,7 +52,7 @@ describe('the k0s configuration', () => {
     expect(again.k3s).toEqual(original.k3s)
   })
 
-  it('finds the binary’s checksum in a checksum list by the file name of the k0s release', () => {
+  it('takes the k0s binary’s checksum from the line of sha256sums.txt that matches the version and architecture', () => {
     files.write(
       'sha256sums.txt',
       `${HASH} *k0s-v1.36.1+k0s.0-amd64\n${'b'.repeat(64)} *k0s-v1.36.1+k0s.0-arm64\n`,
@@ -63,22 +63,63 @@ describe('the k0s configuration', () => {
 
   it.each([
     [
+      'the k3s-only key `flannel` is set',
       'flannel: vxlan',
       'flannel: this key cannot be used when distribution.kind is k0s: k0s comes with kube-router',
     ],
-    ['registry: true', 'registry: this key cannot be used when'],
-    ['external_db: mysql://root@db/k0s', 'external_db: this key cannot be used when'],
-    ['kubevip: {eip: 192.0.2.9}', 'kubevip: this key cannot be used when'],
-    ['replace_args: true', 'replace_args: this key cannot be used when'],
-    ['agent: {replace_env: true}', 'agent.replace_env: this key cannot be used when'],
-    ['version: v1.33.10+k3s1', 'version: the version must be a release of k0s'],
-    ['version: v1.25.16+k0s.0', 'version: this version is too old: muster needs v1.26.0 and later'],
-    ['args: ["--single"]', 'args.0: --single cannot be set here'],
-    ['args: ["--token-file=x"]', 'args.0: --token-file cannot be set here'],
-    ['args: ["--kubelet-extra-args=--node-ip=1.2.3.4"]', 'args.0: --node-ip cannot be set here'],
-    ['agent: {args: ["--labels=a=b"]}', 'agent.args.0: --labels cannot be set here'],
-    ['env: {K0S_TOKEN: x}', 'env.K0S_TOKEN: cannot be set here'],
-  ])('rejects the setting `%s` and names the key', (line, error) => {
+    ['the k3s-only key `registry` is set', 'registry: true', 'registry: this key cannot be used when'],
+    [
+      'the k3s-only key `external_db` is set',
+      'external_db: mysql://root@db/k0s',
+      'external_db: this key cannot be used when',
+    ],
+    [
+      'the k3s-only key `kubevip` is set',
+      'kubevip: {eip: 192.0.2.9}',
+      'kubevip: this key cannot be used when',
+    ],
+    [
+      'the k3s-only key `replace_args` is set',
+      'replace_args: true',
+      'replace_args: this key cannot be used when',
+    ],
+    [
+      'the k3s-only key `agent.replace_env` is set',
+      'agent: {replace_env: true}',
+      'agent.replace_env: this key cannot be used when',
+    ],
+    [
+      '`version` names a k3s release',
+      'version: v1.33.10+k3s1',
+      'version: the version must be a release of k0s',
+    ],
+    [
+      '`version` is older than v1.26.0',
+      'version: v1.25.16+k0s.0',
+      'version: this version is too old: muster needs v1.26.0 and later',
+    ],
+    ['`args` has the reserved flag --single', 'args: ["--single"]', 'args.0: --single cannot be set here'],
+    [
+      '`args` contains the reserved flag --token-file',
+      'args: ["--token-file=x"]',
+      'args.0: --token-file cannot be set here',
+    ],
+    [
+      '`args` passes the reserved flag --node-ip to the kubelet',
+      'args: ["--kubelet-extra-args=--node-ip=1.2.3.4"]',
+      'args.0: --node-ip cannot be set here',
+    ],
+    [
+      '`agent.args` contains the reserved flag --labels',
+      'agent: {args: ["--labels=a=b"]}',
+      'agent.args.0: --labels cannot be set here',
+    ],
+    [
+      '`env` sets the reserved variable K0S_TOKEN',
+      'env: {K0S_TOKEN: x}',
+      'env.K0S_TOKEN: cannot be set here',
+    ],
+  ])('is rejected if %s', (_label, line, error) => {
     const found = errorsIn(line)
     expect(found).toHaveLength(1)
     expect(found[0]).toContain(`muster.distribution.${error}`)

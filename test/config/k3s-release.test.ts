@@ -28,10 +28,10 @@ it('setting MUSTER_K3S_MIRROR changes the URL from which k3s is downloaded, but 
 })
 
 it.each([
-  ['MUSTER_K3S_MIRROR', 'mirror.example'],
-  ['MUSTER_K3S_MIRROR', 'https://mirror.example/?key=1'],
-  ['MUSTER_K3S_TESTED', '1.36'],
-  ['MUSTER_K3S_TESTED', 'v1.36.3+k3s1 amd64=abc'],
-])('the k3s download settings reject the invalid environment variable %s=%s', (name, value) => {
+  ['MUSTER_K3S_MIRROR has no URL scheme', 'MUSTER_K3S_MIRROR', 'mirror.example'],
+  ['the URL in MUSTER_K3S_MIRROR has a query string', 'MUSTER_K3S_MIRROR', 'https://mirror.example/?key=1'],
+  ['MUSTER_K3S_TESTED is not a full k3s version', 'MUSTER_K3S_TESTED', '1.36'],
+  ['MUSTER_K3S_TESTED contains a malformed checksum', 'MUSTER_K3S_TESTED', 'v1.36.3+k3s1 amd64=abc'],
+])('reading the k3s download settings from the environment fails if %s', (_label, name, value) => {
   expect(read({ [name]: value }).refused).toEqual([name])
 })

@@ -26,7 +26,7 @@ describe('the k3s configuration', () => {
     expect(k3sOf()).toEqual(plainKubernetes())
   })
 
-  it('is parsed into the corresponding cluster settings if every supported key is set', () => {
+  it('is parsed with every value preserved from a `distribution` block that sets all the k3s keys', () => {
     const { settings, k3s } = withKeys(
       'version: v1.33.10+k3s1',
       'bin: /opt/k3s',
@@ -107,47 +107,83 @@ describe('the k3s configuration', () => {
   })
 
   it.each([
-    ['version: 1.33', '4 muster.distribution.version: must be a release such as v1.33.10+k3s1, not 1.33'],
     [
+      '`version` is 1.33 instead of a full release name',
+      'version: 1.33',
+      '4 muster.distribution.version: must be a release such as v1.33.10+k3s1, not 1.33',
+    ],
+    [
+      '`version` is "latest" instead of a specific release',
       'version: latest',
       '4 muster.distribution.version: must be a release such as v1.33.10+k3s1 or v1.36.1+k0s.0, not "latest"',
     ],
-    ['bin: k3s', '4 muster.distribution.bin: must be an absolute path'],
-    ['flannel: wireguard', '4 muster.distribution.flannel: must be vxlan, host-gw or none, not "wireguard"'],
-    ['env: [a]', '4 muster.distribution.env: must be a map of settings, not a list'],
-    ['env: {"A B": c}', '4 muster.distribution.env.A B: is not a valid name for an environment variable'],
-    ['agent: {arg: []}', '4 muster.distribution.agent.arg: unknown key'],
-    ['download: {riscv: {}}', '4 muster.distribution.download.riscv: unknown key'],
+    ['`bin` is not an absolute path', 'bin: k3s', '4 muster.distribution.bin: must be an absolute path'],
     [
+      '`flannel` is not vxlan, host-gw or none',
+      'flannel: wireguard',
+      '4 muster.distribution.flannel: must be vxlan, host-gw or none, not "wireguard"',
+    ],
+    [
+      '`env` is a list instead of a map',
+      'env: [a]',
+      '4 muster.distribution.env: must be a map of settings, not a list',
+    ],
+    [
+      'a variable name in `env` contains a space',
+      'env: {"A B": c}',
+      '4 muster.distribution.env.A B: is not a valid name for an environment variable',
+    ],
+    [
+      'the `agent` block has an unknown key',
+      'agent: {arg: []}',
+      '4 muster.distribution.agent.arg: unknown key',
+    ],
+    [
+      '`download` names an unsupported CPU architecture',
+      'download: {riscv: {}}',
+      '4 muster.distribution.download.riscv: unknown key',
+    ],
+    [
+      'the name of a node label in `rules` contains a space',
       'rules: [{names: [a], labels: {"a b": c}}]',
       '4 muster.distribution.rules.0.labels.a b: is not a valid label name',
     ],
     [
+      'the value of a node label in `rules` contains a space',
       'rules: [{names: [a], labels: {a: "b c"}}]',
       '4 muster.distribution.rules.0.labels.a: this is not a valid label value: "b c"',
     ],
     [
+      'a taint in `rules` does not specify an effect such as NoSchedule',
       'rules: [{names: [a], taints: ["gpu"]}]',
       '4 muster.distribution.rules.0.taints.0: must be key:Effect or key=value:Effect with NoSchedule, PreferNoSchedule or NoExecute, not "gpu"',
     ],
     [
+      'an entry in `rules` sets neither labels nor taints',
       'rules: [{names: [a]}]',
       '4 muster.distribution.rules.0: this node rule has neither labels nor taints, so it has no effect',
     ],
     [
+      'an entry in `rules` has an unknown key',
       'rules: [{name: a}]',
       '4 muster.distribution.rules.0.name: unknown key: the entries of this list can have names, role, labels, taints',
     ],
-    ['kubevip: {eip: vip}', '4 muster.distribution.kubevip.eip: is not an IP address: "vip"'],
     [
+      'kubevip.eip is not an IP address',
+      'kubevip: {eip: vip}',
+      '4 muster.distribution.kubevip.eip: is not an IP address: "vip"',
+    ],
+    [
+      'kubevip.eip is inside the mesh CIDR',
       'kubevip: {eip: 10.86.0.9}',
       '4 muster.distribution.kubevip.eip: this address is in 10.86.0.0/16, the range of the mesh',
     ],
     [
+      'kubevip.interface is set without kubevip.eip',
       'kubevip: {interface: eth0}',
       '4 muster.distribution.kubevip.interface: this kube-vip setting has no effect without distribution.kubevip.eip',
     ],
-  ])('rejects the invalid setting `%s`', (line, error) => {
+  ])('is rejected if %s', (_label, line, error) => {
     expect(errorsIn(line)).toEqual([error])
   })
 })
@@ -169,16 +205,13 @@ describe('validation of the configured k3s arguments', () => {
     ['--with-node-id', 'muster sets it from the cluster’s plan'],
     ['--https-listen-port=7443', 'muster needs the default port'],
     ['--supervisor-port=9345', 'muster needs the default port'],
-  ])(
-    'rejects %s, which muster manages, with an error that gives the line and the reason',
-    (argument, why) => {
-      const flag = argument === '-t' ? 'token' : /^--([a-z-]+)/.exec(argument)?.[1]
-      expect(errorsIn('args:', '  - --disable=traefik', `  - ${argument}`)).toEqual([
-        `6 muster.distribution.args.1: --${flag} cannot be set here: ${why}`,
-      ])
-      expect(errorsIn(`agent: {args: ["${argument}"]}`)).toHaveLength(1)
-    },
-  )
+  ])('rejects `%s`, and explains why muster reserves that flag', (argument, why) => {
+    const flag = argument === '-t' ? 'token' : /^--([a-z-]+)/.exec(argument)?.[1]
+    expect(errorsIn('args:', '  - --disable=traefik', `  - ${argument}`)).toEqual([
+      `6 muster.distribution.args.1: --${flag} cannot be set here: ${why}`,
+    ])
+    expect(errorsIn(`agent: {args: ["${argument}"]}`)).toHaveLength(1)
+  })
 
   it('rejects node-ip and hostname-override in --kubelet-arg, because muster sets those options', () => {
     const why = 'cannot be set here: muster sets it from the cluster’s plan'
@@ -236,7 +269,7 @@ describe('validation of the configured k3s arguments', () => {
     expect(codes('--disable=traefik')).not.toContain('listen.ingress')
   })
 
-  it('warns about an argument that contains a secret, and the secret is redacted in output', () => {
+  it('warns about an argument that contains a secret, and redacts the secret in the printed configuration', () => {
     const config = withKeys(
       `args: ["--etcd-s3", "--etcd-s3-secret-key=${PASSWORD}", "--vpn-auth", "${PASSWORD}", "--token-ttl=1h"]`,
       `agent: {env: {DB_PASSWORD: ${PASSWORD}, HTTPS_PROXY: "http://me:${PASSWORD}@proxy:3128", NO_PROXY: a.b}}`,
@@ -291,21 +324,19 @@ describe('validation of the pod and service CIDRs', () => {
   })
 
   it.each([
-    ['["--cluster-cidr=10.86.128.0/17"]', '10.86.128.0/17 for pods', 0],
-    ['["--disable=x", "--service-cidr", "10.0.0.0/8"]', '10.0.0.0/8 for services', 1],
+    ['--cluster-cidr', '["--cluster-cidr=10.86.128.0/17"]', '10.86.128.0/17 for pods', 0],
+    ['--service-cidr', '["--disable=x", "--service-cidr", "10.0.0.0/8"]', '10.0.0.0/8 for services', 1],
     [
+      'the IPv4 range of a dual-stack --service-cidr',
       '["--cluster-cidr=10.52.0.0/16,fd00::/56", "--service-cidr=10.86.0.0/24,fd01::/112"]',
       '10.86.0.0/24 for services',
       1,
     ],
-  ])(
-    'rejects the k3s arguments %s, which overlap the mesh CIDR, and gives the line number',
-    (args, what, index) => {
-      expect(errorsOf([withVpn('10.86.0.0/16', `    args: ${args}`)]).map(short)).toContainEqual(
-        errorAt(`5 muster.distribution.args.${index}`, what, 'overlaps', '10.86.0.0/16', 'mesh'),
-      )
-    },
-  )
+  ])('reports an error with the line number if %s overlaps the mesh CIDR', (_label, args, what, index) => {
+    expect(errorsOf([withVpn('10.86.0.0/16', `    args: ${args}`)]).map(short)).toContainEqual(
+      errorAt(`5 muster.distribution.args.${index}`, what, 'overlaps', '10.86.0.0/16', 'mesh'),
+    )
+  })
 
   it('accepts k3s’ default pod range as the mesh CIDR if pods and services are configured to use other ranges', () => {
     const args = '    args: ["--cluster-cidr=10.52.0.0/16", "--service-cidr=10.53.0.0/16"]'
@@ -376,7 +407,7 @@ describe('reading the k3s download settings', () => {
       '5 muster.distribution.download.amd64.url: this download has no checksum, which muster needs to verify the file',
     ],
     [
-      'the checksum list has no line for the file',
+      'the checksum list does not include the binary’s file name',
       `{url: "https://get.example/other", checksum: "${HASH}  k3s"}`,
       '5 muster.distribution.download.amd64.checksum: has no line for "other"',
     ],
@@ -386,12 +417,12 @@ describe('reading the k3s download settings', () => {
       expect.stringMatching(/^5 muster.distribution.download.amd64.checksum: .*missing.txt does not exist$/),
     ],
     [
-      'the checksum has only 60 digits',
+      'the SHA-256 checksum has 60 digits instead of 64',
       `{url: "${URL_K3S}", checksum: ${HASH.slice(4)}}`,
       '5 muster.distribution.download.amd64.checksum: has 60 digits, but a SHA-256 hash has 64: copy it again',
     ],
     [
-      'the checksum is itself a URL',
+      'the checksum is given as a URL',
       `{url: "${URL_K3S}", checksum: "https://get.example/sha256sum-amd64.txt"}`,
       '5 muster.distribution.download.amd64.checksum: must be the hash itself, or a file on this machine, not a URL',
     ],
@@ -405,7 +436,7 @@ describe('reading the k3s download settings', () => {
       `{url: "ftp://get.example/k3s", checksum: ${HASH}}`,
       '5 muster.distribution.download.amd64.url: must begin with https:// or http://',
     ],
-  ])('reports an error for the k3s binary if %s', (_, amd64, error) => {
+  ])('rejects the `distribution.download` entry for the k3s binary if %s', (_, amd64, error) => {
     expect(errorsIn('version: v1.33.10+k3s1', `download: {amd64: ${amd64}}`)).toEqual([error])
   })
 
@@ -447,7 +478,7 @@ describe('the URL of an external datastore', () => {
     expect(JSON.stringify(error)).not.toContain(PASSWORD)
   })
 
-  it('is accepted from the file named by external_db_file, or as a comma-separated list of etcd endpoints', () => {
+  it('can be read from the file that external_db_file names, and can list several etcd endpoints', () => {
     files.write('database', `# the datastore\n${ADDRESS}\n`)
     expect(withKeys('external_db_file: database').k3s.externalDb?.reveal()).toBe(ADDRESS)
     expect(k3sOf('external_db_file: database')?.external).toBe(true)
@@ -478,7 +509,7 @@ describe('the URL of an external datastore', () => {
     expect(errorsIn(...lines)).toEqual([expect.stringMatching(error)])
   })
 
-  it('is rejected without being printed if external_db_file contains a value with no supported URL scheme', () => {
+  it('is rejected if the value in external_db_file has no URL scheme, and the error does not reveal the value', () => {
     files.write('wrong', PASSWORD)
     const [error] = errorsOf([write('external_db_file: wrong')])
     expect(error?.message).toMatch(/^must begin with/)

@@ -69,22 +69,49 @@ const PLAIN = plainKubernetes().server
 const IGNORED = { warns: 'config.ignored' }
 const SOME = { enabled: 'true', env: '{A: b}', args: '[--x]', replace_env: 'true', replace_args: 'true' }
 
+type Case = readonly [key: string, value: string, effect: Readonly<Record<string, unknown>>, label?: string]
+
 /** Every entry of the translation table, with a value and the resulting settings. */
-const CASES: readonly (readonly [key: string, value: string, effect: Readonly<Record<string, unknown>>])[] = [
-  ['p2p.network_token', tokenFor(5), { network: 'shop-12', expect: 5 }],
+const CASES: readonly Case[] = [
+  [
+    'p2p.network_token',
+    tokenFor(5),
+    { network: 'shop-12', expect: 5 },
+    'sets the network name and the expected machine count to the values encoded in the token',
+  ],
   ['p2p.network_id', 'prod', { network: 'prod' }],
   ['p2p.network_id', '42', { network: '42' }],
-  ['p2p.network_id', 'Shop_12', { network: 'shop-12', warns: 'config.network-name' }],
+  [
+    'p2p.network_id',
+    'Shop_12',
+    { network: 'shop-12', warns: 'config.network-name' },
+    'is normalised to the network name "shop-12", and causes a warning',
+  ],
   ['p2p.minimum_nodes', '3', { expect: 3, warns: 'config.minimum-nodes' }],
-  ['p2p.role', 'master', { serverPreference: 'prefer', warns: 'config.role,config.role' }],
-  ['p2p.role', 'worker', { serverPreference: 'never' }],
+  [
+    'p2p.role',
+    'master',
+    { serverPreference: 'prefer', warns: 'config.role,config.role' },
+    'makes the machine a preferred candidate for the server role, and causes a warning',
+  ],
+  ['p2p.role', 'worker', { serverPreference: 'never' }, 'prevents the machine from becoming a server'],
   ['p2p.role', 'none', {}],
   ['p2p.role', '""', {}],
   ['p2p.disable_dht', 'true', { dht: false }],
   ['p2p.disable_dht', 'yes', { dht: false }],
-  ['p2p.disable_dht', 'false', { warns: 'config.one-lan' }],
+  [
+    'p2p.disable_dht',
+    'false',
+    { warns: 'config.one-lan' },
+    'causes a warning that discovery is still limited to one LAN',
+  ],
   ['p2p.dht_enabled', 'false', { dht: false }],
-  ['p2p.dht_enabled', 'true', { warns: 'config.one-lan' }],
+  [
+    'p2p.dht_enabled',
+    'true',
+    { warns: 'config.one-lan' },
+    'causes a warning that discovery is still limited to one LAN',
+  ],
   ['p2p.vpn.create', 'false', { vpnMode: 'none' }],
   ['p2p.vpn.create', 'true', {}],
   ['p2p.vpn.use', 'false', { vpnMode: 'none', warns: 'config.vpn' }],
@@ -94,13 +121,33 @@ const CASES: readonly (readonly [key: string, value: string, effect: Readonly<Re
   ['p2p.auto.ha.master_nodes', '2', { servers: 3, expect: 3, warns: 'config.minimum-nodes' }],
   ['p2p.auto.ha.master_nodes', '4', { servers: 5, expect: 5, warns: 'config.minimum-nodes' }],
   ['p2p.auto.ha.master_nodes', '6', { servers: 7, expect: 7, warns: 'config.minimum-nodes' }],
-  ['p2p.auto.ha.master_nodes', '1', { warns: 'config.servers' }],
-  ['p2p.auto.ha.master_nodes', '3', { servers: 3, expect: 4, warns: 'config.minimum-nodes,config.servers' }],
-  ['p2p.auto.ha.master_nodes', '9', { servers: 7, expect: 10, warns: 'config.minimum-nodes,config.servers' }],
+  [
+    'p2p.auto.ha.master_nodes',
+    '1',
+    { warns: 'config.servers' },
+    'means 2 servers in Kairos, which muster rounds down to 1 with a warning',
+  ],
+  [
+    'p2p.auto.ha.master_nodes',
+    '3',
+    { servers: 3, expect: 4, warns: 'config.minimum-nodes,config.servers' },
+    'means 4 servers in Kairos, which muster rounds down to 3 with a warning',
+  ],
+  [
+    'p2p.auto.ha.master_nodes',
+    '9',
+    { servers: 7, expect: 10, warns: 'config.minimum-nodes,config.servers' },
+    'configures only the maximum of 7 servers, and causes a warning',
+  ],
   ['p2p.auto.ha.master_nodes', '0', {}],
   ['p2p.auto.ha.enable', 'true', { servers: 'auto', warns: 'config.servers' }],
   ['p2p.auto.ha.enable', 'false', {}],
-  ['p2p.auto.ha.external_db', 'postgres://db', { external: true, externalDb: 'postgres://db' }],
+  [
+    'p2p.auto.ha.external_db',
+    'postgres://db',
+    { external: true, externalDb: 'postgres://db' },
+    'configures an external datastore at that URL',
+  ],
   ['p2p.auto.ha.external_db', '""', {}],
   ['p2p.auto.enable', 'false', IGNORED],
   ['p2p.auto.enable', 'true', {}],
@@ -112,49 +159,90 @@ const CASES: readonly (readonly [key: string, value: string, effect: Readonly<Re
   ...['k0s', 'k0s-worker'].flatMap((block) =>
     Object.entries(SOME)
       .filter(([key]) => key !== 'enabled')
-      .map(([key, value]) => [`${block}.${key}`, value, IGNORED] as const),
+      .map(
+        ([key, value]) =>
+          [
+            `${block}.${key}`,
+            value,
+            IGNORED,
+            'is ignored with a warning if the distribution is k3s',
+          ] as const,
+      ),
   ),
-  ['k0s-worker.enabled', 'true', {}],
-  ['k0s.enabled', 'true', {}],
+  ['k0s-worker.enabled', 'true', {}, 'has no effect if the `muster:` block selects k3s'],
+  ['k0s.enabled', 'true', {}, 'has no effect if the `muster:` block selects k3s'],
   ['k0s.enabled', 'false', {}],
   ['k3s.enabled', 'true', {}],
-  ['k3s.enabled', 'false', {}],
+  ['k3s.enabled', 'false', {}, 'has no effect if the `muster:` block selects k3s'],
   [
     'k3s.args',
     '["--disable=traefik", "--write-kubeconfig-mode 0644"]',
     {
       server: { ...PLAIN, args: ['--disable=traefik', '--write-kubeconfig-mode', '0644'] },
     },
+    'is split at the space, so that k3s gets three arguments',
   ],
   [
     'k3s.args',
     `['--kubelet-arg="max-pods=200"', '--node-label "gpu=true"']`,
     { server: { ...PLAIN, args: ['--kubelet-arg=max-pods=200', '--node-label', 'gpu=true'] } },
+    'is passed to k3s without the double quotes',
   ],
   ['k3s.args', '[]', {}],
   // These are the placeholders from Kairos' configuration reference.
-  ['k3s.args', `['--node-label ""', '--data-dir ""']`, {}],
+  [
+    'k3s.args',
+    `['--node-label ""', '--data-dir ""']`,
+    {},
+    'is silently ignored, because both flags have empty values',
+  ],
   [
     'k3s.args',
     '[--flannel-backend=none, --debug]',
     { flannel: 'none', server: { ...PLAIN, args: ['--debug'] } },
+    'sets distribution.flannel to none, and keeps only --debug as a k3s argument',
   ],
   ['k3s.args', '[--embedded-registry]', { registry: true }],
-  ['k3s.args', '["--token abc", --cluster-init]', { warns: 'config.ignored,config.ignored' }],
+  [
+    'k3s.args',
+    '["--token abc", --cluster-init]',
+    { warns: 'config.ignored,config.ignored' },
+    'is ignored with warnings, because muster manages both flags',
+  ],
   ['k3s.env', '{K3S_TOKEN: secret}', IGNORED],
-  ['k3s.env', '{K3S_DATASTORE_ENDPOINT: "postgres://db"}', { external: true, externalDb: 'postgres://db' }],
-  ['k3s.env', '{A: b, N: 3}', { server: { ...PLAIN, env: { A: 'b', N: '3' } } }],
-  ['k3s.replace_args', 'true', { server: { ...PLAIN, replaceArgs: true } }],
-  ['k3s.replace_env', 'yes', { server: { ...PLAIN, replaceEnv: true } }],
+  [
+    'k3s.env',
+    '{K3S_DATASTORE_ENDPOINT: "postgres://db"}',
+    { external: true, externalDb: 'postgres://db' },
+    'configures an external datastore at that URL',
+  ],
+  [
+    'k3s.env',
+    '{A: b, N: 3}',
+    { server: { ...PLAIN, env: { A: 'b', N: '3' } } },
+    'sets both environment variables for k3s on the servers',
+  ],
+  [
+    'k3s.replace_args',
+    'true',
+    { server: { ...PLAIN, replaceArgs: true } },
+    'turns on distribution.replace_args for the servers',
+  ],
+  [
+    'k3s.replace_env',
+    'yes',
+    { server: { ...PLAIN, replaceEnv: true } },
+    'turns on distribution.replace_env for the servers',
+  ],
   ['k3s.embedded_registry', 'true', { registry: true }],
   ['k3s-agent.enabled', 'true', {}],
-  ['k3s-agent.args', '[--x]', IGNORED],
-  ['k3s-agent.env', '{A: b}', IGNORED],
-  ['k3s-agent.replace_args', 'true', {}],
-  ['k3s-agent.replace_env', 'true', {}],
+  ['k3s-agent.args', '[--x]', IGNORED, 'is ignored with a warning if k3s-agent.enabled is not set'],
+  ['k3s-agent.env', '{A: b}', IGNORED, 'is ignored with a warning if k3s-agent.enabled is not set'],
+  ['k3s-agent.replace_args', 'true', {}, 'has no effect if k3s-agent.enabled is not set'],
+  ['k3s-agent.replace_env', 'true', {}, 'has no effect if k3s-agent.enabled is not set'],
   ['kubevip.eip', '192.0.2.1', { address: '192.0.2.1' }],
   ['kubevip.eip', '"FD00:0::10"', { address: 'fd00::10' }],
-  ['kubevip.enable', 'true', IGNORED],
+  ['kubevip.enable', 'true', IGNORED, 'is ignored with a warning if kubevip.eip is not set'],
   ['kubevip.static_pod', 'true', {}],
   ['kubevip.interface', 'eth0', {}],
   ['kubevip.manifest_url', 'https://example.org', IGNORED],
@@ -166,68 +254,93 @@ const CASES: readonly (readonly [key: string, value: string, effect: Readonly<Re
 const SETTING_LABELS: Readonly<Record<string, string>> = {
   network: 'the network name',
   expect: 'the expected machine count',
-  serverPreference: 'the preference for the server role',
   servers: 'the server count',
   vpnMode: 'vpn.mode',
-  externalDb: 'the datastore URL',
-  flannel: 'the flannel backend',
-  dht: 'DHT discovery',
-  names: 'mesh DNS',
+  dht: 'peer discovery through the DHT',
+  names: 'name resolution for mesh addresses',
   address: 'the shared address',
-  server: 'the k3s server options',
-  external: 'the external datastore option',
-  registry: 'the embedded registry option',
+  registry: 'k3s’ embedded registry mirror',
 }
 
 /** Describes the expected result of a case, for its title. */
 function describeEffect({ warns, ...settings }: Readonly<Record<string, unknown>>): string {
-  const changes = Object.entries(settings).map(
-    ([name, value]) => `sets ${SETTING_LABELS[name] ?? name} to ${JSON.stringify(value)}`,
+  const changes = Object.entries(settings).map(([name, value]) =>
+    typeof value === 'boolean'
+      ? `turns ${value ? 'on' : 'off'} ${SETTING_LABELS[name] ?? name}`
+      : `sets ${SETTING_LABELS[name] ?? name} to ${JSON.stringify(value)}`,
   )
-  return `${changes.join(' and ') || 'changes no muster setting'}, ${warns === undefined ? 'without' : 'with'} a warning`
+  if (changes.length > 0)
+    return `${changes.join(' and ')}${warns === undefined ? '' : ', and causes a warning'}`
+  return warns === undefined ? 'changes no muster setting and causes no warning' : 'is ignored with a warning'
 }
 
 describe('translating a Kairos cloud-config into muster settings', () => {
-  it.each(CASES.map(([key, value, what]) => [key, value, describeEffect(what), what] as const))(
-    'adding `%s: %s` %s',
-    (key, value, _result, what) => {
-      expect(effect(key, value)).toEqual(what)
-    },
-  )
+  it.each(
+    CASES.map(([key, value, what, label]) => [key, value, label ?? describeEffect(what), what] as const),
+  )('`%s: %s` %s', (key, value, _result, what) => {
+    expect(effect(key, value)).toEqual(what)
+  })
 
-  it('every Kairos key that muster recognises has a test case', () => {
+  it('is covered by a test case for every Kairos key that muster recognises', () => {
     expect([...new Set(CASES.map(([key]) => key))].sort()).toEqual(KAIROS_TABLE.map(({ key }) => key).sort())
   })
 
   it.each([
-    ['p2p.minimum_nodes', 'many', 'must be a whole number from 1 to 512, not "many"'],
-    ['p2p.role', 'king', 'must be master, worker or none, not "king"'],
-    ['p2p.disable_dht', '[1]', 'must be true or false, not a list'],
-    ['p2p.auto.ha.master_nodes', '-1', 'must be a whole number from 0 to 64, not -1'],
-    ['p2p.vpn', 'off', 'this block must be a map of settings, not "off"'],
-    ['p2p.network_token', '[a]', 'must be a token, not a list'],
-    ['kubevip', 'on', 'this block must be a map of settings, not "on"'],
-    ['kubevip.eip', 'vip.example', 'must be an IP address, not "vip.example"'],
     [
+      'p2p.minimum_nodes is not a number',
+      'p2p.minimum_nodes',
+      'many',
+      'must be a whole number from 1 to 512, not "many"',
+    ],
+    [
+      'p2p.role is not master, worker or none',
+      'p2p.role',
+      'king',
+      'must be master, worker or none, not "king"',
+    ],
+    ['p2p.disable_dht is not a boolean', 'p2p.disable_dht', '[1]', 'must be true or false, not a list'],
+    [
+      'p2p.auto.ha.master_nodes is negative',
+      'p2p.auto.ha.master_nodes',
+      '-1',
+      'must be a whole number from 0 to 64, not -1',
+    ],
+    ['p2p.vpn is not a map', 'p2p.vpn', 'off', 'this block must be a map of settings, not "off"'],
+    ['p2p.network_token is a list', 'p2p.network_token', '[a]', 'must be a token, not a list'],
+    ['`kubevip` is not a map', 'kubevip', 'on', 'this block must be a map of settings, not "on"'],
+    [
+      'kubevip.eip is not an IP address',
+      'kubevip.eip',
+      'vip.example',
+      'must be an IP address, not "vip.example"',
+    ],
+    [
+      'p2p.auto.ha.external_db has no URL scheme',
       'p2p.auto.ha.external_db',
       'db',
       'must begin with mysql://, postgres://, nats://, https:// or http:// (etcd)',
     ],
-    ['k3s.args', '--x', 'must be a list of arguments, not "--x"'],
-    ['k3s.args', `['--kubelet-arg="a']`, 'has an unclosed quote'],
+    ['k3s.args is not a list', 'k3s.args', '--x', 'must be a list of arguments, not "--x"'],
     [
+      'an item of k3s.args has an unclosed quote',
+      'k3s.args',
+      `['--kubelet-arg="a']`,
+      'has an unclosed quote',
+    ],
+    [
+      'K3S_DATASTORE_ENDPOINT in k3s.env has no URL scheme',
       'k3s.env',
       '{K3S_DATASTORE_ENDPOINT: db}',
       'must begin with mysql://, postgres://, nats://, https:// or http:// (etcd)',
     ],
-  ])('rejects the invalid setting `%s: %s`', (key, value, message) => {
+  ])('reports an error if %s', (_label, key, value, message) => {
     const [error] = errorsOf([write(withKey(key, value))])
     expect(error).toMatchObject({ key, message, line: key.startsWith('p2p') ? 2 : 3 })
   })
 })
 
 describe('reading a Kairos cloud-config with a `p2p:` block', () => {
-  it('configures one server and two expected machines if the block contains only an EdgeVPN token', () => {
+  it('defaults to a cluster of two machines with one server if the block sets only network_token', () => {
     const { settings, warnings } = readText(`p2p: {network_token: ${EDGEVPN}}\n${KIND}`)
     expect(settings).toMatchObject({ network: 'kairos', expect: 2, cluster: { servers: 1 } })
     expect(warnings.map(({ code }) => code)).toEqual(['config.edgevpn-token', 'config.minimum-nodes'])
@@ -313,7 +426,7 @@ describe('reading a Kairos cloud-config with a `p2p:` block', () => {
     })
   })
 
-  it('configures three servers and three expected machines for Kairos’ high-availability example with master_nodes: 2', () => {
+  it('configures a cluster of three servers for Kairos’ high-availability example, where `master_nodes: 2` excludes the first server', () => {
     const { settings } = readText(
       `p2p: {network_token: ${EDGEVPN}, minimum_nodes: 2, auto: {ha: {enable: true, master_nodes: 2}}}`,
     )
@@ -324,7 +437,7 @@ describe('reading a Kairos cloud-config with a `p2p:` block', () => {
 describe('reading a cloud-config for a current Kairos release', () => {
   const p2p = (rest: string): NodeConfig => readText(`p2p: {network_token: ${EDGEVPN}, ${rest}}`)
 
-  it('treats `enabled` like the older spelling `enable` under p2p.auto.ha and kubevip', () => {
+  it('accepts p2p.auto.ha.enabled and kubevip.enabled as synonyms of the older `enable` keys', () => {
     const off = p2p('minimum_nodes: 3, auto: {ha: {enabled: false, master_nodes: 2}}')
     expect(off.settings.cluster.servers).toBe(1)
     expect(p2p('minimum_nodes: 5, auto: {ha: {enabled: true}}').settings.cluster.servers).toBe('auto')
@@ -369,7 +482,7 @@ describe('translating the Kubernetes settings of a Kairos cloud-config', () => {
     })
   })
 
-  it('ignores the `k3s-agent:` block with warnings if k3s-agent.enabled is not set', () => {
+  it('warns and ignores the `k3s-agent:` block if k3s-agent.enabled is not set', () => {
     const { settings, warnings } = readText(`${p2p}\nk3s-agent: {env: {K3S_NODE_NAME: foo}, args: --x}`)
     expect(settings.cluster.k3s).toEqual(plainKubernetes())
     expect(warnings.filter(({ code }) => code === 'config.ignored')).toHaveLength(2)
@@ -386,7 +499,7 @@ describe('translating the Kubernetes settings of a Kairos cloud-config', () => {
     expect(asked.settings.cluster).not.toHaveProperty('address')
   })
 
-  it('uses the value from the `muster:` block for each setting that a Kairos block also sets', () => {
+  it('prefers the `muster:` block if a setting appears both there and in `p2p:`, `k3s:` or `kubevip:`', () => {
     const { settings, k3s } = readText(
       [
         `p2p: {network_token: ${EDGEVPN}, role: worker, auto: {ha: {external_db: "postgres://theirs"}}}`,
@@ -428,7 +541,7 @@ describe('an EdgeVPN token (base64-encoded YAML, as used by Kairos)', () => {
     readText(`p2p: {network_token: ${Buffer.from(yaml).toString('base64')}, network_id: ${id}}\n${KIND}`)
       .settings.networkId
 
-  it('identifies the same muster network if only its non-secret fields change', () => {
+  it('yields the same network ID if only the token’s non-secret fields change', () => {
     const flow = EDGEVPN_YAML.replaceAll('9223372036854775807', '360').replace(
       'max_message_size: 20971520\n',
       '',
@@ -436,15 +549,18 @@ describe('an EdgeVPN token (base64-encoded YAML, as used by Kairos)', () => {
     expect(idOf(flow)).toBe(idOf(EDGEVPN_YAML))
   })
 
-  it.each(['key: a', 'key: A', 'room: ', 'rendezvous: ', 'mdns: '])(
-    'identifies a different muster network if the secret on the YAML line that starts with "%s" is changed',
-    (part) => {
-      expect(EDGEVPN_YAML).toContain(part)
-      expect(idOf(EDGEVPN_YAML.replace(part, `${part}x`))).not.toBe(idOf(EDGEVPN_YAML))
-    },
-  )
+  it.each([
+    ['otp.dht.key', 'key: a'],
+    ['otp.crypto.key', 'key: A'],
+    ['room', 'room: '],
+    ['rendezvous', 'rendezvous: '],
+    ['mdns', 'mdns: '],
+  ])('yields a different network ID if the token’s secret field `%s` changes', (_label, part) => {
+    expect(EDGEVPN_YAML).toContain(part)
+    expect(idOf(EDGEVPN_YAML.replace(part, `${part}x`))).not.toBe(idOf(EDGEVPN_YAML))
+  })
 
-  it('identifies a different muster network for each p2p.network_id, even for similar IDs such as prod-1 and prod_1', () => {
+  it('yields a different network ID for each value of p2p.network_id, even for similar values such as prod-1 and prod_1', () => {
     expect(new Set(['prod-1', 'prod_1', 'Prod.1', 'test'].map((id) => idOf(EDGEVPN_YAML, id))).size).toBe(4)
   })
 

@@ -37,7 +37,7 @@ describe('the `distribution.manifests` setting', () => {
     ])
   })
 
-  it('can name a manifest in /etc/muster, which muster does not mistake for a configuration file', () => {
+  it('accepts a manifest file in /etc/muster, and muster does not read that file as its own configuration', () => {
     const places = makeFiles()
     const keys = `muster: {token: ${TOKEN}, distribution: {manifests: [{file: shop.yaml}]}}\n`
     const own = places.write('etc/muster/muster.yaml', keys)
@@ -65,17 +65,30 @@ describe('the `distribution.manifests` setting', () => {
 
   it.for([
     [
+      'that has a URL but no checksum',
       '[{url: "https://get.example/shop.yaml"}]',
       'this download has no checksum, which muster needs to verify the file',
     ],
-    ['[{file: shop.yaml, url: "https://get.example/shop.yaml"}]', 'has more than one source'],
-    ['[{content: "a: 1"}]', 'has no name'],
-    ['[{name: "…", content: "a: 1"}]', 'cannot be named "…"'],
-    ['[{name: a, content: "a: 1"}]', 'lacks apiVersion or kind in document 1'],
-    ['[{name: a, content: "a: [1"}]', 'the content of a is not valid YAML at line 1'],
-    ['[{name: a, content: "# nothing"}]', 'is empty'],
-    ['[{file: lost.yaml}]', 'lost.yaml does not exist'],
-  ] as const)('rejects the value `%s` with an error that contains `%s`', ([list, message]) => {
+    [
+      'that sets both `file` and `url`',
+      '[{file: shop.yaml, url: "https://get.example/shop.yaml"}]',
+      'has more than one source',
+    ],
+    ['that has inline content but no name', '[{content: "a: 1"}]', 'has no name'],
+    ['whose name consists only of punctuation', '[{name: "…", content: "a: 1"}]', 'cannot be named "…"'],
+    [
+      'that lacks apiVersion and kind',
+      '[{name: a, content: "a: 1"}]',
+      'lacks apiVersion or kind in document 1',
+    ],
+    [
+      'whose inline content is invalid YAML',
+      '[{name: a, content: "a: [1"}]',
+      'the content of a is not valid YAML at line 1',
+    ],
+    ['whose inline content is only a comment', '[{name: a, content: "# nothing"}]', 'is empty'],
+    ['whose file does not exist', '[{file: lost.yaml}]', 'lost.yaml does not exist'],
+  ] as const)('rejects a manifest %s', ([, list, message]) => {
     files.write('shop.yaml', SHOP)
     expect(errorsIn(list)).toEqual([expect.stringContaining(message)])
   })
@@ -88,7 +101,7 @@ describe('the `distribution.manifests` setting', () => {
     ])
   })
 
-  it('accepts the checksum of either the CRLF or the LF form of a manifest that has CRLF line endings', () => {
+  it('accepts the checksum of a CRLF manifest file whether the checksum was computed before or after conversion to LF', () => {
     const saved = SHOP.replaceAll('\n', '\r\n')
     files.write('shop.yaml', saved)
     for (const text of [saved, SHOP])

@@ -16,18 +16,18 @@ describe('mesh CIDR validation', () => {
   })
 
   it.each([
-    ['10.86.0.0', /^must be an IPv4 prefix/],
-    ['fd00::/8', /^must be an IPv4 prefix/],
-    ['10.86.0.0/33', /^must be an IPv4 prefix/],
-    ['10.86.0/16', /^must be an IPv4 prefix/],
-    ['0x0a.86.0.0/16', /^must be an IPv4 prefix/],
-    ['10.86.0.0/25', /^must be a prefix from \/8 to \/24, not \/25$/],
-    ['8.0.0.0/7', /^must be a prefix from \/8 to \/24, not \/7$/],
-    ['10.86.1.0/16', /^must begin with its network address: 10\.86\.0\.0\/16$/],
-    ['127.0.0.0/8', /^overlaps with 127\.0\.0\.0\/8/],
-    ['169.254.7.0/24', /^overlaps with 169\.254\.0\.0\/16/],
-    ['224.1.0.0/16', /^overlaps with 224\.0\.0\.0\/4/],
-  ])('rejects %j as the address range of the mesh', (cidr, error) => {
+    ['an address without a prefix length', '10.86.0.0', /^must be an IPv4 prefix/],
+    ['an IPv6 range', 'fd00::/8', /^must be an IPv4 prefix/],
+    ['an impossible prefix length', '10.86.0.0/33', /^must be an IPv4 prefix/],
+    ['an address with only three octets', '10.86.0/16', /^must be an IPv4 prefix/],
+    ['an address with a hexadecimal octet', '0x0a.86.0.0/16', /^must be an IPv4 prefix/],
+    ['a range smaller than a /24', '10.86.0.0/25', /^must be a prefix from \/8 to \/24, not \/25$/],
+    ['a range larger than a /8', '8.0.0.0/7', /^must be a prefix from \/8 to \/24, not \/7$/],
+    ['a range with host bits set', '10.86.1.0/16', /^must begin with its network address: 10\.86\.0\.0\/16$/],
+    ['a loopback range', '127.0.0.0/8', /^overlaps with 127\.0\.0\.0\/8/],
+    ['a link-local range', '169.254.7.0/24', /^overlaps with 169\.254\.0\.0\/16/],
+    ['a multicast range', '224.1.0.0/16', /^overlaps with 224\.0\.0\.0\/4/],
+  ])('rejects %s, such as %s', (_label, cidr, error) => {
     expect(cidrError(cidr)).toMatch(error)
   })
 

@@ -159,7 +159,7 @@ describe('reading a configuration file', () => {
 })
 
 describe('a randomly generated configuration with a token for three machines', () => {
-  it('is either rejected with a ConfigError, or parsed to settings that allow a three-machine cluster', () => {
+  it('either fails with a ConfigError, or yields settings with `expect` equal to 3 and `max_nodes` of at least 3', () => {
     fc.assert(
       fc.property(document, (data) => {
         const block = typeof data.muster === 'object' ? data.muster : {}

@@ -12,7 +12,7 @@ const bomb = (use: (anchor: string) => string): string =>
   Array.from({ length: 40 }, (_, n) => `a${n + 1}: &a${n + 1} ${use(`*a${n}`)}`).join('\n')
 
 describe('reading a Kubernetes manifest', () => {
-  it('returns its objects, and expands lists into their items', () => {
+  it('returns every object in the file, including the items of a List or SecretList', () => {
     const lists = `apiVersion: v1
 kind: List
 items:
@@ -34,14 +34,11 @@ items:
     ['warns', 'after another document', `${HEAD}---\n`, 6],
     ['does not warn', 'after a leading `---` line', '---\n', null],
     ['does not warn', 'after a comment', '# a comment\n', null],
-  ])(
-    '%s about a flow-style YAML document ({…}), which k3s can misread as JSON, if the document is %s',
-    ([, , before, line]) => {
-      expect(read(`${before}{apiVersion: v1, kind: Secret, metadata: {name: till}}`)).toMatchObject({
-        warnings: line === null ? [] : [{ message: expect.stringContaining(`{ at line ${line}:`) }],
-      })
-    },
-  )
+  ])('%s that k3s may misread YAML as JSON if a document in curly braces comes %s', ([, , before, line]) => {
+    expect(read(`${before}{apiVersion: v1, kind: Secret, metadata: {name: till}}`)).toMatchObject({
+      warnings: line === null ? [] : [{ message: expect.stringContaining(`{ at line ${line}:`) }],
+    })
+  })
 
   it('converts UTF-16 with CRLF to UTF-8 with LF', () => {
     expect(read(Buffer.from(`\ufeff${HEAD.replaceAll('\n', '\r\n')}`, 'utf16le'))).toMatchObject({
@@ -51,8 +48,14 @@ items:
 
   // kubectl 1.32 reads each of these.
   it.for([
-    ['an unindented multi-line [list]', '  finalizers: [\n  "example.org/one",\n"a/b"\n  ]\n'],
-    ['an unindented multi-line {map}', '  labels: {\na: "b\nc", d: e\n}\ndata:\n  text: |\n    "open [\n'],
+    [
+      'a YAML list in square brackets whose continuation lines are not indented',
+      '  finalizers: [\n  "example.org/one",\n"a/b"\n  ]\n',
+    ],
+    [
+      'a YAML map in curly braces whose continuation lines are not indented',
+      '  labels: {\na: "b\nc", d: e\n}\ndata:\n  text: |\n    "open [\n',
+    ],
     [
       'multi-line quoted strings',
       `data:\n  a: "one\n  two"\n  b: >\n    it's\n  c: 'one\ntwo''s'\n  d: it's\n`,
@@ -70,31 +73,52 @@ items:
     expect(read(HEAD + rest)).toMatchObject({ kind: 'manifest', objects: [SHOP], warnings: [] })
   })
 
-  const questionable = [
+  it.for([
     [
+      'a YAML map has the same key twice',
       `${HEAD}---\n${HEAD}  labels:\n    app: a\n    app: b\n`,
       'has the key "app" twice in one map, at line 12',
     ],
-    [`${HEAD}  resourceVersion: "48213"\n`, 'has a resourceVersion in ConfigMap shop'],
-    [`${HEAD}data: {port: 80}\n`, 'has a number for port in ConfigMap shop'],
-    [`${HEAD}  labels: {open: yes}\n`, 'has a boolean for open in ConfigMap shop'],
-    [pod('{env: [{name: PORT, value: 80}]}'), 'has a number for PORT in Deployment shop'],
-    [pod(`{image: "shop:\${version}"}`), 'has a template’s placeholder'],
-    [`${HEAD}data:\n\u00a0 a: b\n`, 'has a no-break space or another unusual space at line 6'],
-    ['apiVersion: v1\nkind: Pod\n', 'has a Pod without a name'],
-  ] as const
-  it.for(questionable.map(([text, message]) => [message, text] as const))(
-    'accepts a file with a likely mistake, and warns that the file `%s`',
-    ([message, text]) => {
-      expect(read(text)).toMatchObject({
-        warnings: [{ message: expect.stringContaining(`app.yaml ${message}`) }],
-      })
-    },
-  )
+    [
+      'an object sets metadata.resourceVersion',
+      `${HEAD}  resourceVersion: "48213"\n`,
+      'has a resourceVersion in ConfigMap shop',
+    ],
+    [
+      'a ConfigMap value is an unquoted number',
+      `${HEAD}data: {port: 80}\n`,
+      'has a number for port in ConfigMap shop',
+    ],
+    [
+      'a label value is an unquoted boolean',
+      `${HEAD}  labels: {open: yes}\n`,
+      'has a boolean for open in ConfigMap shop',
+    ],
+    [
+      'the value of a container’s environment variable is an unquoted number',
+      pod('{env: [{name: PORT, value: 80}]}'),
+      'has a number for PORT in Deployment shop',
+    ],
+    [
+      'an image name contains an unexpanded variable',
+      pod(`{image: "shop:\${version}"}`),
+      'has a template’s placeholder',
+    ],
+    [
+      'a line is indented with a no-break space',
+      `${HEAD}data:\n\u00a0 a: b\n`,
+      'has a no-break space or another unusual space at line 6',
+    ],
+    ['a Pod has no name', 'apiVersion: v1\nkind: Pod\n', 'has a Pod without a name'],
+  ] as const)('warns if %s', ([, text, message]) => {
+    expect(read(text)).toMatchObject({
+      warnings: [{ message: expect.stringContaining(`app.yaml ${message}`) }],
+    })
+  })
 
   it.for([
     [
-      'an unquoted leading *',
+      'an unquoted YAML value that starts with *',
       `${HEAD}data:\n  host: *.example.org\n`,
       /at line 6: a value that begins with \*/,
     ],
@@ -105,7 +129,7 @@ items:
     ['a Docker Compose file', 'services: {web: {image: nginx}}\n', /is a Docker Compose file/],
     ['YAML wrapped in a Markdown code fence', `\`\`\`yaml\n${HEAD}\`\`\`\n`, /code fence at line 1/],
     ['a no-break space after `kind:`', HEAD.replace('kind: ', 'kind:\u00a0'), /no-break space .* at line 2/],
-    ['a web page', '<!DOCTYPE html>\n<html></html>\n', /web page/],
+    ['an HTML page', '<!DOCTYPE html>\n<html></html>\n', /web page/],
     [
       'an unrendered Helm template',
       `${HEAD}  namespace: {{ .Release.Namespace }}\n`,

@@ -13,8 +13,8 @@ import {
   tokenFor,
 } from './config-files.ts'
 
-describe('reading a minimal configuration file', () => {
-  it('derives the cluster size, network name and keys from the token', () => {
+describe('reading a single configuration file', () => {
+  it('takes the cluster size and network name from the network token, and uses defaults for the unset keys', () => {
     const config = read([testFiles().write('muster.yaml', muster())])
     expect(config.settings).toEqual({
       network: 'shop-12',
@@ -131,7 +131,7 @@ describe('the `expect` setting (the expected number of machines)', () => {
     expect(read([testFiles().write('muster.yaml', muster('expect: 3'))]).settings.expect).toBe(3)
   })
 
-  it('makes bootstrap wait 30 s for peers by default if only one machine is expected', () => {
+  it('makes bootstrap wait 30 s by default for other machines to appear if `expect` is 1', () => {
     const files = testFiles()
     const token = `muster: {token: ${tokenFor(1)}, distribution: {kind: etcd}}`
     expect(read([files.write('alone.yaml', token)]).settings.settleMs).toBe(30_000)
@@ -153,7 +153,7 @@ describe('the `expect` setting (the expected number of machines)', () => {
   it.each([
     ['muster', tokenFor(null)],
     ['EdgeVPN', EDGEVPN],
-  ])('is required if the network token (in %s format) does not encode a cluster size', (_whose, token) => {
+  ])('is required if the %s-format network token does not encode a cluster size', (_whose, token) => {
     const files = testFiles()
     const without = files.write('without.yaml', muster().replace(TOKEN, token))
     expect(errorsOf([without]).map(short)).toEqual([
@@ -174,7 +174,7 @@ describe('reading the network token from a file', () => {
     expect(read([file]).settings.network).toBe('shop-12')
   })
 
-  it('uses the path in MUSTER_TOKEN_FILE if token_file is also set', () => {
+  it('prefers the path in MUSTER_TOKEN_FILE to the path in the token_file setting', () => {
     const files = testFiles()
     const token = files.write('token', tokenFor(5))
     const file = files.write('muster.yaml', `muster: {token_file: missing, ${kind}}`)
@@ -197,7 +197,7 @@ describe('reading the network token from a file', () => {
   it.each([
     ['missing', undefined, /does not exist$/],
     ['empty', '\n# nothing\n', /^contains no token$/],
-    ['too long', 'x'.repeat(20_000), /has more than 16384 bytes$/],
+    ['larger than 16 KiB', 'x'.repeat(20_000), /has more than 16384 bytes$/],
     ['text that is not a network token', 'hello', /^the value is not a network token: /],
   ])('fails if the file is %s', (_what, text, message) => {
     const files = testFiles()
@@ -217,7 +217,7 @@ describe('reading the network token from a file', () => {
     expect(read([holder]).warnings.map(({ hint }) => hint)).toEqual([`chmod 600 ${holder}`])
   })
 
-  it('does not warn about a file with mode 0644 if its directory has mode 0700', () => {
+  it('does not warn that the token is world-readable if the file has mode 0644 but its directory has mode 0700', () => {
     const files = testFiles()
     const file = files.write('private/muster.yaml', muster(), 0o644)
     files.chmod('private', 0o700)
@@ -232,7 +232,7 @@ describe('a network token in the wrong place in the configuration', () => {
     ['a muster', 'state', `state: /${TOKEN}`],
     ['an EdgeVPN', 'state', `state: ${EDGEVPN}`],
   ])(
-    'causes an error that does not reveal the token if %s token is the value of `%s`',
+    'is rejected, and not shown in the error, if %s token is pasted into the `%s` setting',
     (_kind, key, line) => {
       const [error] = errorsOf([testFiles().write('muster.yaml', muster(line))])
       expect(error).toMatchObject({
@@ -252,9 +252,9 @@ describe('a network token in the wrong place in the configuration', () => {
 
 describe('reading the configuration', () => {
   it.each([
-    ['vpn: {cidr: 8.8.0.0/16}', 'config.public-range'],
-    ['servers: 5', 'config.servers'],
-  ])('warns about the valid but risky setting `%s`', (line, code) => {
+    ['vpn.cidr is a public IP range', 'vpn: {cidr: 8.8.0.0/16}', 'config.public-range'],
+    ['`servers` exceeds the expected number of machines', 'servers: 5', 'config.servers'],
+  ])('warns if %s', (_label, line, code) => {
     const { warnings } = read([testFiles().write('muster.yaml', muster(line))])
     expect(warnings.map((warning) => warning.code)).toEqual([code])
   })
@@ -302,7 +302,7 @@ describe('the search for configuration files in the default directories', () => 
     expect(error?.hint).toMatch(/muster token new .* \/etc\/muster\/muster\.yaml/)
   })
 
-  it('is skipped if --config or MUSTER_CONFIG names the files, and --config overrides MUSTER_CONFIG', () => {
+  it('is skipped if --config or MUSTER_CONFIG specifies which files to read', () => {
     const files = testFiles()
     files.write('etc/muster/muster.yaml', muster('vpn: {port: 1}'))
     const [a, b, c] = [
@@ -376,13 +376,16 @@ describe('reading a machine’s local settings', () => {
     expect(read([files.write('muster.yaml', muster('content:'))]).contentRate).toBeNull()
   })
 
-  it.each(['10MB', '10kB/s', '0MB/s', '5Mbit/s', '7'])(
-    'rejects %j as the transfer rate limit `content.rate`',
-    (text) => {
-      const file = testFiles().write('muster.yaml', muster(`content: {rate: "${text}"}`))
-      expect(() => read([file])).toThrow(/content\.rate.*64kB\/s/)
-    },
-  )
+  it.each([
+    ['lacks the "/s" suffix', '10MB'],
+    ['is below the minimum of 64kB/s', '10kB/s'],
+    ['is zero', '0MB/s'],
+    ['is given in bits instead of bytes', '5Mbit/s'],
+    ['has no unit', '7'],
+  ])('rejects a transfer rate limit (`content.rate`) that %s, such as %j', (_label, text) => {
+    const file = testFiles().write('muster.yaml', muster(`content: {rate: "${text}"}`))
+    expect(() => read([file])).toThrow(/content\.rate.*64kB\/s/)
+  })
 
   it('treats an empty environment variable such as MUSTER_STATE as unset', () => {
     const file = testFiles().write('muster.yaml', text)
@@ -489,23 +492,75 @@ describe('the `os` configuration block', () => {
   })
 
   it.each([
-    ['{registries: [{mirror: m.b}]}', /has an entry without a host/],
-    ['{registries: [{host: a.b, mirror: https://m.b}]}', /is not a mirror/],
-    ['{registries: [{host: a.b}, {host: a.b}]}', /has two entries for a\.b/],
-    ['{registries: [{host: docker.io}, {host: registry-1.docker.io}]}', /has two entries/],
-    ['{registries: [{host: a.b, username: x}]}', /has a user name without a password/],
-    ['{registries: [{host: a.b, password_file: password}]}', /has a password without a user name/],
-    ['{registries: [{host: a.b, username: x, password_file: none}]}', /none does not exist/],
-    ['{registries: [{host: a.b, ca_file: DIR/password}]}', /contains no PEM certificate/],
-    ['{registries: [{host: "https://a.b"}]}', /is not the host of a registry/],
-    ['{registries: [{host: words}]}', /is not the host of a registry/],
-    ['{health: [7]}', /must be a command/],
-    ['{slots: exec}', /muster\.yaml:\d+: muster\.os\.slots: is exec, but os\.exec is not set/],
-    ['{slots: talos}', /muster\.os\.slots: is talos, but os\.talos_node is not set/],
-    ['{slots: rauc, exec: /bin/sh}', /muster\.os\.exec: has no effect: os\.slots is rauc/],
-    ['{slots: exec, exec: /bin/sh, talos_node: 192.0.2.1}', /muster\.os\.talos_node: has no effect/],
-    ['{drain_timeout: 2h}', /must be a duration from 0s to 15m/],
-  ])('is rejected with an explanation if its value is `%s`', (keys, message) => {
+    ['a registry entry has no `host`', '{registries: [{mirror: m.b}]}', /has an entry without a host/],
+    [
+      'a registry’s `mirror` starts with https://',
+      '{registries: [{host: a.b, mirror: https://m.b}]}',
+      /is not a mirror/,
+    ],
+    [
+      'two registry entries have the same host',
+      '{registries: [{host: a.b}, {host: a.b}]}',
+      /has two entries for a\.b/,
+    ],
+    [
+      '`registries` lists both docker.io and its alias registry-1.docker.io',
+      '{registries: [{host: docker.io}, {host: registry-1.docker.io}]}',
+      /has two entries/,
+    ],
+    [
+      'a registry has a user name but no password',
+      '{registries: [{host: a.b, username: x}]}',
+      /has a user name without a password/,
+    ],
+    [
+      'a registry has a password but no user name',
+      '{registries: [{host: a.b, password_file: password}]}',
+      /has a password without a user name/,
+    ],
+    [
+      'a registry’s password_file does not exist',
+      '{registries: [{host: a.b, username: x, password_file: none}]}',
+      /none does not exist/,
+    ],
+    [
+      'a registry’s ca_file contains no PEM certificate',
+      '{registries: [{host: a.b, ca_file: DIR/password}]}',
+      /contains no PEM certificate/,
+    ],
+    [
+      'a registry’s `host` is a URL',
+      '{registries: [{host: "https://a.b"}]}',
+      /is not the host of a registry/,
+    ],
+    [
+      'a registry’s `host` has no dot or port',
+      '{registries: [{host: words}]}',
+      /is not the host of a registry/,
+    ],
+    ['an os.health entry is a number instead of a command', '{health: [7]}', /must be a command/],
+    [
+      'os.slots is "exec" but os.exec is not set',
+      '{slots: exec}',
+      /muster\.yaml:\d+: muster\.os\.slots: is exec, but os\.exec is not set/,
+    ],
+    [
+      'os.slots is "talos" but os.talos_node is not set',
+      '{slots: talos}',
+      /muster\.os\.slots: is talos, but os\.talos_node is not set/,
+    ],
+    [
+      'os.exec is set but os.slots is not "exec"',
+      '{slots: rauc, exec: /bin/sh}',
+      /muster\.os\.exec: has no effect: os\.slots is rauc/,
+    ],
+    [
+      'os.talos_node is set but os.slots is not "talos"',
+      '{slots: exec, exec: /bin/sh, talos_node: 192.0.2.1}',
+      /muster\.os\.talos_node: has no effect/,
+    ],
+    ['os.drain_timeout exceeds 15 minutes', '{drain_timeout: 2h}', /must be a duration from 0s to 15m/],
+  ])('is rejected if %s', (_label, keys, message) => {
     expect(() => osOf(keys)).toThrow(message)
   })
 })

@@ -55,7 +55,7 @@ describe('a machine’s netplan configuration', () => {
     })
   })
 
-  it('keeps a bond and its VLAN even if one of the bond’s interfaces is missing', () => {
+  it('includes a configured bond and its VLAN even if the machine lacks one of the bond’s interfaces', () => {
     boot(BOND_AND_WIFI, '52:54:00:00:01:01')
     const { network } = written(NETPLAN)
     expect(Object.keys(network)).toEqual(['version', 'ethernets', 'bonds', 'vlans'])
@@ -65,7 +65,7 @@ describe('a machine’s netplan configuration', () => {
     })
   })
 
-  it('omits a bond that the cloud-config defines for another machine, and lists the machine’s own Wi-Fi interface by name', () => {
+  it('includes the machine’s own Wi-Fi interface, but not a bond that the cloud-config defines for another machine', () => {
     boot(BOND_AND_WIFI)
     const wlp2s0 = {
       'access-points': { Shop: { password: 'correct horse' } },
@@ -84,11 +84,27 @@ describe('a machine’s netplan configuration', () => {
 
 describe('a machine’s host name', () => {
   it.each([
-    ['hostname: shop', 'shop-3f2a'],
-    ['hostname: shop-{{ trunc 4 .MachineID }}', 'shop-3f2a'],
-    ['hostname: {52:54:00:00:00:02: till}', 'till'],
-    ['hostname: {52:54:00:00:00:01: till}', 'node-3f2a'],
-  ])('given %j, is %j on the machine node-3f2a, whose MAC address ends in :02', (text, name) => {
+    [
+      'is the cloud-config’s `hostname` value followed by the first four characters of the machine ID',
+      'hostname: shop',
+      'shop-3f2a',
+    ],
+    [
+      'is rendered from the cloud-config’s `hostname` if that value is a template that uses .MachineID',
+      'hostname: shop-{{ trunc 4 .MachineID }}',
+      'shop-3f2a',
+    ],
+    [
+      'is looked up by MAC address if the cloud-config’s `hostname` maps MAC addresses to names',
+      'hostname: {52:54:00:00:00:02: till}',
+      'till',
+    ],
+    [
+      'stays unchanged if the cloud-config’s `hostname` map does not list the machine’s MAC address',
+      'hostname: {52:54:00:00:00:01: till}',
+      'node-3f2a',
+    ],
+  ])('%s', (_label, text, name) => {
     boot(`${HEAD}${text}`)
     expect([textOf('etc/hostname'), textOf('usr/local/etc/hostname')]).toEqual([`${name}\n`, `${name}\n`])
   })
@@ -134,7 +150,7 @@ describe('the cloud-init configuration that muster generates at boot', () => {
   })
 
   it.each(['*', '!', '!!', '!*', '*LK*', '!$6$salt$hash', '*\n', ''])(
-    'locks an account whose password is %j',
+    'disables password login for an account whose `passwd` or `hashed_passwd` is %j',
     (mark) => {
       for (const key of ['passwd', 'hashed_passwd']) {
         boot(`${HEAD}users: [{name: a, ${key}: ${JSON.stringify(mark)}, lock_passwd: false}]`)
@@ -146,29 +162,26 @@ describe('the cloud-init configuration that muster generates at boot', () => {
   )
 
   it.each([
-    'x',
-    '"*"',
-    '\\$6\\$salt\\$hash',
-    '$6$salt$wrapped hash',
-    '"$y$j9T$salt$hash"',
-    '6$salt$tvQDSpnaWRWCPgoPHkOOghrK',
-    'a:$6$salt$hash:19000::::::',
-    '{CRYPT}$6$salt$hash',
-    '{SSHA}c2FsdA==',
-    'ab9lG5LSjoQfM',
-    '$PASSWORD_HASH',
-    '$(mkpasswd)',
-  ])(
-    'disables password login but keeps the SSH keys if an account’s `passwd` is the suspicious value %j',
-    (passwd) => {
-      const users = JSON.stringify([{ name: 'a', passwd, ssh_authorized_keys: [SSH_KEY] }])
-      boot(`${HEAD}users: ${users}\nchpasswd: {list: [${JSON.stringify(`root:${passwd}`)}]}`)
-      expect(written(CLOUD_INIT).users).toEqual([
-        { name: 'a', shell: '/bin/bash', uid: 1000, lock_passwd: true, ssh_authorized_keys: [SSH_KEY] },
-      ])
-      expect(written(CLOUD_INIT).chpasswd).toMatchObject({ users: [{ password: '!', type: 'hash' }] })
-    },
-  )
+    ['the placeholder "x"', 'x'],
+    ['an asterisk inside literal quotation marks', '"*"'],
+    ['a hash with backslash-escaped dollar signs', '\\$6\\$salt\\$hash'],
+    ['a hash that contains a space', '$6$salt$wrapped hash'],
+    ['a hash inside literal quotation marks', '"$y$j9T$salt$hash"'],
+    ['a hash that lacks the leading dollar sign', '6$salt$tvQDSpnaWRWCPgoPHkOOghrK'],
+    ['a whole line from /etc/shadow', 'a:$6$salt$hash:19000::::::'],
+    ['a hash with LDAP’s {CRYPT} prefix', '{CRYPT}$6$salt$hash'],
+    ['a hash in LDAP’s {SSHA} format', '{SSHA}c2FsdA=='],
+    ['an obsolete DES crypt hash', 'ab9lG5LSjoQfM'],
+    ['an unexpanded shell variable', '$PASSWORD_HASH'],
+    ['an unexpanded shell command substitution', '$(mkpasswd)'],
+  ])('disables an account’s password login but keeps its SSH keys if `passwd` is %s', (_label, passwd) => {
+    const users = JSON.stringify([{ name: 'a', passwd, ssh_authorized_keys: [SSH_KEY] }])
+    boot(`${HEAD}users: ${users}\nchpasswd: {list: [${JSON.stringify(`root:${passwd}`)}]}`)
+    expect(written(CLOUD_INIT).users).toEqual([
+      { name: 'a', shell: '/bin/bash', uid: 1000, lock_passwd: true, ssh_authorized_keys: [SSH_KEY] },
+    ])
+    expect(written(CLOUD_INIT).chpasswd).toMatchObject({ users: [{ password: '!', type: 'hash' }] })
+  })
 
   it.each([
     ['passwd', 'Pa$$w0rd', 'plain_text_passwd'],
@@ -177,7 +190,7 @@ describe('the cloud-init configuration that muster generates at boot', () => {
     ['passwd', '$6$salt$hash', 'hashed_passwd'],
     ['hashed_passwd', '$6$salt$hash', 'hashed_passwd'],
     ['passwd', '!Secret7', 'plain_text_passwd'],
-  ])('contains an account’s `%s` value %j under the key `%s`', (key, value, kind) => {
+  ])('passes the account setting `%s: %j` to cloud-init as `%s`', (key, value, kind) => {
     boot(`${HEAD}users:\n  - name: a\n    ${key}: |\n      ${value}\n`)
     expect(written(CLOUD_INIT).users).toMatchObject([{ [kind]: value, lock_passwd: false }])
   })
@@ -193,7 +206,7 @@ describe('the cloud-init configuration that muster generates at boot', () => {
     ])
   })
 
-  it('gives an account the UID that owns its existing home directory, and does not give a removed account’s UID to a new account', () => {
+  it('gives each account the UID of its existing home directory, and gives a new account an unused UID', () => {
     const ids = {
       system: new Map([['root', 0]]),
       homes: new Map(Object.entries({ anna: 1_000, bob: 1_001 })),
@@ -228,7 +241,7 @@ describe('applying the cloud-config at boot', () => {
       expect(written(file).network.ethernets.two.routes[0].via).toBe('192.0.2.1')
   })
 
-  it('stops configuring an account that was removed from the cloud-config', () => {
+  it('no longer passes an account to cloud-init after the account is removed from the cloud-config', () => {
     boot(THREE_MACHINES)
     boot(HEAD)
     expect([written(CLOUD_INIT), written(COPY)]).toEqual([{ users: [] }, {}])
@@ -266,10 +279,10 @@ describe('cloud-config settings embedded in an OS upgrade image', () => {
   })
 
   it.each([
-    ['cause no error', 'the image has no such settings', null, null],
-    ['are accepted', 'they are an empty map', {}, null],
+    ['are optional, so muster allows', 'the image embeds no settings', null, null],
+    ['do not block', 'the settings are empty (`{}`)', {}, null],
     [
-      'are accepted',
+      'do not block',
       'every file in write_files is world-readable',
       {
         write_files: [
@@ -280,12 +293,12 @@ describe('cloud-config settings embedded in an OS upgrade image', () => {
       null,
     ],
     [
-      'are refused',
-      'they would expose a private write_files entry in the unencrypted image',
+      'block',
+      'the unencrypted image would expose a write_files entry that is not world-readable',
       { later: 'key', write_files: [{ path: '/etc/a', permissions: '0640' }] },
       expect.stringMatching(/^.etc.a .* is private/),
     ],
-  ])('%s on a machine with an encrypted disk if %s', (_result, _condition, keys, exposure) => {
+  ])('%s an upgrade of a machine with an encrypted disk if %s', (_result, _condition, keys, exposure) => {
     files.write(
       'system.img',
       Buffer.concat([Buffer.alloc(4096), ...(keys === null ? [] : [trailerOf(keys)])]),
@@ -293,7 +306,7 @@ describe('cloud-config settings embedded in an OS upgrade image', () => {
     expect(exposureIn(files.path('system.img'))).toEqual(exposure)
   })
 
-  it('replace the machine’s configured accounts with none if the embedded settings are an empty map', () => {
+  it('clear the machine’s list of user accounts if the embedded settings are empty (`{}`)', () => {
     expect(bootSystem(1, {})).toEqual([])
   })
 
@@ -333,7 +346,7 @@ describe('cloud-config settings embedded in an OS upgrade image', () => {
     expect(textOf(OEM)).toBe(`${HEAD}[`)
   })
 
-  it('make the trial boot fail if the network configuration changed and all other members are unreachable', () => {
+  it('fail the trial boot if they change the network configuration and the machine then reaches no other member', () => {
     const error = (...heard: boolean[]) =>
       carriedError(
         files.directory,
@@ -350,7 +363,7 @@ describe('cloud-config settings embedded in an OS upgrade image', () => {
   })
 })
 
-it('muster never passes a password hash or a locked-account marker such as * in `chpasswd` to cloud-init as a plain-text password', () => {
+it('muster passes `chpasswd` entries to cloud-init without mistaking a hash or the lock marker * for a plain-text password', () => {
   const list = ['a:*', 'b:$y$j9T$salt$hash', 'c:!$6$salt$hash', 'd:', 'e:with:colon']
   expect(
     boot(

@@ -23,7 +23,7 @@ async function bootWith(own: Record<string, string>): Promise<Record<string, str
   )
 }
 
-it('booting a new OS image updates the image’s files in /var/lib/rancher, and keeps or backs up locally edited files', async () => {
+it('booting a new OS image updates the files that the image ships in /var/lib/rancher, and backs up a locally edited file before replacing that file', async () => {
   files.write('usr/local/.state/other', '')
   const first = { 'a b.tar': '1', gone: '1', used: '1', replaced: '1', left: '1' }
   expect(await bootWith(first)).toEqual(first)

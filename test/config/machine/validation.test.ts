@@ -23,18 +23,31 @@ describe('validation of a cloud-config’s machine settings', () => {
   })
 
   it.each([
-    ['timzone: UTC', '3: timzone: nothing reads this key; did you mean timezone?'],
-    ['address: 192.0.2.10', '3: address: nothing reads this key; did you mean muster.address?'],
     [
+      '`timezone` for the misspelt key `timzone`',
+      'timzone: UTC',
+      '3: timzone: nothing reads this key; did you mean timezone?',
+    ],
+    [
+      '`muster.address` if `address` is written at the top level',
+      'address: 192.0.2.10',
+      '3: address: nothing reads this key; did you mean muster.address?',
+    ],
+    [
+      '`ssh_authorized_keys` for the misspelt key `ssh_authorised_keys`',
       'users:\n- name: anna\n  ssh_authorised_keys: []',
       '5: users.0.ssh_authorised_keys: nothing reads this key; did you mean ssh_authorized_keys?',
     ],
-  ])('reports the unknown key in %j with its line and a suggestion', (text, error) => {
+  ])('suggests %s', (_label, text, error) => {
     expect(errors(`${HEAD}${text}`)).toEqual([error])
   })
 
   it.each([
-    ['Kairos’ `stages` key', 'stages: {}', 'stages: cannot work in muster’s image; this key is for Kairos'],
+    [
+      'the `stages` key, which works only on Kairos',
+      'stages: {}',
+      'stages: cannot work in muster’s image; this key is for Kairos',
+    ],
     ['a `users` value that is not a list', 'users: {anna: {}}', 'users: must be a list'],
     ['a user without a name', 'users: [{groups: [admin]}]', 'users.0.name: is missing'],
     ['a GitHub user name as an SSH key', 'ssh_authorized_keys: ["github:anna"]', 'is not a public SSH key'],
@@ -49,18 +62,30 @@ describe('validation of a cloud-config’s machine settings', () => {
       'hostname: {52:54:00:00:00:01: a, 52:54:00:00:00:02: a}',
       'has the same name as another MAC address',
     ],
-    ['writing a file to /usr', 'write_files: [{path: /etc/../usr/bin/x}]', 'is not in a writable directory'],
     [
-      'the cluster token in a world-readable file',
+      'a write_files entry in the read-only directory /usr/bin',
+      'write_files: [{path: /etc/../usr/bin/x}]',
+      'is not in a writable directory',
+    ],
+    [
+      'a write_files entry that puts the network token in a world-readable file',
       `write_files: [{path: /etc/x, content: ${TOKEN}}]`,
       'has the token in a file that every account can read',
     ],
     ['a runcmd entry that YAML parses as a map', 'runcmd:\n- echo a: b', '4: runcmd.0: is not a command'],
-    ['`reboot` in runcmd', 'runcmd: [date, reboot]', 'runcmd.1: runs at every boot'],
-    ['`shutdown -r` in bootcmd', 'bootcmd: [[/sbin/shutdown, -r, now]]', 'bootcmd.0: runs at every boot'],
+    [
+      '`reboot` in runcmd, which would cause a reboot loop',
+      'runcmd: [date, reboot]',
+      'runcmd.1: runs at every boot',
+    ],
+    [
+      '`shutdown -r` in bootcmd, which would cause a reboot loop',
+      'bootcmd: [[/sbin/shutdown, -r, now]]',
+      'bootcmd.0: runs at every boot',
+    ],
     ['a runcmd line ending in a reboot', 'runcmd: [sleep 5 && sudo systemctl reboot]', 'runs at every boot'],
     [
-      'a RANDOM password in chpasswd',
+      'a chpasswd entry that requests a generated password with the keyword RANDOM',
       'chpasswd: {list: ["anna:RANDOM"]}',
       'chpasswd.list.0: would show a new random password',
     ],
@@ -81,13 +106,21 @@ describe('validation of a cloud-config’s machine settings', () => {
       '3: chpasswd.list.0: looks like a placeholder',
     ],
     ['a top-level `password` key', 'password: open', 'there is no default account'],
-    ['`ssh-import-id`', 'users: [{name: a, ssh-import-id: [gh:a]}]', 'machines do not download SSH keys'],
+    [
+      '`ssh-import-id`, because machines do not download SSH keys',
+      'users: [{name: a, ssh-import-id: [gh:a]}]',
+      'machines do not download SSH keys',
+    ],
     [
       'top-level SSH keys if root is disabled and there is no other account',
       `disable_root: true\nssh_authorized_keys: [${SSH_KEY}]`,
       'give those keys to an account',
     ],
-    ['network config version 1', 'network: {version: 1}', 'network.version: is cloud-init’s older format'],
+    [
+      'a `network` block in cloud-init’s older version 1 format',
+      'network: {version: 1}',
+      'network.version: is cloud-init’s older format',
+    ],
     [
       'an IP address without a prefix length',
       nic('addresses: [192.0.2.11]'),
@@ -102,7 +135,7 @@ describe('validation of a cloud-config’s machine settings', () => {
       'gateway4: is outside the subnets',
     ],
     [
-      'a static IP address that every machine would get',
+      'a static IP address without `match.macaddress`, because every machine would get that address',
       'network: {ethernets: {eth0: {addresses: [192.0.2.11/24]}}}',
       'would be the address of every machine',
     ],
@@ -121,23 +154,31 @@ describe('validation of a cloud-config’s machine settings', () => {
   })
 
   it.each([
-    ['192.0.2.12/24', '192.0.2.11/24', 'is also the address of one'],
-    ['192.0.2.12/24', '192.0.2.10/24', 'is also the address of the servers'],
     [
+      'two machines have the same static IP address',
+      '192.0.2.12/24',
+      '192.0.2.11/24',
+      'is also the address of one',
+    ],
+    [
+      'a machine’s static IP address is also the cluster’s shared address',
+      '192.0.2.12/24',
+      '192.0.2.10/24',
+      'is also the address of the servers',
+    ],
+    [
+      'two network entries match the same MAC address',
       '{macaddress: "52:54:00:00:00:02"}',
       '{macaddress: "52:54:00:00:00:01"}',
       'is also the MAC address of one',
     ],
-  ])(
-    'reports a duplicate address if a machine’s %s is changed to %s, which is already in use',
-    (right, wrong, error) => {
-      expect(errors(THREE_MACHINES.replace(right, wrong))).toEqual([expect.stringContaining(error)])
-    },
-  )
+  ])('reports an error if %s', (_label, right, wrong, error) => {
+    expect(errors(THREE_MACHINES.replace(right, wrong))).toEqual([expect.stringContaining(error)])
+  })
 
   it.each<[string, string, string[]]>([
     [
-      'warns about `locale` and the `default` user',
+      'warns if `locale` is set or `users` contains cloud-init’s `default` entry',
       'locale: de_DE.UTF-8\nusers: [default]',
       ['locale', 'users.0'],
     ],
@@ -148,19 +189,27 @@ describe('validation of a cloud-config’s machine settings', () => {
       ),
       [],
     ],
-    ['accepts address options', 'network: {bridges: {vms: {addresses: [{10.1.0.1/24: {lifetime: 0}}]}}}', []],
+    [
+      'accepts an IP address that has netplan options such as `lifetime`',
+      'network: {bridges: {vms: {addresses: [{10.1.0.1/24: {lifetime: 0}}]}}}',
+      [],
+    ],
     [
       'warns about a plain-text password in passwd, but not in plain_text_passwd',
       'users: [{name: a, passwd: open}, {name: b, plain_text_passwd: x}]',
       ['users.0.passwd'],
     ],
-    ['warns about `package_update`', 'package_update: true', ['package_update']],
+    ['warns if `package_update: true` is set', 'package_update: true', ['package_update']],
     [
       'warns about runcmd entries that install packages or k3s',
       'runcmd: [apt-get -y install htop, "curl -sfL https://get.k3s.io | sh -"]',
       ['runcmd.0', 'runcmd.1'],
     ],
-    ['accepts a conditional reboot command', 'runcmd: ["test -e /srv/done || reboot", reboot-notifier]', []],
+    [
+      'accepts a runcmd entry that reboots only conditionally, as in `test -e FILE || reboot`',
+      'runcmd: ["test -e /srv/done || reboot", reboot-notifier]',
+      [],
+    ],
     ['accepts an empty ssh_authorized_keys', 'users:\n- name: anna\n  ssh_authorized_keys:', []],
   ])('%s', (_, text, keys) => {
     expect(read(`${HEAD}${text}`)).toMatchObject({
@@ -186,12 +235,24 @@ describe('validation of a cloud-config’s machine settings', () => {
   })
 
   it.each([
-    ['a user without a password or SSH key cannot log in', 'users: [anna]', false],
-    ['a user with lock_passwd cannot log in', 'users: [{name: anna, passwd: open, lock_passwd: yes}]', false],
-    ['a user with a password can log in', 'users: [{name: anna, passwd: open}]', true],
-    ['a user with the password "*" cannot log in', 'users: [{name: anna, passwd: "*"}]', false],
-    ['a top-level SSH key allows a login', `ssh_authorized_keys: [${SSH_KEY}]`, true],
-  ])('finds that %s', (_, text, hasLogin) => {
+    ['nobody can log in if the only user has no password or SSH key', 'users: [anna]', false],
+    [
+      'nobody can log in if the only user has a password but sets `lock_passwd: yes`',
+      'users: [{name: anna, passwd: open, lock_passwd: yes}]',
+      false,
+    ],
+    ['login is possible if a user has a password', 'users: [{name: anna, passwd: open}]', true],
+    [
+      'nobody can log in if the only user’s password is the lock marker "*"',
+      'users: [{name: anna, passwd: "*"}]',
+      false,
+    ],
+    [
+      'login is possible if the top-level ssh_authorized_keys lists a key',
+      `ssh_authorized_keys: [${SSH_KEY}]`,
+      true,
+    ],
+  ])('reports that %s', (_, text, hasLogin) => {
     expect(read(`${HEAD}${text}`)).toMatchObject({ machineErrors: [], hasLogin })
   })
 })
