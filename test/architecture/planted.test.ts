@@ -23,7 +23,7 @@ it('the architecture check finds import cycles that go through type imports or d
   expect(importCycles(sources)).toEqual(['a.ts -> b.ts -> a.ts'])
 })
 
-describe('the architecture check of imports', () => {
+describe('the check for forbidden imports between source directories', () => {
   it.for([
     ['src/core/planted.ts', "import { readFileSync } from 'node:fs'", 'core must not import node:fs'],
     ['src/core/planted.ts', "import 'execa'", 'core must not import execa'],
@@ -76,7 +76,7 @@ describe('the architecture check of imports', () => {
     ['src/host/daemon.ts', "import '../tools/pxe/serve.ts'", 'daemon must not import src/tools/pxe/serve.ts'],
     ['src/planted/planted.ts', 'export const a = 1', 'belongs to no component'],
   ] as const)(
-    'reports the file %s if it contains `%s`, with an error that includes "%s"',
+    'rejects a sample file %s that contains `%s`, and prints "%s" as part of the reason',
     ([path, text, message]) => {
       const violations = errorsOf(importErrors, path, text)
       expect(violations).toHaveLength(1)
@@ -84,7 +84,7 @@ describe('the architecture check of imports', () => {
     },
   )
 
-  it('reports nothing for files that import only from the directories that they may depend on', () => {
+  it('accepts permitted imports, such as an import of src/core by src/host', () => {
     const core = "import * as z from 'zod'\nimport { sha256 } from '@noble/hashes/sha2.js'\nimport './ids.ts'"
     expect(errorsOf(importErrors, 'src/core/planted.ts', core)).toEqual([])
     expect(errorsOf(importErrors, 'src/host/net/planted.ts', "import '../../core/ids.ts'")).toEqual([])
@@ -93,7 +93,7 @@ describe('the architecture check of imports', () => {
   })
 })
 
-describe('the check that each file in src/core is in a known layer and imports no higher layer', () => {
+describe('the check that every folder of src/core is assigned to a layer and imports no higher layer', () => {
   it.for([
     [
       'src/core/consensus/planted.ts',
@@ -103,7 +103,7 @@ describe('the check that each file in src/core is in a known layer and imports n
     ['src/core/base/planted.ts', "export { step } from '../node.ts'", 'src/core/node.ts'],
     ['src/core/plan/changes/planted.ts', "import '../../gossip/gossip.ts'", 'src/core/gossip/gossip.ts'],
     ['src/core/attic/planted.ts', 'export const a = 1', 'missing from CORE_LAYERS'],
-  ] as const)('rejects the file %s if it contains `%s`', ([path, text, message]) => {
+  ] as const)('rejects a sample file %s that contains `%s`', ([path, text, message]) => {
     expect(errorsOf(coreLayerErrors, path, text).map((violation) => violation.message)).toEqual([
       expect.stringContaining(message),
     ])
@@ -117,35 +117,41 @@ describe('the check that each file in src/core is in a known layer and imports n
   })
 })
 
-describe('the check that src/core is deterministic', () => {
+describe('the static check that forbids nondeterministic code in src/core', () => {
   it.for([
-    ['export const a = Date.now()', 'Date.now reads the clock'],
-    ['export const a = new Date()', 'new Date() reads the clock'],
-    ['export const a = Date()', 'Date() reads the clock'],
-    ["export const a = Date.parse('2026-01-01')", 'Date.parse reads the clock or the time zone'],
-    ['export const a = new Date(0).getHours()', 'getHours depends on the time zone'],
-    ['export const a = Math.random()', 'Math.random() is not deterministic'],
-    ["export const a = Math['random']()", 'Math.random() is not deterministic'],
-    ['export const a = Math.exp(1)', 'Math.exp may differ'],
-    ["export const a = 'a'.localeCompare('b')", 'localeCompare depends'],
-    ['export const a = (1).toLocaleString()', 'toLocaleString depends'],
-    ['export const a = new Intl.Collator()', 'Intl: '],
-    ['export const a = async () => 1', 'async function'],
-    ['export const a = Promise.resolve(1)', 'Promise: '],
-    ['export const a = new WeakRef({})', 'WeakRef: '],
-    ["export const a = globalThis['process']", 'globalThis: '],
-    ['export let a = 1', 'outlives the step'],
-    ['let a = 1\nexport const b = () => a++', 'outlives the step'],
-    ['export const a = (b: object) => { for (const c in b) return c }', 'for…in'],
+    ['a call of Date.now()', 'export const a = Date.now()', 'Date.now reads the clock'],
+    ['`new Date()` without arguments', 'export const a = new Date()', 'new Date() reads the clock'],
+    ['a call of Date()', 'export const a = Date()', 'Date() reads the clock'],
     [
+      'Date.parse',
+      "export const a = Date.parse('2026-01-01')",
+      'Date.parse reads the clock or the time zone',
+    ],
+    ['Date’s getHours()', 'export const a = new Date(0).getHours()', 'getHours depends on the time zone'],
+    ['a call of Math.random()', 'export const a = Math.random()', 'Math.random() is not deterministic'],
+    ['Math["random"]()', "export const a = Math['random']()", 'Math.random() is not deterministic'],
+    ['Math.exp(), whose precision varies', 'export const a = Math.exp(1)', 'Math.exp may differ'],
+    ['localeCompare()', "export const a = 'a'.localeCompare('b')", 'localeCompare depends'],
+    ['toLocaleString()', 'export const a = (1).toLocaleString()', 'toLocaleString depends'],
+    ['the locale-dependent Intl API', 'export const a = new Intl.Collator()', 'Intl: '],
+    ['an async function', 'export const a = async () => 1', 'async function'],
+    ['the use of a Promise', 'export const a = Promise.resolve(1)', 'Promise: '],
+    ['the use of a WeakRef', 'export const a = new WeakRef({})', 'WeakRef: '],
+    ['the use of globalThis', "export const a = globalThis['process']", 'globalThis: '],
+    ['an exported `let` variable', 'export let a = 1', 'outlives the step'],
+    ['a module-level `let` variable', 'let a = 1\nexport const b = () => a++', 'outlives the step'],
+    ['a for…in loop', 'export const a = (b: object) => { for (const c in b) return c }', 'for…in'],
+    [
+      'an import of randomBytes',
       "import { randomBytes } from '@noble/hashes/utils.js'\nexport const a = randomBytes",
       'randomBytes is impure',
     ],
     [
+      'an import of randomBytes under another name',
       "import { randomBytes as hash } from '@noble/hashes/utils.js'\nexport const a = hash",
       'randomBytes is impure',
     ],
-  ] as const)('rejects the code %j', ([text, message]) => {
+  ] as const)('reports %s', ([, text, message]) => {
     const violations = errorsOf(purityErrors, 'src/core/planted.ts', text)
     expect(violations.map((violation) => violation.message).join('\n')).toContain(message)
     expect(violations[0]?.at).toBe('src/core/planted.ts:2')
@@ -162,7 +168,7 @@ describe('the check that src/core is deterministic', () => {
   })
 })
 
-describe('the code style check reports', () => {
+describe('the code style check', () => {
   it.for([
     ['src/core/planted.ts', `// ${'TO' + 'DO'}: later`, 'unfinished'],
     ['src/core/planted.ts', `// @ts-${'expect-error'}`, 'silences a checker'],
@@ -173,13 +179,13 @@ describe('the code style check reports', () => {
     ['test/planted.test.ts', 'expect(a).toMatchObject({ b: [{ c: /d/ }] })', 'a bare regular expression'],
     ['test/planted.test.ts', 'expect.objectContaining({ b: new RegExp(c) })', 'a bare regular expression'],
     ['src/host/planted.ts', "class A extends Error { name = 'B' }", 'A calls itself B'],
-  ] as const)('the file %s if it contains `%s`', ([path, text, message]) => {
+  ] as const)('reports a sample file %s for the banned pattern `%s`', ([path, text, message]) => {
     expect(errorsOf(styleErrors, path, text).map((violation) => violation.message)).toEqual([
       expect.stringContaining(message),
     ])
   })
 
-  it('compatibility code whose `@until` comment names a release that is no longer supported', () => {
+  it('reports compatibility code whose `@until` comment names a release that is no longer supported', () => {
     const found = (text: string): string[] =>
       errorsOf((source) => compatibilityErrors(14, source), 'src/core/planted.ts', text).map(
         ({ message }) => message,
@@ -191,7 +197,7 @@ describe('the code style check reports', () => {
     expect(found('// It knows no such key. @until 14')).toEqual([])
   })
 
-  it('a package with a registry URL or without a checksum in package-lock.json', () => {
+  it('reports a package-lock.json entry that has a registry URL and lacks a checksum', () => {
     const lock = { packages: { '': {}, 'node_modules/a': { resolved: 'https://a.example/a.tgz' } } }
     expect(lockErrors(JSON.stringify(lock))).toEqual([
       'node_modules/a has a registry URL: https://a.example/a.tgz',
@@ -209,11 +215,11 @@ describe('the check for broken references in comments and docs', () => {
   }
 
   it.for([
-    ['// see LOST.md', 'this repository has no file LOST.md'],
-    ['// decided in changes/os.ts', 'this repository has no file changes/os.ts'],
-    ['/** One vote (rule 3). */', 'has no rule 3'],
-    ['/** Both (rules 1\n * and 4). */', 'has no rule 4'],
-  ] as const)('reports that the comment %j cites a nonexistent file or protocol rule', ([text, message]) => {
+    ['a missing Markdown file', '// see LOST.md', 'this repository has no file LOST.md'],
+    ['a missing source file', '// decided in changes/os.ts', 'this repository has no file changes/os.ts'],
+    ['a rule number that docs/protocol.md lacks', '/** One vote (rule 3). */', 'has no rule 3'],
+    ['a nonexistent protocol rule after a line break', '/** Both (rules 1\n * and 4). */', 'has no rule 4'],
+  ] as const)('reports a comment that refers to %s', ([, text, message]) => {
     const violations = errorsOf((source) => mentionErrors(known, source), 'src/core/planted.ts', text)
     expect(violations.map((violation) => violation.message)).toEqual([expect.stringContaining(message)])
     expect(violations[0]?.at).toBe('src/core/planted.ts:2')
@@ -237,7 +243,7 @@ describe('the check for broken references in comments and docs', () => {
     ])
   })
 
-  it('reports links to renamed headings', () => {
+  it('reports a link to a heading that does not exist', () => {
     const text = '[Words](protocol.md#words) and [terms](protocol.md#terms)'
     expect(pageErrors(known, { path: 'docs/planted.md', text })).toEqual([
       'docs/planted.md links to docs/protocol.md#terms, which does not exist',
@@ -283,7 +289,7 @@ it.for([
   ],
   ['setInterval(poll, 1)', 'context.clock', 'features/backups/peers.ts'],
 ] as const)(
-  'the architecture check rejects `%s` in favour of muster’s wrapper `%s`, except in exempt files such as src/%s',
+  'the architecture check rejects `%s` and suggests muster’s wrapper `%s`, but exempts the file src/%s',
   ([text, fix, exempt]) => {
     expect(errorsOf(sharedToolErrors, 'src/features/a/planted.ts', text)).toMatchObject([
       { message: expect.stringContaining(fix) },

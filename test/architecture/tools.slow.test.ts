@@ -38,7 +38,7 @@ const plants: readonly PlantedViolation[] = [
       /exactOptional/,
       'an optional property set to undefined',
     ],
-    'an enum': ['export enum A {}', /TS1294/],
+    'an enum': ['export enum A {}', /TS1294/, 'the use of a TypeScript enum'],
     'a namespace': ['export namespace a { export const b = 1 }', /TS1294/, 'a TypeScript namespace'],
     'a parameter property': ['export class A { constructor(readonly b: number) {} }', /TS1294/],
     'a type imported as a value': ["import { Log } from '../base/log/log.ts'\nexport type A = Log", /TS1484/],
@@ -73,12 +73,12 @@ const plants: readonly PlantedViolation[] = [
     'half a cycle': [
       "import { b } from './its-other-half.ts'\nexport const a = b",
       /noImportCycles/,
-      'one file of an import cycle',
+      'an import cycle in the first file',
     ],
     'its other half': [
       "import { a } from './half-a-cycle.ts'\nexport const b = a",
       /noImportCycles/,
-      'the other file of an import cycle',
+      'an import cycle in the second file',
     ],
     'bad formatting': ['export const a = "b";', /format/],
   } as const).map(([what, [text, expected, label]]) => plant(LINT, what, 'src/host', text, expected, label)),
@@ -145,7 +145,7 @@ describe('npm run check', () => {
     expect(stages).toEqual(expect.arrayContaining([TYPES, CORE, LINT, UNUSED, tests]))
   })
 
-  it.for(plants)('reports $label in its `$tool` step', ({ tool, path, expected }) => {
+  it.for(plants)('reports $label when it runs `$tool`', ({ tool, path, expected }) => {
     const lines = (output.get(tool) ?? '').split('\n').filter((line) => line.includes(path))
     expect(lines.join('\n')).toMatch(expected)
   })

@@ -17,7 +17,7 @@ describe('the source tree', () => {
   const sources = readSources(ROOT, ['src', 'test', 'sim', 'lab', 'scripts'])
   const core = sources.filter(({ path }) => COMPONENTS.core?.files.test(path))
 
-  it('has at least one file in every component that the architecture check of imports defines', () => {
+  it('has at least one file in each component, such as core or cli, for which import rules are defined', () => {
     for (const [name, { files }] of Object.entries(COMPONENTS))
       expect(
         sources.some(({ path }) => files.test(path)),
@@ -40,7 +40,7 @@ describe('the source tree', () => {
     expect(core.flatMap(coreLayerErrors)).toEqual([])
   })
 
-  it('has no daemon code in src/features that bypasses context.clock for the time, or context.members() for the member list', () => {
+  it('uses only context.clock for the time and context.members() for the member list in the daemon code under src/features', () => {
     expect(sources.flatMap(featureErrors)).toEqual([])
   })
 

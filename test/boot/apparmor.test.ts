@@ -12,7 +12,7 @@ beforeAll(async () => {
 })
 
 it.each(['host', 'container'])(
-  'muster’s error names AppArmor if AppArmor denies `wg` access to a key file (muster runs in the %s environment)',
+  'muster’s error message names AppArmor as the cause if AppArmor prevents `wg` from reading a key file in a %s installation',
   (node) => {
     expect(linesOf('profile'), output).toContain('wg (enforce)')
     expect(linesOf(`${node}: key file`).join(), output).toMatch(

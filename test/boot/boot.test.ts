@@ -102,7 +102,7 @@ it('a machine falls back to its previous OS image, and reports why, if GRUB cann
 })
 
 itIfLong(
-  'a machine retries a trial boot after one power cut, and boots the previous OS image after a second power cut',
+  'a machine retries the trial boot of a new OS image after one power cut, but falls back to the previous image after a second power cut',
   async () => {
     await using on = await machine()
     await armed(on, v2)
@@ -198,22 +198,25 @@ const RISKIEST_STEP = 12
 describe('a power cut during an OS upgrade', () => {
   const chosen = STEPS.map((step, i) => ({ step, i })).filter(({ i }) => TEST_LONG || i === RISKIEST_STEP)
 
-  it.each(chosen)('leaves the machine bootable if it happens just before step $i ($step)', async ({ i }) => {
-    await using on = await machine()
-    const seen = await upgradeUntil(on, i)
-    expect(seen).toEqual(STEPS.slice(0, i + 1))
-    await on.cutPower()
-    const { version, status } = await on.boot()
-    if (i < STEPS.length - 1) {
-      const slot = i >= PASSIVE[0] && i <= PASSIVE[1] ? 'passive' : 'active'
-      expect({ version, slot: status.booted.slot }).toEqual({ version: 'v1', slot })
-      await armed(on, v2, 2)
-      expect((await on.reboot()).version).toBe('v2')
-    } else {
-      expect(version).toBe('v2')
-      expect(status.trial).toMatchObject({ attempt: 1, isBooted: true })
-    }
-  })
+  it.each(chosen)(
+    'leaves the machine bootable if the power fails just before disk operation $i of the upgrade ($step)',
+    async ({ i }) => {
+      await using on = await machine()
+      const seen = await upgradeUntil(on, i)
+      expect(seen).toEqual(STEPS.slice(0, i + 1))
+      await on.cutPower()
+      const { version, status } = await on.boot()
+      if (i < STEPS.length - 1) {
+        const slot = i >= PASSIVE[0] && i <= PASSIVE[1] ? 'passive' : 'active'
+        expect({ version, slot: status.booted.slot }).toEqual({ version: 'v1', slot })
+        await armed(on, v2, 2)
+        expect((await on.reboot()).version).toBe('v2')
+      } else {
+        expect(version).toBe('v2')
+        expect(status.trial).toMatchObject({ attempt: 1, isBooted: true })
+      }
+    },
+  )
 
   itIfLong('leaves the old OS bootable if the new image was only partly written', async () => {
     await using on = await machine()

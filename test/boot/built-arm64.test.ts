@@ -13,7 +13,7 @@ const directory = useSharedDirectory('/var/tmp')
 afterAll(() => rack?.[Symbol.asyncDispose]())
 
 it(
-  'an arm64 machine boots a cross-built disk, and forms a single-node cluster',
+  'an arm64 machine forms a single-node cluster after booting a disk image built with --arch arm64',
   async () => {
     await using programs = await startArm64Programs(directory)
     const builder = new RemoteOperator([...programs.inside, ...SOURCES], directory)

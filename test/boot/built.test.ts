@@ -69,19 +69,19 @@ it('the built OS image contains k3s, firmware, microcode, storage tools and the 
     expect(await findInode(system, path), path).not.toBeNull()
 })
 
-it('the built OS image preserves the modes of user files and system directories', async () => {
+it('the built OS image keeps mode 0600 on a private file that the user added, and mode 0755 on / and /etc', async () => {
   expect(await debugfs(system, 'stat /etc/password')).toMatch(/Mode: +0600.*User: +0 /s)
   expect(await debugfs(system, 'stat /etc')).toMatch(/Mode: +0755/)
   expect(await debugfs(system, 'stat /')).toMatch(/Mode: +0755/)
 })
 
-it('`image build` under sudo makes the invoking user own the disk image, operator key and contexts.yaml, and leaves no temporary files', () => {
+it('`sudo muster image build` creates the disk image, operator key and contexts.yaml with the invoking user as their owner', () => {
   const theirs = ['lab.img', 'lab.pem', 'contexts.yaml'].map((name) => statSync(join(directory, name)))
   expect(theirs.map(({ uid, mode }) => [uid, mode & 0o777])).toEqual(Array(3).fill([NOBODY, 0o600]))
   expect(readdirSync(join(directory, 'work'))).toEqual([])
 })
 
-it('the built OS image contains no settings of the build host and no machine identity', async () => {
+it('the built OS image contains no host name, resolv.conf, SSH host key or machine ID', async () => {
   const paths = [
     ...['hostname', 'resolv.conf', '.resolv.conf.systemd-resolved.bak'],
     ...['ssh/ssh_host_ed25519_key', 'iscsi/initiatorname.iscsi'],
@@ -98,18 +98,19 @@ describe('validation with the built OS image’s netplan and cloud-init', () => 
     return () => execa('umount', ['--lazy', root()])
   }, SLOW_MS)
 
-  it.each(VALIDATED_FILES.map(([text, fault]) => [fault ? 'rejects' : 'accepts', text, fault] as const))(
-    '%s the cloud-config fragment %j',
-    async (_, text, fault) => {
-      const file = join(directory, 'judged.yaml')
-      writeFileSync(file, HEAD + text)
-      const { review, machineErrors } = readDiskConfig(file, true, {})
-      const { faults, warnings } = await judge(review, root())
-      expect([...machineErrors, ...warnings]).toEqual([])
-      expect(faults.map(errorLine)).toEqual(fault === null ? [] : [expect.stringMatching(fault)])
-      expect(JSON.stringify(faults)).not.toContain('s3cret')
-    },
-  )
+  it.each(
+    VALIDATED_FILES.map(
+      ([label, text, fault]) => [fault ? 'rejects' : 'accepts', label, text, fault] as const,
+    ),
+  )('%s a cloud-config with %s', async (_, _label, text, fault) => {
+    const file = join(directory, 'judged.yaml')
+    writeFileSync(file, HEAD + text)
+    const { review, machineErrors } = readDiskConfig(file, true, {})
+    const { faults, warnings } = await judge(review, root())
+    expect([...machineErrors, ...warnings]).toEqual([])
+    expect(faults.map(errorLine)).toEqual(fault === null ? [] : [expect.stringMatching(fault)])
+    expect(JSON.stringify(faults)).not.toContain('s3cret')
+  })
 })
 
 it(

@@ -50,14 +50,14 @@ describe('a machine booted with a cloud-config', () => {
     expect(addresses).not.toMatch(/bond9|till9|\.9\/24/)
   })
 
-  it('shows its IP addresses and the number of machines still needed for bootstrap on its console', async () => {
+  it('shows on its console its IP addresses and how many more machines are needed for bootstrap', async () => {
     const screen = await shows('waiting for 2 more machines: 1 of 3 are here')
     expect(screen).toMatch(/^lan0 +52:54:00:00:00:03 +192\.0\.2\.3\/24/m)
     expect(screen).toMatch(/169\.254\.\S+ \(no answer from DHCP\)/)
     expect(screen).toContain(`${name} login:`)
   })
 
-  it('sends mDNS queries on its configured VLAN, and from a link-local address on a network that has no DHCP server', async () => {
+  it('sends mDNS queries on its configured VLAN, and also on a network without DHCP by using a link-local address', async () => {
     await expect
       .poll(() => site.captured('src net 169.254.0.0/16 and udp port 5353'), {
         timeout: SLOW_MS,
@@ -107,13 +107,13 @@ describe('a machine booted with a cloud-config', () => {
   })
 })
 
-describe('a machine rebooted with an edited cloud-config and an unconfigured network interface', () => {
+describe('a machine that reboots after its cloud-config was edited', () => {
   beforeAll(async () => {
     await site.ssh("sed -i '/name: bob/d; s/^hostname: shop/hostname: other/' /oem/90_custom.yaml && sync")
     await site.bootWith('unnamed')
   })
 
-  it('gets its IP address by DHCP, and keeps its host name and SSH keys', async () => {
+  it('keeps its host name, and accepts SSH logins through a network interface that the cloud-config does not configure', async () => {
     expect(await site.waitFor('hostname')).toBe(name)
   })
 

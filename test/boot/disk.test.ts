@@ -60,7 +60,7 @@ async function partitions(path: string): Promise<readonly Partition[]> {
 const read = async (partition: string, request: string): Promise<string> =>
   (await execa('debugfs', ['-R', request, `${disk}?offset=${begins.get(partition)}`])).stdout
 
-it('the disk image has mode 0600 and the Kairos partitions, with the persistent partition last', () => {
+it('the disk image is a file with mode 0600 whose partitions are bios, efi, oem, recovery, state and persistent, in that order', () => {
   expect(made).toMatchObject({ file: disk, bytes: statSync(disk).size, system: { version: '1.2' } })
   expect(statSync(disk).mode & 0o777).toBe(0o600)
   expect([...begins.keys()]).toEqual(['bios', 'efi', 'oem', 'recovery', 'state', 'persistent'])

@@ -56,7 +56,7 @@ function runScenario(program: string, archives: string): void {
   })
 
   step(
-    'on an encrypted disk, the kubelet unmounts the volumes of the local-path provisioner’s helper pod',
+    'the kubelet leaves no mounts of a finished pod behind on a machine with an encrypted disk',
     async () => {
       await a.eventually('[ $(ls /var/lib/kubelet/pods | wc -l) = 2 ]', POLL_MS)
       expect(await a.run('grep -c kube-api-access /proc/1/mountinfo')).toBe('2')

@@ -75,12 +75,15 @@ step(
   },
 )
 
-step('the encrypted data partition grows to fill the disk, and no systemd unit has failed', async () => {
-  expect(await c.run('dmesg | grep -i "secure boot"')).toContain('enabled')
-  expect(await a.run('systemctl --failed --no-legend; cat /run/muster-cloud-config/faults')).toBe('')
-  expect(Number(await a.run('df --output=size -m /var/lib/rancher | tail -n 1'))).toBeGreaterThan(6_000)
-  expect(await a.run('muster disk check')).toMatch(/^protected.*(\n[bc] unlocks it){2}$/)
-})
+step(
+  'the encrypted data partition grows to fill the disk without causing any systemd unit to fail',
+  async () => {
+    expect(await c.run('dmesg | grep -i "secure boot"')).toContain('enabled')
+    expect(await a.run('systemctl --failed --no-legend; cat /run/muster-cloud-config/faults')).toBe('')
+    expect(Number(await a.run('df --output=size -m /var/lib/rancher | tail -n 1'))).toBeGreaterThan(6_000)
+    expect(await a.run('muster disk check')).toMatch(/^protected.*(\n[bc] unlocks it){2}$/)
+  },
+)
 
 step('the raw bytes of encrypted disks expose no network token, passphrase, log or volume data', async () => {
   await all((box) =>
@@ -111,7 +114,7 @@ step(
 )
 
 step(
-  'an encrypted machine that boots while its unlock servers are off stays locked, names them on its console, and does not count the boot as failed',
+  'an encrypted disk stays locked, and the console shows what the machine is waiting for, if all unlock servers are off at boot',
   async () => {
     await cutAll()
     await a.powerOn()
@@ -168,7 +171,7 @@ step(
 )
 
 step(
-  'an encrypted machine gets two unlock servers when it joins an existing cluster, and again when it rejoins after a factory reset',
+  'a machine with an encrypted disk is assigned two unlock servers when it joins a cluster, and again after a factory reset',
   async () => {
     c = await site.install('c', 'shop', { time })
     const joins = async (): Promise<string> => {

@@ -27,7 +27,7 @@ beforeAll(async () => {
 afterAll(() => site[Symbol.asyncDispose]())
 
 step(
-  'the status reports an encrypted disk as unprotected until the configured Tang server has responded',
+  '`muster status` reports the problem disk.unprotected for an encrypted disk until the configured Tang server first responds',
   async () => {
     await site.person.meet([site.addressOf('a')])
     await site.untilDiskProblems('a', ['disk.unprotected.a'])
@@ -39,7 +39,7 @@ step(
 )
 
 step(
-  'an encrypted machine boots after a shutdown, even if netplan rejects its new network configuration',
+  'a machine with an encrypted disk boots with its previous network settings if netplan rejects the new settings',
   async () => {
     await a.run(
       `echo 'network: {ethernets: {lan: {match: {name: "e*"}, dhcp4: true, mtu: large}}}' >>/oem/90_custom.yaml`,

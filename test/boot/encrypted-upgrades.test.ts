@@ -35,7 +35,7 @@ beforeAll(async () => {
 afterAll(() => site[Symbol.asyncDispose]())
 
 step(
-  'an encrypted machine refuses an upgrade if the unencrypted OS image embeds a `write_files` entry that is not world-readable',
+  'a machine with an encrypted disk refuses an OS upgrade that would store a private `write_files` entry unencrypted',
   async () => {
     const system = site.path('private.img')
     await site.person.muster('image', 'extract', site.path('shop.img'), system)
@@ -49,7 +49,7 @@ step(
 )
 
 step(
-  'an OS upgrade does not reboot an encrypted machine while the Tang server that unlocks it is down',
+  'an OS upgrade does not reboot a machine while the Tang server for the machine’s encrypted disk is down',
   async () => {
     await endTang()
     await site.untilDiskProblems('a', ['disk.locked-out.a'])

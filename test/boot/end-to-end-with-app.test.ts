@@ -97,26 +97,29 @@ function runScenario(program: string, archives: string): void {
     laptop.pluggedInto = lan.pid
   })
 
-  step('a blank machine installs the OS image that the operator’s laptop serves', async () => {
-    const blank = join(directory, 'blank.img')
-    await execa('truncate', ['-s', '32G', blank])
-    await using serving = laptop.begin(SCENARIO.serve.text)
-    await serving.until('switch the machines on')
-    time = new SlowTime(SLOWER)
-    // The BIOS tries the network boot ROM only while the disk is blank.
-    const devices = ['-smp', '2', ...lan.card(1, 'rombar=1')]
-    machine = await QemuMachine.on(directory, blank, {
-      memoryMiB: 3_072,
-      diskGiB: null,
-      networkOf: lan.pid,
-      time,
-      devices,
-    })
-    await machine.powerOn()
-    await serving.until('Installed.')
-    await serving.until('muster --cluster shop-12 status')
-    expect(await serving.end()).toBe(0)
-  })
+  step(
+    '`image serve` on the operator’s laptop installs the OS over the network on a machine with a blank disk',
+    async () => {
+      const blank = join(directory, 'blank.img')
+      await execa('truncate', ['-s', '32G', blank])
+      await using serving = laptop.begin(SCENARIO.serve.text)
+      await serving.until('switch the machines on')
+      time = new SlowTime(SLOWER)
+      // The BIOS tries the network boot ROM only while the disk is blank.
+      const devices = ['-smp', '2', ...lan.card(1, 'rombar=1')]
+      machine = await QemuMachine.on(directory, blank, {
+        memoryMiB: 3_072,
+        diskGiB: null,
+        networkOf: lan.pid,
+        time,
+        devices,
+      })
+      await machine.powerOn()
+      await serving.until('Installed.')
+      await serving.until('muster --cluster shop-12 status')
+      expect(await serving.end()).toBe(0)
+    },
+  )
 
   step(
     'an app included in the OS image responds to requests from the operator’s laptop, and runs under an enforced AppArmor profile',
@@ -129,13 +132,16 @@ function runScenario(program: string, archives: string): void {
     },
   )
 
-  step('an app from the OS image answers again after a power cut, with its volume’s data', async () => {
-    const before = await page('/till/')
-    expect(before).toMatch(/^[\da-f-]{36}/)
-    await machine.cutPower()
-    await machine.powerOn()
-    expect(await page('/till/')).toMatch(new RegExp(`^${before}\n[\\da-f-]{36}`))
-    expect(await page('/')).toBe('Welcome to the shop.')
-    expect(await typeSlowly('muster --cluster shop-12 status --wait ready')).toContain('1 of 1 machine')
-  })
+  step(
+    'an app included in the OS image keeps its volume data and responds to requests again after a power cut',
+    async () => {
+      const before = await page('/till/')
+      expect(before).toMatch(/^[\da-f-]{36}/)
+      await machine.cutPower()
+      await machine.powerOn()
+      expect(await page('/till/')).toMatch(new RegExp(`^${before}\n[\\da-f-]{36}`))
+      expect(await page('/')).toBe('Welcome to the shop.')
+      expect(await typeSlowly('muster --cluster shop-12 status --wait ready')).toContain('1 of 1 machine')
+    },
+  )
 }

@@ -91,7 +91,7 @@ it('the USB installer starts over if a power cut interrupts the installation on 
   await onScreen(machine, IS_UP)
 })
 
-it('the installer reports existing data on a disk, and overwrites it only with --wipe', async () => {
+it('the installer overwrites a disk that has data only if --wipe names the machine', async () => {
   const photos = await zeros('photos', '2G')
   await execa('mke2fs', ['-q', '-F', '-t', 'ext4', '-L', 'photos', photos])
   {
@@ -244,7 +244,7 @@ it('`image serve --dhcp` installs the OS on machines that have a blank disk or a
   expect(laptop.text).toContain(`--wipe ${InstallLan.interfaceOf(3)}`)
 })
 
-it('`image stick` writes a USB stick, requires --overwrite if it has data, and refuses a mounted device', async () => {
+it('`image stick` writes the installer to a blank USB stick, requires --overwrite for a non-blank stick, and refuses a mounted stick', async () => {
   const { stdout: device } = await execa('losetup', ['--find', '--show', await zeros('stick', '300M')])
   try {
     expect(await makeStick(device)).toMatchObject({

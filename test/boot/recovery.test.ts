@@ -117,7 +117,7 @@ it('the recovery system repairs an erased superblock of the persistent partition
   expect(await login.run(`systemctl start muster; ${COUNTS}`)).toBe('')
 })
 
-it('a machine starts the recovery system, and keeps its node identity there, if its normal boot repeatedly times out', async () => {
+it('a machine boots the recovery system with its node identity intact if its normal boot repeatedly times out', async () => {
   const shown = watchConsole()
   // Simulate two hung boots, of which the recovery system requested the last.
   const counts = '# GRUB Environment Block\\nmuster_active=2\\nmuster_stood_in=recovery\\n'

@@ -157,7 +157,7 @@ it('the cluster status reports a machine that has booted the recovery system, wi
   await machine.cutPower()
 })
 
-it('a machine erased by `muster node reset` rejoins as a new node, even if the network token was rotated earlier and a power cut interrupts the erasure', async () => {
+it('a machine rejoins as a new node after `muster node reset`, even if a power cut interrupts the erasure of its disk', async () => {
   const shown = watchConsole()
   await machine.powerOn()
   const [old = expect.fail('it has joined')] = identities

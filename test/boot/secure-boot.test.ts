@@ -91,7 +91,7 @@ it('the same USB installer installs the OS on both a Secure Boot machine and a B
   await expectInstalled(older, IS_UP)
 })
 
-it('`image serve --unsigned` reports that its boot loader is not signed when a Secure Boot machine refuses to boot it', async () => {
+it('`image serve --unsigned` names the unsigned boot loader as the cause if a Secure Boot machine refuses to boot', async () => {
   await using lan = await InstallLan.of(directory, 1)
   await using laptop = await lan.serve(image, '--unsigned')
   expect(laptop.text).toContain('machines need Secure Boot off')

@@ -118,7 +118,7 @@ describe('`muster upgrade --with-config` on a two-machine cluster', { timeout: S
     return await start(pair, 'next')
   }, SLOW_MS)
 
-  it('uploads only the changed parts of a rebuilt OS image, and lists the cloud-config changes in a dry run', async () => {
+  it('lists the cloud-config changes and uploads only the changed parts of the OS image if run with --dry-run', async () => {
     await rack.ready()
     const { stdout, stderr } = await operator.run([
       '--cluster',

@@ -12,22 +12,25 @@ describe.each([
   ['act break', 'lock break'],
   ['act output', 'rollout output'],
   ['page', 'dashboard'],
-])('the former command name `%s`', (former, current) => {
+])('the command alias `muster %s`', (former, current) => {
   it.each([
     `${former} --help`,
     `help ${former}`,
     `--cluster shop ${former} --help`,
     `--cluster=shop ${former} --help`,
     `${former.replace(/ |$/, ' --cluster shop$&')} --help`,
-  ])(`prints the help of its replacement \`${current}\` for the arguments "%s"`, async (line) => {
-    expect(await run(line.split(' '))).toEqual({
-      code: 0,
-      stdout: expect.stringContaining(`Usage: muster ${current} [options]`),
-      stderr: '',
-    })
-  })
+  ])(
+    `resolves to \`muster ${current}\`, whose help is printed when the user runs \`muster %s\``,
+    async (line) => {
+      expect(await run(line.split(' '))).toEqual({
+        code: 0,
+        stdout: expect.stringContaining(`Usage: muster ${current} [options]`),
+        stderr: '',
+      })
+    },
+  )
 
-  it('is listed in `muster help` next to the command that replaces it', async () => {
+  it('is listed in `muster help` next to the command’s current name', async () => {
     expect((await run(['help'])).stdout).toMatch(new RegExp(`^  ${former} +muster ${current}$`, 'm'))
   })
 })

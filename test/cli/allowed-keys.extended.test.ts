@@ -26,7 +26,7 @@ async function withOperators() {
   return { ...here, admin, guest, member }
 }
 
-describe('a read-only key', () => {
+describe('a remote user with a reader key', () => {
   it('can read the status, history, logs and events', async () => {
     const { type, member } = await withOperators()
     member.daemon.answers.set('rack-1', async function* () {})
@@ -61,8 +61,8 @@ describe('a read-only key', () => {
   })
 })
 
-describe('a remote operator', () => {
-  it('can get the kubeconfig, and add and remove keys', async () => {
+describe('managing a cluster with operator keys', () => {
+  it('an operator can fetch the kubeconfig and add and remove authorized keys remotely', async () => {
     const { type, member, admin, guest } = await withOperators()
     member.daemon.kubeconfigAnswer = { ok: true, kubeconfig: 'apiVersion: v1' }
     expect((await type(['--cluster', 'boss', 'kubeconfig'])).stdout).toBe('apiVersion: v1\n')
@@ -79,7 +79,7 @@ describe('a remote operator', () => {
     expect((await type(['--cluster', 'guest', 'status'])).stderr).toMatch(/was removed/)
   })
 
-  it('gets an error from `operator add` before any prompt if --why is blank or too long, or if the --key file is missing', async () => {
+  it('`operator add` fails before asking for confirmation if the --why text is blank or too long, or the --key file is missing', async () => {
     const { type, member, guest } = await withOperators()
     await lab().start()
     lab().daemon.planSettings = member.daemon.planSettings
@@ -97,7 +97,7 @@ describe('a remote operator', () => {
     expect(lab().daemon.orders).toEqual([])
   })
 
-  it('cannot remove the last operator key, although the same command succeeds when run locally on a server', async () => {
+  it('`operator remove` refuses to remove the last operator key unless the command runs locally on a server', async () => {
     const { type, member, admin, guest } = await withOperators()
     const words = ['operator', 'remove', admin.id, '--yes']
     expect((await type(['--cluster', 'boss', ...words])).stderr).toMatch(/the last operator’s key/)
@@ -110,7 +110,7 @@ describe('a remote operator', () => {
     ])
   })
 
-  it('is warned and asked for confirmation by `operator add` if another operator changes the authorized keys while the command runs', async () => {
+  it('`operator add` warns and asks for confirmation if someone else changes the authorized keys at the same time', async () => {
     const { member, admin, guest, type } = await withOperators()
     const planned = [member.daemon.planSettings]
     member.lets({ operators: [admin.id] })
@@ -126,12 +126,12 @@ describe('a remote operator', () => {
     expect(lab().daemon.orders.map(({ by }) => by.basis)).toEqual([{ settings: { operators: [admin.id] } }])
   })
 
-  it('can create an operator key file in a directory that does not exist yet', async () => {
+  it('the CLI can create a key file in a directory that does not exist yet', async () => {
     const { newKey } = laptop(lab().directory)
     expect((await newKey('new/place/me.pem')).id).toMatch(/^12D3KooW/)
   })
 
-  it('cannot use a path on a member’s file system as the source for `upgrade` or `snapshot restore`', async () => {
+  it('a remote `upgrade` or `snapshot restore` refuses to read from a path on a member’s file system', async () => {
     const { type, member } = await withOperators()
     const ran = await type(['--cluster', 'boss', 'upgrade', 'dir:/etc', '--yes'])
     expect([ran.code, ran.stderr]).toEqual([1, expect.stringMatching(/a file on a cluster member/)])
@@ -140,7 +140,7 @@ describe('a remote operator', () => {
     expect([restored.code, member.daemon.backupsAsked]).toEqual([1, []])
   })
 
-  it('can use a key file with a BOM and CRLF line endings', async () => {
+  it('the CLI accepts a key file with a byte order mark and CRLF line endings', async () => {
     const { type, admin } = await withOperators()
     const text = readFileSync(admin.file, 'utf8').replaceAll('\n', '\r\n')
     writeFileSync(admin.file, `\uFEFF${text}`)

@@ -6,7 +6,7 @@ import { describe, expect, it } from 'vitest'
 import { HELP_GROUPS } from '../../src/cli/framework/help-groups.ts'
 import { documentOf, run, Screen, VERSION } from './run.ts'
 
-describe('the CLI with an unknown command', () => {
+describe('the CLI, when given an unknown command,', () => {
   it.each([
     ['statsu', 'did you mean status?'],
     ['Status', 'did you mean status?'],
@@ -39,12 +39,15 @@ describe('the CLI with an unknown command', () => {
     [['node', 'aprove'], 'unknown command node aprove', 'did you mean approve?'],
     [['lock', 'start'], 'unknown command lock start', 'list, break'],
     [['rollout', 'stop'], 'unknown command rollout stop', 'status, pause, resume, abort, rollback'],
-  ])('exits with 2 for the arguments %j, and suggests valid subcommands', async (argv, message, hint) => {
-    const { code, stderr } = await run(argv)
-    expect(code).toBe(2)
-    expect(stderr).toContain(message)
-    expect(stderr).toContain(hint)
-  })
+  ])(
+    'exits with 2 and suggests a valid subcommand in place of the second word of %j',
+    async (argv, message, hint) => {
+      const { code, stderr } = await run(argv)
+      expect(code).toBe(2)
+      expect(stderr).toContain(message)
+      expect(stderr).toContain(hint)
+    },
+  )
 
   it('prints a JSON error with --json', async () => {
     const ran = await run(['install', '--json'])
@@ -78,7 +81,7 @@ describe('the CLI, when given a misplaced or missing option,', () => {
     },
   )
 
-  it('suggests putting -- before the user’s command if `muster run` mistakes an option of that command for its own', async () => {
+  it('suggests the -- separator if the user runs `muster act run --all sh -c true`, where -c is meant for sh', async () => {
     const { code, stderr } = await run(['act', 'run', '--all', 'sh', '-c', 'true'])
     expect([code, stderr]).toEqual([2, expect.stringContaining("unknown option '-c'")])
     expect(stderr).toContain('write -- before the command: `muster run [options] -- <command...>`')
@@ -89,7 +92,7 @@ describe('the CLI, when given a misplaced or missing option,', () => {
     expect([code, stderr]).toEqual([2, expect.stringContaining('write --config shop-12.yaml')])
   })
 
-  it('reports "unknown option" if an option before the command name belongs to no command', async () => {
+  it('reports "unknown option" for the misspelt option in `muster --jsn status`', async () => {
     expect((await run(['--jsn', 'status'])).stderr).toContain("unknown option '--jsn'")
   })
 })
@@ -134,7 +137,7 @@ describe('the CLI’s help text', () => {
     expect([unknown.code, unknown.stderr]).toEqual([2, expect.stringContaining('did you mean promote?')])
   })
 
-  it('lists every command under a task heading, in a fixed order', async () => {
+  it('groups all commands under headings by task, in a fixed order', async () => {
     const { stdout } = await run(['help'])
     expect(stdout.match(/^.*commands:$/gim)).toEqual(Object.values(HELP_GROUPS))
   })
@@ -163,7 +166,7 @@ describe('the CLI’s help text', () => {
   })
 
   it.each([[['reset', '--help']], [[]]])(
-    'fits an 80-column terminal when muster is run with the arguments %j',
+    'is wrapped to fit an 80-column terminal if muster’s argument list is %j',
     async (argv) => {
       const [stdout, stderr] = [new Screen(true, 80), new Screen(true, 80)]
       await run(argv, { stdout, stderr })

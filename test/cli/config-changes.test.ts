@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { configChanges } from '../../src/cli/rollout/config-changes.ts'
 import type { DaemonClient } from '../../src/host/api/client.ts'
 
-it('the CLI queries all machines in parallel when it lists the cloud-config changes of an upgrade', async () => {
+it('the CLI queries the machines in parallel to find out how an upgrade would change their cloud-configs', async () => {
   const nodes = [...'abcdefg'].map((name) => ({ id: name, name, role: 'agent', alive: name !== 'c' }))
   const lastAsked = Promise.withResolvers<void>()
   const client = {

@@ -72,7 +72,7 @@ describe('muster config print', () => {
     expect(stdout).not.toContain(TOKEN.slice(7, 30))
   })
 
-  it('merges the files in the given order', async () => {
+  it('includes the settings of a second file if --config is given twice', async () => {
     const more = write('more.yaml', 'muster: {vpn: {cidr: 10.99.0.0/16}}\n')
     const { stdout } = await run(['config', 'print', '--config', good, '--config', more])
     expect(stdout).toContain('cidr: 10.99.0.0/16')

@@ -56,7 +56,7 @@ describe('the CLI, when managing a remote cluster,', () => {
     expect((await type(['status'], { env: { MUSTER_CLUSTER: 'shop' } })).code).toBe(0)
   })
 
-  it('signs commands with the context’s key', async () => {
+  it('signs commands with the operator key that the context names', async () => {
     const { type, member, key } = await met()
     const ran = await type(['--cluster', 'shop', 'node', 'revoke', 'rack-3', '--yes'])
     expect(ran).toMatchObject({ code: 0 })
@@ -77,7 +77,7 @@ describe('the CLI, when managing a remote cluster,', () => {
     expect(other.daemon.orders).toEqual([])
   })
 
-  it('tries the next address if one does not respond, and saves the address that worked', async () => {
+  it('tries the context’s next address if the first does not respond, and saves the address that worked', async () => {
     const { type, member, contexts } = await met()
     const unreachable = createServer()
     const port = await listenOnLoopback(unreachable)
@@ -101,7 +101,7 @@ describe('the CLI, when managing a remote cluster,', () => {
     expect(ran.stderr).toContain(`no member of shop answers: ${member.address} refuses connections`)
   })
 
-  it('tries the next address if a member does not know the operator key yet', async () => {
+  it('tries the context’s next address if the first member has not yet authorized the user’s operator key', async () => {
     const { type, member, key, contexts } = await met()
     const late = await startMember()
     const text = readFileSync(contexts, 'utf8')
@@ -112,7 +112,7 @@ describe('the CLI, when managing a remote cluster,', () => {
     late.lets({ operators: [key.id] })
   })
 
-  it('exits with 3 instead of switching to another member if the connected member stops between two requests of `recover`', async () => {
+  it('exits with 3 and does not switch to another member if the connected member goes down during `muster recover`', async () => {
     const { type, member, key, contexts } = await met()
     const other = await startMember()
     other.lets({ operators: [key.id] })
@@ -210,7 +210,7 @@ describe('the shared address of a remote cluster', () => {
     }
   }
 
-  it('is saved by `context add`, and is used by the CLI if the member at the user-entered address is down', async () => {
+  it('is saved by `context add`, so that the CLI still connects if the member whose address the user entered is down', async () => {
     const { type, key, member, contexts } = await met()
     expect(addressesIn(contexts)).toEqual([member.address])
     const holder = await startMember(portOf(member), SHARED)
@@ -230,7 +230,7 @@ describe('the shared address of a remote cluster', () => {
     expect(readFileSync(contexts, 'utf8')).toContain(`reached: ${holder.address}`)
   })
 
-  it('is updated in the CLI context when the cluster reports a change, while user-entered addresses stay unchanged', async () => {
+  it('is updated in the CLI context when the cluster reports a new shared address, without affecting addresses that the user entered', async () => {
     const { type, member, contexts } = await met()
     const learned = async (address: string | null): Promise<string[]> => {
       formCluster([member], address)
@@ -263,8 +263,8 @@ describe('the shared address of a remote cluster', () => {
   })
 })
 
-describe('a remote cluster saved as a CLI context', () => {
-  it('is the default target of commands after `context use NAME`, unless --socket is given', async () => {
+describe('selecting a remote cluster with a CLI context', () => {
+  it('`context use NAME` sends later commands to the named cluster, unless they have the --socket option', async () => {
     const { type } = await met()
     await lab().start()
     lab().daemon.current = {
@@ -284,7 +284,7 @@ describe('a remote cluster saved as a CLI context', () => {
     )
   })
 
-  it('receives no request from local-only commands such as `reset`, which fail with an explanation', async () => {
+  it('local-only commands such as `muster reset` exit with 2 and send nothing to the remote cluster', async () => {
     const { type, member } = await met()
     for (const words of [['reset', '--yes'], ['adopt'], ['act', 'run', '--', 'true'], ['doctor'], ['up']]) {
       const ran = await type(['--cluster', 'shop', ...words])
@@ -296,14 +296,14 @@ describe('a remote cluster saved as a CLI context', () => {
     expect([member.daemon.commands, member.daemon.orders]).toEqual([[], []])
   })
 
-  it('is named with --cluster NAME in the commands that the CLI’s error hints suggest', async () => {
+  it('an error hint includes --cluster NAME in the command that it suggests', async () => {
     const { type, member } = await met()
     member.daemon.answer = { ok: false, message: 'no', hint: 'see `muster status`', later: false }
     const ran = await type(['--cluster', 'shop', 'node', 'remove', 'rack-1', '--yes'])
     expect(ran.stderr).toContain('see `muster --cluster shop status`')
   })
 
-  it('disappears from `context list` after `context remove`', async () => {
+  it('`context list` no longer shows a context after `context remove`', async () => {
     const { type } = await met()
     await type(['context', 'use', 'shop'])
     expect((await type(['context', 'remove', 'shop'])).code).toBe(0)
@@ -312,8 +312,8 @@ describe('a remote cluster saved as a CLI context', () => {
   })
 })
 
-describe('the CLI’s contexts.yaml', () => {
-  it('may have a BOM and CRLF line endings, and keeps its comments when updated', async () => {
+describe('the CLI, when using contexts.yaml,', () => {
+  it('accepts a byte order mark and CRLF line endings, and preserves comments when updating the file', async () => {
     const { type, contexts } = await met()
     const text = `# mine\n${readFileSync(contexts, 'utf8')}`.replaceAll('\n', '\r\n')
     writeFileSync(contexts, `\uFEFF${text}`)
@@ -350,7 +350,7 @@ describe('the CLI’s contexts.yaml', () => {
       'contexts:\n  shop: {addresses: [a], key: b}\n  shop: {addresses: [c], key: b}',
       /line 3: contexts\.shop: appears twice/,
     ],
-  ])('makes the CLI exit with 2, naming the file and the mistake, if it has %s', async (_, text, message) => {
+  ])('exits with 2 and describes the mistake if the file has %s', async (_, text, message) => {
     const { type, contexts } = laptop(lab().directory)
     writeFileSync(contexts, text, { mode: 0o600 })
     const ran = await type(['--cluster', 'shop', 'status'])
@@ -358,7 +358,7 @@ describe('the CLI’s contexts.yaml', () => {
     expect(ran.stderr).toContain(contexts)
   })
 
-  it('can still be read and updated by the CLI if one context is invalid, and the invalid context stays in the file', async () => {
+  it('can use the valid contexts if one context is invalid, and does not drop the invalid context from the file', async () => {
     const { type, contexts } = await met()
     writeFileSync(
       contexts,
@@ -375,7 +375,7 @@ describe('the CLI’s contexts.yaml', () => {
     expect((await type(['context', 'remove', 'till'])).code).toBe(0)
   })
 
-  it('is accepted if hand-edited to have an empty `contexts:` key or an unquoted numeric context name', async () => {
+  it('accepts an empty `contexts:` key and an unquoted numeric context name', async () => {
     const { type, contexts, key, member } = await met()
     writeFileSync(contexts, 'contexts:\n')
     const add = ['context', 'add', '012', member.address, '--key', key.file, '--yes']
@@ -392,7 +392,7 @@ describe('the CLI’s contexts.yaml', () => {
     expect(readFileSync(contexts, 'utf8')).toContain('# mine')
   })
 
-  it('may define a context as a YAML alias, and that context still works after the context with the YAML anchor is removed', async () => {
+  it('keeps a context that is a YAML alias usable after `context remove` deletes the context with the YAML anchor', async () => {
     const { type, contexts } = await met()
     const text = readFileSync(contexts, 'utf8').replace('shop:', 'shop: &shop')
     writeFileSync(contexts, `${text.replace(/ {4}(reached|seen): .*\n/g, '')}  same: *shop\n`)
@@ -405,7 +405,7 @@ describe('the CLI’s contexts.yaml', () => {
     expect(readFileSync(contexts, 'utf8')).toMatch(/same:\n +addresses:/)
   })
 
-  it('may share a key path between contexts through a YAML anchor, and the other contexts still work after the context with the anchor is removed', async () => {
+  it('keeps the other contexts usable after `context remove` deletes the context whose YAML anchor defines their key path', async () => {
     const { type, contexts, key, member } = await met()
     const entry = (word: string) =>
       `{addresses: [${member.address}], key: ${word}, members: {${member.id}: {name: x, server: true}}}`
@@ -417,13 +417,13 @@ describe('the CLI’s contexts.yaml', () => {
     for (const name of ['b', 'c']) expect((await type(['--cluster', name, 'status'])).code).toBe(0)
   })
 
-  it('is refused if other users can write to it', async () => {
+  it('suggests `chmod 600` if the file is group-writable', async () => {
     const { type, contexts } = await met()
     chmodSync(contexts, 0o620)
     expect((await type(['--cluster', 'shop', 'status'])).stderr).toContain(`chmod 600 ${contexts}`)
   })
 
-  it('loses no update when several commands change it concurrently', async () => {
+  it('saves every new context if 12 `context add` commands run concurrently', async () => {
     const { type, key, member } = await met()
     const names = Array.from({ length: 12 }, (_, index) => `site-${index}`)
     const ran = await Promise.all(

@@ -62,7 +62,7 @@ describe('untrusted text from other machines', () => {
     ['with a space in place of a Unicode line separator', 'a\u2028b', 'a b'],
     ['with U+FFFD in place of an unpaired surrogate', '\ud800x', '\ufffdx'],
     ['with its umlauts, CJK characters and emoji intact', 'größer 名前 🙂', 'größer 名前 🙂'],
-    ['with cluster tokens redacted', `token muster1${'z'.repeat(60)}.`, 'token [secret].'],
+    ['with network tokens redacted', `token muster1${'z'.repeat(60)}.`, 'token [secret].'],
   ])('is printed %s', (_, text, expected) => {
     expect(plain(text)).toBe(expected)
   })

@@ -24,7 +24,7 @@ async function doctor(settings: readonly string[], ...options: string[]): Promis
 }
 
 describe('muster doctor', () => {
-  it('lists the checks that it ran when all pass', async () => {
+  it('lists the checks that it ran if no check fails', async () => {
     const ran = await doctor(['vpn: { mode: none }'])
     expect(ran).toMatchObject({ code: 0, stderr: '' })
     const lines = ran.stdout.trimEnd().split('\n')
@@ -56,7 +56,7 @@ describe('muster doctor', () => {
     expect(stdout).toContain(`ok  way to 127.0.0.1:${port}: ${port}/tcp answers\n`)
   })
 
-  it('reports that the mesh port is in use, and exits with 1', async () => {
+  it('exits with 1 and reports the conflict if the mesh port is already in use', async () => {
     const socket = createSocket('udp4').bind(0)
     await once(socket, 'listening')
     const { port } = socket.address()
@@ -77,7 +77,7 @@ describe('muster doctor', () => {
     })
   })
 
-  it('reports that the daemon’s TCP port is in use', async () => {
+  it('reports the conflict if the daemon’s TCP port is already in use', async () => {
     const server = createServer()
     const port = await listenOnLoopback(server)
     const { code, stdout } = await doctor(['vpn: { mode: none }', `listen: ["127.0.0.1:${port}"]`])
@@ -97,7 +97,7 @@ describe('muster doctor', () => {
     expect((await doctor(settings(nowhere))).stdout).toMatch(/^no {2}k3s\n {4}error: .*\n(.*\n)* {6}hint: /m)
   })
 
-  it('reports "ok" for a k3s binary that is not installed if muster can download the configured version', async () => {
+  it('accepts a missing k3s binary if `distribution.version` names a version to download', async () => {
     const distribution = 'distribution: { version: v1.83.1+k3s1 }'
     const state = `state: ${join(lab().directory, 'state')}`
     const { stdout } = await doctor(['vpn: { mode: none }', distribution, state])
@@ -142,7 +142,7 @@ describe('muster doctor', () => {
     expect(stdout).not.toContain('ports')
   })
 
-  it('shows the connection to an unreachable machine as "unreachable" instead of as a passed check', async () => {
+  it('marks its connectivity check for a machine with "??" instead of "ok" if that machine is unreachable', async () => {
     await lab().start()
     const status = readyStatus()
     lab().daemon.current = { ...status, nodes: status.nodes.map((node) => ({ ...node, alive: false })) }

@@ -18,12 +18,22 @@ it.each([
   expect(parseDuration(text)).toBe(ms)
 })
 
-it.each(['', '5', 's', '1M', '-5s', '0s', '8d', '1h30', '169h', '1e3s', 'Infinitys', '５s'])(
-  'the CLI rejects the invalid duration %j',
-  (text) => {
-    expect(() => parseDuration(text)).toThrow('is not a duration')
-  },
-)
+it.each([
+  ['', 'is empty'],
+  ['5', 'has no unit'],
+  ['s', 'has no number'],
+  ['1M', 'could mean a minute or a month'],
+  ['-5s', 'is negative'],
+  ['0s', 'is zero'],
+  ['8d', 'exceeds one week'],
+  ['1h30', 'lacks a unit after the last number'],
+  ['169h', 'exceeds one week'],
+  ['1e3s', 'uses exponent notation'],
+  ['Infinitys', 'has a word in place of a number'],
+  ['５s', 'has a non-ASCII digit'],
+])('the CLI rejects the duration %j, which %s', (text) => {
+  expect(() => parseDuration(text)).toThrow('is not a duration')
+})
 
 it.each([
   [-5, '0 s'],

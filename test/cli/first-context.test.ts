@@ -34,7 +34,7 @@ async function adviceAfter(...members: readonly ConnectedMember[]): Promise<stri
 
 const site = () => readContexts(contexts).all.get('shop-12')
 
-it('`image serve` saves only the machines that it installed itself as trusted members in the CLI context', async () => {
+it('`image serve` adds a machine to the CLI context only if the same run of the command installed that machine', async () => {
   await changeContexts(contexts, () => ({
     sites: new Map([['shop-12', { addresses: ['192.0.2.10:7948'], key }]]),
   }))
@@ -52,7 +52,7 @@ it('`image serve` prints a complete `context add` command for machines that it d
   expect(site()).toBeUndefined()
 })
 
-it('`image serve` does not overwrite an existing CLI context that belongs to other machines, and suggests `context add`', async () => {
+it('`image serve` suggests `context add` and changes nothing if a CLI context of the same name already lists different machines', async () => {
   await adviceAfter(member(1))
   const before = site()
   expect(await adviceAfter(member(2))).toMatch(
@@ -61,7 +61,7 @@ it('`image serve` does not overwrite an existing CLI context that belongs to oth
   expect(site()).toEqual(before)
 })
 
-it('`image serve` prints a `context add` command if the operator key is not on this computer', async () => {
+it('`image serve` prints a `context add` command instead of saving a context if the user’s computer has no authorized operator key', async () => {
   cluster = { ...cluster, keys: [makeOperatorKey(join(directory, 'far', 'boss.pem')).operator], port: 443 }
   writeFileSync(join(directory, 'certificate.pem'), 'no key')
   const one = member(1)
@@ -74,7 +74,7 @@ it('`image serve` reports an invalid contexts.yaml and continues', async () => {
   expect(await adviceAfter(member(1))).toMatch(/could not be added.*contexts\.yaml[\s\S]*muster context add/)
 })
 
-it('`image serve` warns about an OS image without remote access only after the first machine has joined the cluster', async () => {
+it('`image serve` waits until a machine has joined the cluster before it warns that the image does not enable remote access', async () => {
   cluster = { ...cluster, port: 0 }
   expect(await adviceAfter()).toBe('')
   expect(await adviceAfter(member(1))).toContain('lacks `remote` or `operators`')
@@ -88,7 +88,7 @@ it('`image serve` saves the rendezvous address and all server IDs in the CLI con
   expect(Object.keys(site()?.members ?? {})).toEqual(servers.map(({ id }) => id))
 })
 
-it('`image serve` marks the CLI context’s list of trusted members as complete once one server and all expected agents have joined', async () => {
+it('`image serve` sets the `seen` timestamp in the CLI context once all expected machines have joined, even if only one is a server', async () => {
   cluster = { ...cluster, port: 0, rendezvous: ['192.0.2.7:4002'] }
   await adviceAfter(member(1), { ...member(2), role: 'agent' }, { ...member(3), role: 'agent' })
   expect(site()?.seen).toEqual(expect.any(String))

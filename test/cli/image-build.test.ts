@@ -67,7 +67,7 @@ describe('`muster image build`', () => {
     expect(warnings).toEqual([expect.stringContaining(keyFile), expect.stringContaining(person.contexts)])
   })
 
-  it('creates a CLI context that lists no members yet, so that `muster status` tells the user to run `context add`', async () => {
+  it('creates a CLI context for which `muster status` suggests `context add`, because no member is known yet', async () => {
     const { keyFile } = await admitted(`${MUSTER}  address: 192.0.2.10\n`)
     const ran = await run(['--cluster', 'shop-12', 'status'], { env: { MUSTER_CONTEXTS: person.contexts } })
     expect(ran.stderr).toContain(`muster context add shop-12 192.0.2.10:7948 --key ${keyFile}`)
@@ -125,7 +125,11 @@ describe('the cloud-config for an image build', () => {
     ],
     ['`image` has an unknown key', 'image: {file: ours}', /image\.file: unknown key\n.*files, arch/],
     ['image.arch is neither amd64 nor arm64', 'image: {arch: x86_64}', /image\.arch: must be amd64 or arm64/],
-    ['image.files does not exist', 'image: {files: nowhere}', /image\.files: .*nowhere is not a folder/],
+    [
+      'the folder named in image.files does not exist',
+      'image: {files: nowhere}',
+      /image\.files: .*nowhere is not a folder/,
+    ],
     [
       'the folder in image.files contains the cloud-config itself, which would expose the network token',
       'image: {files: .}',

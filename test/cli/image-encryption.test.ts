@@ -18,7 +18,7 @@ const read = (top: string, muster = '') => readDiskConfig(saved(top, muster), fa
 const ON = 'disk_encryption: true\n'
 const bucket = (file: string) => `backups: {s3: "https://s3.example.org/shop", s3_credentials_file: ${file}}`
 
-describe('the recovery key for encrypted disks, which `image build` generates,', () => {
+describe('the recovery key for encrypted disks', () => {
   /** Runs the key prompt. Each answer is computed from the displayed key. Null means that there is no terminal. */
   async function build(answers: ((shown: string) => string)[] | null, file?: string) {
     const stderr = new Screen()
@@ -37,7 +37,7 @@ describe('the recovery key for encrypted disks, which `image build` generates,',
     return { publicHalf, key: shown(), output: stderr.text }
   }
 
-  it('must be retyped by the user in the first build only, and only its public key is saved', async () => {
+  it('must be retyped by the user during the first `image build`, which saves only the public key for later builds', async () => {
     const mistype = (key: string) => `${key.startsWith('c') ? 'b' : 'c'}${key.slice(1)}`
     const { publicHalf, key, output } = await build([
       () => '',
@@ -54,12 +54,12 @@ describe('the recovery key for encrypted disks, which `image build` generates,',
     expect(await build(null)).toMatchObject({ publicHalf })
   })
 
-  it('must be confirmed by the user on a terminal, or else the build fails', async () => {
+  it('must be confirmed on a terminal when `image build` generates it, or else the build fails', async () => {
     await expect(build([])).rejects.toThrow('nothing was built')
     await expect(build(null)).rejects.toThrow('no terminal')
   })
 
-  it('is saved to the file named by --recovery-key, or is read from that file if the file already exists', async () => {
+  it('is read from the file given to `image build --recovery-key`, or is generated and saved there if the file does not exist', async () => {
     const { publicHalf } = await build(null, files.path('key'))
     expect(recoveryPair(readFileSync(files.path('key'), 'utf8'))).toMatchObject({ publicHalf })
     expect(statSync(files.path('key')).mode & 0o777).toBe(0o600)
@@ -70,41 +70,45 @@ describe('the recovery key for encrypted disks, which `image build` generates,',
   })
 })
 
-describe('the image setting disk_encryption', () => {
-  it('must be enabled before S3 credentials may be copied into the disk image’s /oem partition', () => {
+describe('validating a cloud-config’s disk encryption settings', () => {
+  it('S3 credentials are copied to the disk image’s /oem partition only if disk_encryption is enabled', () => {
     files.write('secrets/s3', 'keys')
     expect([...read(ON, bucket('./secrets/s3')).oemFiles]).toEqual([['secrets/s3', 'keys']])
     expect(() => read('disk_encryption: no', bucket('secrets/s3'))).toThrow('not copied into the disk image')
   })
 
   it.each([
-    ['S3 credentials at an unencrypted path', '', bucket('/etc/muster/s3'), 'which is not encrypted'],
+    ['S3 credentials inside the OS image', '', bucket('/etc/muster/s3'), 'which is not encrypted'],
     ['an S3 credentials path that starts with ../', '', bucket('../s3'), 'cannot have this name'],
-    ['the S3 credentials path encrypted/new', '', bucket('encrypted/new'), 'cannot have this name'],
+    ['S3 credentials at a reserved path', '', bucket('encrypted/new'), 'cannot have this name'],
     ['a missing S3 credentials file', '', bucket('missing'), 'does not exist'],
     ['a plain-text password', 'users: [{name: anna, passwd: open}]', '', 'password of anna in clear text'],
     ['an unhashed chpasswd password', 'chpasswd: {list: "root:open"}', '', 'password of root in clear text'],
-  ])('when enabled, makes the image build reject %s', (_, top, muster, words) => {
+  ])('the image build rejects %s if disk_encryption is enabled', (_, top, muster, words) => {
     expect(() => read(`${ON}${top}`, muster)).toThrow(words)
   })
 
   it.each([
-    ['disk_encryption: luks', 'neither true nor false'],
-    ['disk_encryption: {tpm: true, tang: ["http://a"]}', 'the one key `tang`'],
-    ['disk_encryption: {tang: []}', 'names no server'],
-    ['disk_encryption: {tang: [192.168.1.1]}', 'not the URL of a tang server'],
-    ['disk_encryption: {tang: [{url: "http://a", thumbprint: any}]}', 'not the thumbprint'],
-    ['disk_encryption: {tang: ["https://a"]}', 'needs no https'],
-    ['disk_encryption:', 'is empty'],
-    ['disk_encrytion: true', 'nothing reads this key'],
-  ])('makes `image build` exit with 2 if the cloud-config has the invalid form `%s`', async (top, words) => {
+    ['disk_encryption has the invalid value "luks"', 'disk_encryption: luks', 'neither true nor false'],
+    ['TPM unlocking is requested', 'disk_encryption: {tpm: true, tang: ["http://a"]}', 'the one key `tang`'],
+    ['the list of Tang servers is empty', 'disk_encryption: {tang: []}', 'names no server'],
+    ['a Tang URL has no scheme', 'disk_encryption: {tang: [192.168.1.1]}', 'not the URL of a tang server'],
+    [
+      'a Tang server’s thumbprint is malformed',
+      'disk_encryption: {tang: [{url: "http://a", thumbprint: any}]}',
+      'not the thumbprint',
+    ],
+    ['a Tang server’s URL uses HTTPS', 'disk_encryption: {tang: ["https://a"]}', 'needs no https'],
+    ['disk_encryption has no value', 'disk_encryption:', 'is empty'],
+    ['the key disk_encryption is misspelt', 'disk_encrytion: true', 'nothing reads this key'],
+  ])('`image build` exits with 2 if %s', async (_, top, words) => {
     expect(await run(['image', 'build', saved(top)])).toMatchObject({
       code: 2,
       stderr: expect.stringContaining(words),
     })
   })
 
-  it('is rejected by `image make` for an OS image that muster did not build', async () => {
+  it('`image make` rejects disk_encryption for an OS image that muster did not build', async () => {
     expect((await run(['image', 'make', 'os.tar', saved(ON)])).stderr).toContain(
       'only in images that muster builds itself',
     )

@@ -98,14 +98,17 @@ it('`image make` reports a missing output folder', { tags: ['root'] }, async () 
   expect(existsSync(output)).toBe(false)
 })
 
-it.each(['4', '4 apples', '-1GB', ''])('`image make` rejects the invalid size --slot %j', async (slot) => {
-  const ran = await run(['image', 'make', 'os.tar', usual(), '--slot', slot])
-  expect(ran.code).toBe(2)
-  expect(ran.stderr).toMatch(/is not a size\n.*such as 4GB/)
-})
+it.each(['4', '4 apples', '-1GB', ''])(
+  '`image make` rejects the malformed size %j as the value of --slot',
+  async (slot) => {
+    const ran = await run(['image', 'make', 'os.tar', usual(), '--slot', slot])
+    expect(ran.code).toBe(2)
+    expect(ran.stderr).toMatch(/is not a size\n.*such as 4GB/)
+  },
+)
 
 it.each(['stick', 'serve'])(
-  '`image %s` exits with 1 for an unusable disk image or network interface',
+  '`muster image %s` exits with 1 and says why if the disk image or network interface in its arguments is unusable',
   { tags: ['root'] },
   async (command) => {
     const other = putFile(join(directory, 'other.img'), 'something')
@@ -134,10 +137,10 @@ it.each(['a b', '52:54:00', ''])(
 )
 
 it.each([
-  ['nvme0n1', 'a disk’s name'],
-  ['node-3f2a', 'a machine’s name'],
-  ['52-54-00-ab-34', 'six bytes'],
-])('the installer rejects `--wipe %s` instead of treating the value as a disk serial number', (name, why) => {
+  ['a device name such as nvme0n1', 'nvme0n1', 'a disk’s name'],
+  ['a machine name such as node-3f2a', 'node-3f2a', 'a machine’s name'],
+  ['a MAC address with only five bytes', '52-54-00-ab-34', 'six bytes'],
+])('the installer rejects %s as the value of its --wipe option', (_, name, why) => {
   expect(() => addWipeTarget(name, [])).toThrow(why)
 })
 
@@ -149,21 +152,24 @@ it.each([
   '52:54:0:ab:34:56',
   'enx525400ab3456',
   '01-52-54-00-ab-34-56',
-])('the value of the installer option `--wipe %s` is recognised as a MAC address', (name) => {
+])('the installer’s --wipe option normalises %j to the MAC address 52:54:00:ab:34:56', (name) => {
   expect(addWipeTarget(name, [])).toContain('52:54:00:ab:34:56')
 })
 
 it.each([
   ['a duplicate key outside the muster block', 'stages: {boot: [], boot: []}', ', address: 192.0.2.10'],
   ['an old token in a comment', `# until May: ${tokenFor(5)}`, ', address: 192.0.2.10'],
-  ['a host name with the token prefix "muster1"', 'hostname: muster1a', ', address: 192.0.2.10'],
-  ['the address in Kairos’ kubevip block', 'kubevip: {eip: 192.0.2.10}', ''],
-])('`image serve` finds the token and shared address in a cloud-config with %s', (_, before, more) => {
-  const file = configured(`#cloud-config\n${before}\nmuster: {token: ${tokenFor(3)}${more}}\n`)
-  expect(clusterIn(file, expect.unreachable)).toMatchObject({ token: { expect: 3 }, address: '192.0.2.10' })
-})
+  ['a host name starting with "muster1", as tokens do', 'hostname: muster1a', ', address: 192.0.2.10'],
+  ['the shared address in the Kairos setting kubevip.eip', 'kubevip: {eip: 192.0.2.10}', ''],
+])(
+  '`image serve` reads the right token and shared address from a cloud-config with %s',
+  (_, before, more) => {
+    const file = configured(`#cloud-config\n${before}\nmuster: {token: ${tokenFor(3)}${more}}\n`)
+    expect(clusterIn(file, expect.unreachable)).toMatchObject({ token: { expect: 3 }, address: '192.0.2.10' })
+  },
+)
 
-it('`image serve` warns and continues if the cloud-config has a key from a newer release', () => {
+it('`image serve` warns and continues if the cloud-config has a setting that only a newer muster release knows', () => {
   const warnings: string[] = []
   const file = configured(`#cloud-config\nmuster: {token: ${tokenFor(3)}, teleport: true}\n`)
   expect(clusterIn(file, (text) => warnings.push(text))).toBeNull()

@@ -28,7 +28,7 @@ const file = (name: string, text: string, mode = 0o755): string =>
   putFile(join(lab().directory, name), text, mode)
 const program = (version: string): string => `#!/bin/sh\necho "k3s version ${version} (0123abcd)"\n`
 
-describe('upgrading Kubernetes with `muster k3s upgrade` or `muster k0s upgrade`', () => {
+describe('the Kubernetes upgrade command (`muster k3s upgrade` or `muster k0s upgrade`)', () => {
   it('uploads a local binary and rolls it out to all machines', async () => {
     const path = file('k3s', program('v1.36.3+k3s1'))
     const { code, stderr } = await muster('k3s', 'upgrade', path, '--yes')
@@ -44,7 +44,7 @@ describe('upgrading Kubernetes with `muster k3s upgrade` or `muster k0s upgrade`
     })
   })
 
-  it('suggests the rollback command after a patch-version upgrade, but not after a minor-version upgrade', async () => {
+  it('mentions `muster rollout rollback` for a patch-version upgrade, but not for a minor-version upgrade', async () => {
     const k3s = { ...plainKubernetes(), version: 'v1.36.1+k3s1' }
     const back = '`muster rollout rollback --settings` undoes it'
     lab().daemon.planSettings = { index: 4, settings: { ...settings, k3s } }
@@ -56,7 +56,7 @@ describe('upgrading Kubernetes with `muster k3s upgrade` or `muster k0s upgrade`
     expect(minor.stderr).not.toContain(back)
   })
 
-  it('does not suggest a rollback command when upgrading the preinstalled k3s binary to a newer minor version', async () => {
+  it('does not mention `muster rollout rollback` for a minor-version upgrade if the cluster settings name no current k3s version', async () => {
     const status = readyStatus()
     const distribution = { ...status.distribution, kind: 'k3s', version: 'v1.35.4+k3s1' }
     lab().daemon.status = () => ({ ...status, distribution })
@@ -92,7 +92,7 @@ describe('upgrading Kubernetes with `muster k3s upgrade` or `muster k0s upgrade`
     expect(lab().daemon.orders[0]?.by.why).toContain('changed: distribution.version to v1.36.3+k3s1')
   })
 
-  it('downgrades only with --allow-downgrade, and never to an older minor version', async () => {
+  it('requires --allow-downgrade for an older patch version, and always refuses an older minor version', async () => {
     const k3s = { ...plainKubernetes(), version: 'v1.36.4+k3s1' }
     lab().daemon.planSettings = { index: 4, settings: { ...settings, k3s } }
     const back = (version: string, ...flags: string[]) =>
@@ -145,7 +145,7 @@ describe('upgrading Kubernetes with `muster k3s upgrade` or `muster k0s upgrade`
     expect(stderr).toContain(`the cluster has machines with ${other}`)
   })
 
-  it('accepts a version number instead of a file, and says that the machines download k3s from the official release', async () => {
+  it('accepts a k3s version number instead of a file, and says that the machines will download the official release', async () => {
     const { code, stderr } = await muster('k3s', 'upgrade', 'v1.36.3+k3s1', '--yes')
     expect([code, stderr]).toEqual([0, expect.stringContaining('from the official release')])
     expect(lab().daemon.orders[0]?.command).toMatchObject({
@@ -160,7 +160,7 @@ describe('upgrading Kubernetes with `muster k3s upgrade` or `muster k0s upgrade`
     expect(lab().daemon.orders).toEqual([])
   })
 
-  it('suggests the k3s command if the user runs the k0s command on a k3s cluster', async () => {
+  it('suggests `muster k3s upgrade` if the user runs `muster k0s upgrade` on a k3s cluster', async () => {
     expect((await muster('k0s', 'upgrade', './k0s', '--yes')).stderr).toContain('`muster k3s upgrade`')
   })
 })
@@ -203,7 +203,7 @@ describe('muster rollout rollback', () => {
     expect([code, stderr]).toEqual([1, expect.stringContaining('run the command on another server')])
   })
 
-  it('rolls back the OS image if the last rollout was an OS upgrade, but rolls back the settings if --settings is given', async () => {
+  it('reverts the OS image by default after an OS upgrade, but reverts the k3s settings if given --settings', async () => {
     lab().daemon.current = { ...readyStatus(), rollout: rollout('os', 'halted') }
     lab().daemon.planSettings = { index: 4, settings, before }
     await muster('rollout', 'rollback')

@@ -15,18 +15,19 @@ it('`muster kubeconfig` prints the daemon’s kubeconfig unchanged', async () =>
 })
 
 it.each([
-  [[], 'lan'],
-  [['--address', 'mesh'], 'mesh'],
-  [['--address', 'api.shop-12.example:8443/&x=1'], 'api.shop-12.example:8443/&x=1'],
-])(
-  '`muster kubeconfig` with the arguments %j sends "%s" to the daemon as its choice of API server address',
-  async (words, address) => {
-    await lab().start()
-    lab().daemon.kubeconfigAnswer = { ok: true, kubeconfig: TEXT }
-    await run(['kubeconfig', ...words, '--socket', lab().socket])
-    expect(lab().daemon.addresses).toEqual([address])
-  },
-)
+  ['the LAN address by default', [], 'lan'],
+  ['the mesh address if given --address mesh', ['--address', 'mesh'], 'mesh'],
+  [
+    'a custom --address value, passed on unchanged',
+    ['--address', 'api.shop-12.example:8443/&x=1'],
+    'api.shop-12.example:8443/&x=1',
+  ],
+])('`muster kubeconfig` asks the daemon for a kubeconfig that points to %s', async (_, words, address) => {
+  await lab().start()
+  lab().daemon.kubeconfigAnswer = { ok: true, kubeconfig: TEXT }
+  await run(['kubeconfig', ...words, '--socket', lab().socket])
+  expect(lab().daemon.addresses).toEqual([address])
+})
 
 it('`muster kubeconfig` exits with 1 and a hint if the daemon refuses the request, and with 3 if no daemon is running', async () => {
   const argv = ['kubeconfig', '--socket', lab().socket]

@@ -4,7 +4,7 @@ import { changeContexts, readContexts } from '../../src/cli/sites/contexts-file.
 import { saveLearnt } from '../../src/cli/sites/remote-cluster.ts'
 import { testDirectory } from '../directories.ts'
 
-it('the CLI saves a context’s latest values to contexts.yaml, even if the values changed while it waited for the file lock', async () => {
+it('the CLI writes a context’s newest values to contexts.yaml if the values change while the write is waiting for the file lock', async () => {
   const directory = testDirectory()
   const path = join(directory, 'contexts.yaml')
   const context = { addresses: ['192.0.2.10:7948'], key: join(directory, 'shop.pem') }

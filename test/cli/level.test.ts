@@ -33,7 +33,7 @@ beforeEach(async () => {
   atLevel(15)
 })
 
-it('`level raise` asks for confirmation, and names the machines whose passive slot or recovery system has a muster release that is too old', async () => {
+it('`level raise` warns in its confirmation prompt about machines whose passive slot or recovery system is too old for the new format level', async () => {
   const { code, stderr } = await muster('level raise', 'n\n')
   expect(stderr).toMatch(
     /from 15 to 16\. This cannot be undone.*other slot of rack-2 may.*recovery system of rack-1 may/s,
@@ -58,7 +58,7 @@ it('`level raise` does not ask for confirmation if the leader would refuse the c
   expect(carriedOut()).toEqual([])
 })
 
-it('`level status --json` prints the current and highest format levels, and the machines with an older muster in a fallback or recovery image', async () => {
+it('`level status --json` prints the current and highest format levels, and lists machines with an outdated passive slot or recovery system', async () => {
   expect(JSON.parse((await muster('level status --json')).stdout)).toEqual({
     level: 15,
     highest: 16,
@@ -68,11 +68,16 @@ it('`level status --json` prints the current and highest format levels, and the 
 })
 
 it.each([
-  ['in the k3s environment', 15, 0, { k3s: { server: { env: { MUSTER_FAILOVER_AFTER_MS: '6000' } } } }],
-  ['in place of a configured 20 s', 16, 20_000, { failoverAfterMs: 6_000 }],
-  ['where no value was stored before', 16, undefined, { failoverAfterMs: 6_000 }],
+  [
+    'to a k3s environment variable',
+    15,
+    0,
+    { k3s: { server: { env: { MUSTER_FAILOVER_AFTER_MS: '6000' } } } },
+  ],
+  ['over a configured value of 20 s', 16, 20_000, { failoverAfterMs: 6_000 }],
+  ['to a plan that lacks the setting', 16, undefined, { failoverAfterMs: 6_000 }],
 ])(
-  '`config unset failover_after` stores the default of 6 s %s, if the cluster has format level %i',
+  '`config unset failover_after` writes the default of 6 s %s at format level %i',
   async (_, level, ms, settings) => {
     atLevel(level, ms)
     await muster('config unset failover_after --yes')
@@ -80,7 +85,7 @@ it.each([
   },
 )
 
-it('`config set` refuses MUSTER_FAILOVER_AFTER_MS as a k3s variable, and suggests failover_after', async () => {
+it('`config set` refuses to set the k3s environment variable MUSTER_FAILOVER_AFTER_MS, and suggests the setting failover_after', async () => {
   const { stderr } = await muster('config set distribution.env.MUSTER_FAILOVER_AFTER_MS 3600000 --yes')
   expect(stderr).toContain('use muster.failover_after instead')
   expect(carriedOut()).toEqual([])

@@ -98,7 +98,7 @@ it('the CLI merges two concurrent edits of different cluster settings, but rejec
   expect(() => mergeSettings(base, ours, { ...base, maxNodes: 30 })).toThrow('the same setting')
 })
 
-it('the CLI names the remote cluster in confirmation prompts and hints, even if the user did not pass --cluster', async () => {
+it('the CLI names the selected remote cluster in confirmation prompts and hints, even without the --cluster option', async () => {
   const { type, muster, daemon } = await shop()
   expect((await type(['token', 'rotate'], { isInteractive: true })).stderr).toContain(
     'Cluster shop: Continue?',
