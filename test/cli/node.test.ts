@@ -12,7 +12,7 @@ import { documentOf, run } from './run.ts'
 const lab = useDaemon({ isStarted: true })
 const at = (...words: string[]): string[] => [...words, '--socket', lab().socket]
 
-describe('the CLI for managing machines and rollouts', () => {
+describe('the muster CLI', () => {
   it.each([
     [['node', 'approve', 'rack-4'], { verb: 'approve', node: 'rack-4', as: 'agent' }],
     [['node', 'approve', 'rack-4', '--server'], { verb: 'approve', node: 'rack-4', as: 'server' }],
@@ -31,7 +31,7 @@ describe('the CLI for managing machines and rollouts', () => {
     ],
     [['rollout', 'abort', '--os'], { verb: 'rollout', to: 'abort', kind: 'os' }],
   ])(
-    'forwards the command %j to the daemon, together with the reason given in --why',
+    'sends the command and the reason in --why to the daemon when run with the arguments %j',
     async (words, command) => {
       const ran = await run(at(...words, '--why', 'a new shop'))
       expect(ran).toEqual({ code: 0, stdout: 'done\n', stderr: '' })
@@ -42,7 +42,7 @@ describe('the CLI for managing machines and rollouts', () => {
   )
 
   it.each([['revoke'], ['remove'], ['reset'], ['replace', 'rack-4']])(
-    'warns about affected encrypted disks before `node %s` changes anything',
+    'prints the daemon’s disk encryption warnings before `node %s` removes a machine',
     async (action, ...more) => {
       lab().daemon.departureWarnings = ({ leaving }) => ({ warnings: [`unprotected without ${leaving}`] })
       const words = at('node', action, 'rack-1', ...more)
@@ -81,7 +81,7 @@ describe('the CLI for managing machines and rollouts', () => {
     },
   )
 
-  it('exits with 1 without asking for confirmation if no machine has the given name', async () => {
+  it('exits with 1 without prompting if `node demote`, `node replace` or `node revoke` names an unknown machine', async () => {
     for (const words of [
       ['demote', 'nuc-x'],
       ['replace', 'rack-1', 'nuc-x'],
@@ -103,7 +103,7 @@ describe('the CLI for managing machines and rollouts', () => {
     expect((await run(at('node', 'revoke', 'nuc-x'), { isInteractive: true, stdin: 'y\n' })).code).toBe(0)
   })
 
-  it('asks for confirmation before `node promote` makes a high-latency machine a server, but only in an interactive terminal', async () => {
+  it('asks an interactive user for confirmation if `node promote` names a machine with high network latency', async () => {
     const status = readyStatus()
     const far = node(3, { role: 'agent', rttMs: 170 })
     lab().daemon.become({ ...status, nodes: [...status.nodes.slice(0, 3), far] })
@@ -118,7 +118,7 @@ describe('the CLI for managing machines and rollouts', () => {
     expect(lab().daemon.orders).toHaveLength(3)
   })
 
-  it('rejects a blank or overlong reason in --why', async () => {
+  it('exits with 2 if the reason in --why is blank or longer than 256 characters', async () => {
     for (const [why, message] of [
       ['', '--why is blank'],
       ['   ', '--why is blank'],
@@ -149,10 +149,10 @@ it('`muster node list` shows members and pending machines', async () => {
   })
 })
 
-describe('muster lock', () => {
+describe('managing disruption locks', () => {
   const act = { kind: 'join', node: 'rack-2', attempt: 5, ageMs: 65_000, by: null }
 
-  it('shows a held disruption lock with `lock list`, and asks the daemon to release that lock with `lock break`', async () => {
+  it('`muster lock list` shows the held lock, and `muster lock break` asks the daemon to release the lock', async () => {
     lab().daemon.become({ ...readyStatus(), act })
     expect((await run(at('act', 'list'))).stdout).toMatch(/^5: join on rack-2, for /)
     expect((await run(at('act', 'break', '--yes'))).code).toBe(0)
@@ -160,13 +160,13 @@ describe('muster lock', () => {
     expect((await run(at('act', 'break', 'five', '--yes'))).code).toBe(2)
   })
 
-  it('lists a disruption lock held for a settings change as "reconfigure" in text, but as "upgrade" in JSON', async () => {
+  it('`muster lock list` shows the purpose of a lock for a settings change as "reconfigure" in text output and as "upgrade" in JSON', async () => {
     lab().daemon.become({ ...readyStatus(), act: { ...act, kind: 'upgrade' } })
     expect((await run(at('act', 'list'))).stdout).toMatch(/^5: reconfigure on rack-2, for /)
     expect(JSON.parse((await run(at('act', 'list', '--json'))).stdout).acts[0].kind).toBe('upgrade')
   })
 
-  it('lists one numbered lock per rebooting agent, and `lock break NUMBER` asks the daemon to release the chosen lock', async () => {
+  it('`muster lock break` requires a lock number if two rebooting agents each hold a lock', async () => {
     const turns = [6, 7].map((attempt) => ({ ...act, kind: 'reboot', node: `rack-${attempt}`, attempt }))
     lab().daemon.become({ ...readyStatus(), turns })
     expect((await run(at('act', 'list'))).stdout).toMatch(/^6: reboot on rack-6, .*\n7: reboot on rack-7,/)
@@ -177,7 +177,7 @@ describe('muster lock', () => {
     expect(lab().daemon.orders[0]?.command).toEqual({ verb: 'act-break', attempt: 7 })
   })
 
-  it('prints a message for `lock list`, and exits with 1 for `lock break`, if no disruption lock is held', async () => {
+  it('`muster lock break` exits with 1 if no machine holds a lock', async () => {
     expect((await run(at('act', 'list'))).stdout).toMatch(/^no disruption lock is held.*\n$/)
     expect((await run(at('act', 'break', '--yes'))).code).toBe(1)
   })
@@ -204,8 +204,8 @@ describe('muster config apply', () => {
   }
 
   it.each([
-    ['has a different secret and name', makeToken(otherSecret, 3, 'shop-2', null)],
-    ['has the right name but a different secret', makeToken(otherSecret, 3, 'shop-12', null)],
+    ['has another cluster’s name and secret', makeToken(otherSecret, 3, 'shop-2', null)],
+    ['has this cluster’s name but the wrong secret', makeToken(otherSecret, 3, 'shop-12', null)],
     ['is pinned to a different cluster', pinToken(own, 'b'.repeat(64))],
   ])('refuses a configuration file whose network token %s', async (_, token) => {
     expect(await applyWith(`token: ${encodeToken(token)}`)).toMatchObject({
@@ -220,12 +220,12 @@ describe('muster config apply', () => {
   })
 
   it.each([
-    ['a file with the token that the cluster was formed with', `token: ${text}`],
+    ['a configuration file with the cluster’s original network token', `token: ${text}`],
     [
       'a file with the cluster’s new network token after a token rotation',
       `token: ${encodeToken(rotatedToken(own, otherSecret, id, networkId))}`,
     ],
-    ['a file without a token', ''],
+    ['a configuration file without a network token', ''],
   ])('accepts %s', async (_, token) => {
     const { code, stderr } = await applyWith(token)
     expect([code, stderr.includes('token')]).toEqual([0, false])
@@ -241,7 +241,7 @@ describe('muster config apply', () => {
     expect(await changes('  operators: []\n')).toMatchObject({ changes: [{ key: 'operators', to: [] }] })
   })
 
-  it('prints a changed setting without applying it with --dry-run, and applies the change with --yes', async () => {
+  it('previews a change if --dry-run is given, and applies the change if --yes is given', async () => {
     lab().daemon.planSettings = { index: 4, settings }
     const path = file('  admission: approve\n')
     expect((await run(at('config', 'apply', '--dry-run', path))).stdout).toBe('  admission: open → approve\n')
@@ -267,7 +267,7 @@ describe('muster config apply', () => {
     )
   })
 
-  it('changes nothing when given the cluster’s current settings, as printed by `config print --plan`', async () => {
+  it('prints "nothing to change" for a file that was exported from the cluster with `muster config print --plan`', async () => {
     lab().daemon.planSettings = { index: 4, settings: { ...settings, admission: 'approve', servers: 3 } }
     const own = file('')
     const printed = await run(at('config', 'print', '--plan', '--config', own))
@@ -286,7 +286,7 @@ describe('muster config apply', () => {
     ).toEqual([])
   })
 
-  it('accepts a configuration that refers to a webhook key file that does not exist on the computer running the CLI', async () => {
+  it('accepts a configuration even if its `events.key_file` is missing on the computer that runs the CLI', async () => {
     lab().daemon.planSettings = { index: 4, settings }
     const events = '  events: {webhook: "https://alerts.example.org/x", key_file: /etc/muster/webhook-key}\n'
     const path = file(`  admission: approve\n${events}`)

@@ -27,8 +27,8 @@ function isSigned(operator: string, command: Command, index: number, signature: 
   return key !== null && verify(null, bytesOf(commandStatement(era, command, index)), key, signature)
 }
 
-describe('an operator key', () => {
-  it('is saved with mode 0600, and its public key is printed as a peer ID', async () => {
+describe('operator key files', () => {
+  it('`muster operator new` saves the private key with mode 0600, and prints the public key', async () => {
     const { path, operator } = await newKey()
     expect(statSync(path).mode & 0o777).toBe(0o600)
     expect(readFileSync(path, 'utf8')).toMatch(/^-----BEGIN PRIVATE KEY-----/)
@@ -38,7 +38,7 @@ describe('an operator key', () => {
     expect(documentOf(await run(['operator', 'public', path, '--json']))).toEqual({ operator })
   })
 
-  it('is not overwritten when `operator new` is given the same file path again', async () => {
+  it('`muster operator new` refuses to overwrite an existing key file', async () => {
     const { path } = await newKey()
     const before = readFileSync(path, 'utf8')
     const { code, stderr } = await run(['operator', 'new', path])
@@ -47,7 +47,7 @@ describe('an operator key', () => {
     expect(readFileSync(path, 'utf8')).toBe(before)
   })
 
-  it('is rejected by `operator public` if the key file is group-readable or invalid, and the error does not reveal the file’s content', async () => {
+  it('`muster operator public` rejects a key file that is group-readable, malformed or missing', async () => {
     const { path } = await newKey()
     chmodSync(path, 0o640)
     const ran = await run(['operator', 'public', path])
@@ -61,13 +61,13 @@ describe('an operator key', () => {
   })
 })
 
-describe('the CLI option --key, which names an operator key file,', () => {
+describe('signing CLI commands with an operator key (--key)', () => {
   it.each<readonly [string[], Command]>([
     [['node', 'revoke', 'rack-3', '--yes'], { verb: 'revoke', node: 'rack-3' }],
     [['node', 'approve', 'rack-3', '--server'], { verb: 'approve', node: 'rack-3', as: 'server' }],
     [['act', 'break', '7', '--yes'], { verb: 'act-break', attempt: 7 }],
   ])(
-    'signs the command %j so that the signature is valid only for this cluster and its current plan revision',
+    'the CLI creates a signature that is valid only for the current plan revision when run with the arguments %j',
     async (words, command) => {
       await lab().start()
       const act = { kind: 'join', node: 'rack-3', attempt: 7, ageMs: 65_000, by: null }
@@ -84,7 +84,7 @@ describe('the CLI option --key, which names an operator key file,', () => {
     },
   )
 
-  it('expands an abbreviated node ID to the full ID in the signed command', async () => {
+  it('`node remove` sends the full node ID if the user gives an abbreviated ID', async () => {
     await lab().start()
     const { path } = await newKey()
     const words = ['node', 'remove', '…Charlie', '--yes', '--key', path, '--socket', lab().socket]
@@ -92,7 +92,7 @@ describe('the CLI option --key, which names an operator key file,', () => {
     expect(lab().daemon.orders[0]?.command).toEqual({ verb: 'remove', node: '12D3KooWCharlie' })
   })
 
-  it('makes `node promote` fail with MUSTER_E_NOT_FOUNDED if the cluster has not formed yet', async () => {
+  it('`node promote` fails with MUSTER_E_NOT_FOUNDED if the cluster has not formed yet', async () => {
     await lab().start()
     lab().daemon.become(formingStatus())
     const { path } = await newKey()
@@ -101,7 +101,7 @@ describe('the CLI option --key, which names an operator key file,', () => {
     expect(lab().daemon.orders).toEqual([])
   })
 
-  it('makes the CLI exit with 1 without sending the command if the key file does not exist', async () => {
+  it('`node promote` exits with 1 and sends no command if the key file does not exist', async () => {
     await lab().start()
     const { code } = await run(['node', 'promote', 'rack-2', '--key', file('none'), '--socket', lab().socket])
     expect([code, lab().daemon.orders]).toEqual([1, []])

@@ -17,7 +17,7 @@ beforeEach(() => {
 
 const isUntouched = (): boolean => existsSync(join(state, 'identity'))
 
-describe('`muster reset` through the daemon’s socket', () => {
+describe('muster reset --socket', () => {
   it('asks the daemon to reset the machine, and prints the daemon’s response', async () => {
     await lab().start()
     lab().daemon.answer = {
@@ -43,7 +43,7 @@ describe('`muster reset` through the daemon’s socket', () => {
   })
 
   it.each(['n\n', '\n', '', 'yesterday\n', 'no\nyes\n'])(
-    'resets nothing if the user answers the confirmation prompt with %j',
+    'resets nothing if the confirmation prompt reads %j from stdin instead of "y" or "yes"',
     async (stdin) => {
       await lab().start()
       const { code, stderr } = await run(['reset', '--socket', lab().socket], { stdin, isInteractive: true })
@@ -53,7 +53,7 @@ describe('`muster reset` through the daemon’s socket', () => {
     },
   )
 
-  it('requires --yes when it cannot prompt', async () => {
+  it('exits with 2 and asks for --yes if run non-interactively', async () => {
     await lab().start()
     const { code, stderr } = await run(['reset', '--socket', lab().socket], { stdin: 'yes\n' })
     expect(code).toBe(2)
@@ -71,7 +71,7 @@ describe('`muster reset` through the daemon’s socket', () => {
     })
   })
 
-  it('leaves the state directory untouched if the daemon at --socket does not respond', async () => {
+  it('exits with 3 and leaves the state directory untouched if no daemon listens on the socket', async () => {
     const env = { MUSTER_STATE: state }
     expect((await run(['reset', '--yes', '--socket', lab().socket], { env })).code).toBe(3)
     expect(isUntouched()).toBe(true)
@@ -88,7 +88,7 @@ describe('`muster reset` in offline mode (without the daemon)', () => {
     expect(isUntouched()).toBe(false)
   })
 
-  it('uses the configured state directory by default', async () => {
+  it('resets the state directory named in the configuration file if --state is not given', async () => {
     const token = (await run(['token', 'new', '--expect', '3', '--network', 'a'])).stdout.trim()
     const config = join(lab().directory, 'muster.yaml')
     writeFileSync(config, `muster: {token: ${token}, distribution: {kind: none}, state: ${state}}\n`, {
@@ -128,7 +128,7 @@ describe('`muster reset` in offline mode (without the daemon)', () => {
     expect(readdirSync(state).sort()).toEqual(['identity', LOCK_FILE].sort())
   })
 
-  it('exits with 2 if both --socket and --state are given, or if neither --state nor a configuration names the state directory', async () => {
+  it('exits with 2 and suggests --state if there is no configuration file that names the state directory', async () => {
     expect((await run(['reset', '--yes', '--state', state, '--socket', lab().socket])).code).toBe(2)
     const env = { MUSTER_CONFIG: '/nonexistent.yaml', MUSTER_SOCKET: lab().socket }
     const unknown = await run(['reset', '--yes'], { env })

@@ -51,7 +51,7 @@ under way  rack-2: reboot, for 12 s
 `)
   })
 
-  it('lists a machine without A/B slots as skipped, and leaves it out of the total', () => {
+  it('marks a machine without A/B slots as "skipped", and does not count that machine in the progress total', () => {
     const nodes: StatusRollout['nodes'] = [
       { name: 'rack-1', role: 'server', state: 'done', detail: null },
       { name: 'rack-2', role: 'agent', state: 'skipped', detail: 'has no A/B slots that muster knows' },
@@ -104,11 +104,11 @@ describe('muster rollout limit', () => {
   })
 
   it.each([
-    [[], 'no rollout limit was given'],
-    [['--max-unavailable', '0'], '--max-unavailable: '],
-    [['--window', 'at night'], '--window: must be hours such as'],
-    [['--window', '02:00-02:00'], '--window: must not begin and end'],
-  ])('exits with a usage error if its argument list is %j', async (words, why) => {
+    ['no limit is given', [], 'no rollout limit was given'],
+    ['--max-unavailable is 0', ['--max-unavailable', '0'], '--max-unavailable: '],
+    ['--window is not a time range', ['--window', 'at night'], '--window: must be hours such as'],
+    ['--window has zero length', ['--window', '02:00-02:00'], '--window: must not begin and end'],
+  ])('exits with 2 and a usage error if %s', async (_, words, why) => {
     const { code, stderr } = await limit(...words)
     expect(code).toBe(2)
     expect(stderr).toContain(why)
@@ -116,7 +116,7 @@ describe('muster rollout limit', () => {
 })
 
 describe('muster rollout status --watch', () => {
-  it('redraws on every change, and exits when the rollout is done', async () => {
+  it('prints the updated progress, and exits with 0 when the rollout completes', async () => {
     lab().daemon.current = withRollout({})
     const stdout = new Screen()
     const watching = run(status('--watch'), { stdout })
@@ -141,7 +141,7 @@ describe('muster rollout status --watch', () => {
     ['server', { act }],
     ['agent', { turns: [act] }],
   ])(
-    'keeps watching an aborted rollout until the upgrade of an unreachable %s times out, and then exits with 1',
+    'waits for an unreachable %s’s rollout step to time out before exiting with 1 if the rollout was aborted',
     async (_, way) => {
       const failingRequests = (lastSeenMs: number, reason: string | null): StatusDocument => ({
         ...withRollout({ state: 'aborted', reason }),

@@ -55,7 +55,7 @@ describe('muster run', () => {
     ])
   })
 
-  it('waits for the node to be drained before starting the user’s command if --drain is given, and exits with 125 if the drain fails', async () => {
+  it('exits with 125 without starting the user’s command if --drain is given and the node cannot be drained', async () => {
     await giving()
     const { daemon } = lab()
     daemon.drainAnswers.push(LATER('this machine is being drained'))
@@ -156,7 +156,7 @@ describe('muster run', () => {
     expect(noted).toThrow()
   })
 
-  it('releases the disruption lock and exits with 130 if it is interrupted while waiting', async () => {
+  it('releases the disruption lock and exits with 130 if SIGINT arrives before the user’s command has started', async () => {
     await giving()
     const { daemon } = lab()
     daemon.guardedCommandAnswers = Array(60).fill(LATER('not yet'))
@@ -232,7 +232,7 @@ describe('muster run', () => {
     },
   )
 
-  it('reports that the machine still holds the disruption lock if the user’s command has finished but the lock is not released before the timeout', async () => {
+  it('warns that the machine still holds the disruption lock if the wait for the lock’s release times out', async () => {
     await giving()
     const { daemon } = lab()
     const timeout = new AbortController()
@@ -253,7 +253,7 @@ describe('muster run', () => {
     expect((await lockRun(['true'], {}, '--timeout', 'soon')).code).toBe(2)
   })
 
-  it('with --all starts a rollout instead of running the command locally', async () => {
+  it('starts a rollout of the user’s command, instead of running the command locally, if --all is given', async () => {
     await lab().start()
     const { daemon } = lab()
     daemon.answer = { ...YES, message: 'every machine runs it' }
@@ -273,10 +273,10 @@ describe('muster run', () => {
   })
 
   it.each([
-    ['the timeout is only 2 s', ['--timeout', '2s'], ['true'], 'out of range'],
+    ['--timeout is too short', ['--timeout', '2s'], ['true'], 'out of range'],
     ['the command exceeds 4096 characters', [], ['x'.repeat(5_000)], 'more than 4096 characters'],
     ['the command is empty', [], [''], 'the command is empty'],
-  ])('with --all exits with 2 and starts no rollout if %s', async (_, options, words, message) => {
+  ])('exits with 2 and starts no rollout if --all is given and %s', async (_, options, words, message) => {
     await lab().start()
     const { code, stderr } = await lockRun(words, {}, '--all', ...options)
     expect(code).toBe(2)
@@ -286,7 +286,7 @@ describe('muster run', () => {
 })
 
 describe('muster lock list', () => {
-  it('shows who requested the disruption lock and, if the lock holder is unreachable, for how long', async () => {
+  it('shows who requested the disruption lock, and how long the lock holder has been unreachable', async () => {
     await lab().start()
     const { daemon } = lab()
     const held = holding('rack-2', { who: 'root@rack-2', why: 'kernel' })

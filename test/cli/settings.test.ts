@@ -47,8 +47,8 @@ async function config(
 
 const ordered = (): object | undefined => lab().daemon.orders.at(-1)?.command
 
-describe('muster config set', () => {
-  it('changes only the given keys', async () => {
+describe('`muster config set` or `unset`', () => {
+  it('asks the daemon to change only the settings that are named on the command line', async () => {
     const { code, stdout } = await config(['set', '--yes', 'servers', '3', 'muster.replace_after=never'])
     expect([code, stdout]).toEqual([0, 'done\n'])
     expect(ordered()).toEqual({
@@ -70,7 +70,7 @@ describe('muster config set', () => {
     expect(ordered()).toMatchObject({ settings: { address: '192.0.2.10' } })
   })
 
-  it('removes all kube-vip settings if the user runs its counterpart `config unset distribution.kubevip`', async () => {
+  it('removes all kube-vip settings if the user unsets `distribution.kubevip`', async () => {
     const kubevip = {
       eip: '192.0.2.10',
       interface: 'eth0',
@@ -96,7 +96,7 @@ describe('muster config set', () => {
     expect(ordered()).toMatchObject({ settings: { k3s: { ...k3s, manifests } } })
   })
 
-  it('prompts with one line for each changed configuration key', async () => {
+  it('lists each change on its own line in the confirmation prompt', async () => {
     const words = ['set', 'distribution.args', '[--disable=servicelb]', 'distribution.env.UMASK', '0077']
     const { stderr } = await config(words, { isInteractive: true, stdin: 'n\n' })
     expect(stderr).toContain(
@@ -112,7 +112,7 @@ describe('muster config set', () => {
     expect(ordered()).toBeUndefined()
   })
 
-  it('exits with 1 and prints the reason in a dry run if the leader would refuse the change, with or without --json', async () => {
+  it('exits with 1 and prints the leader’s reason if the leader refuses the change in a dry run', async () => {
     lab().daemon.answer = {
       ok: false,
       message: 'too few servers',
@@ -128,38 +128,56 @@ describe('muster config set', () => {
     expect(lab().daemon.orders.map(({ command }) => 'dryRun' in command)).toEqual([true, true])
   })
 
-  it('says that a secret setting changes without printing its value', async () => {
+  it('prints "a different secret" instead of the new value in a dry run that changes a password', async () => {
     const { stdout } = await config(['set', '--dry-run', 'distribution.env.DB_PASSWORD', 'open'])
     expect(stdout).toBe('  distribution.env.DB_PASSWORD: a different secret\n')
   })
 
   it.each([
-    [['servrs', '3'], 'muster.servrs: unknown key', 'did you mean muster.servers?'],
-    [['servers', '4'], 'muster.servers: must be auto, 1, 3, 5 or 7, not 4', 'hint'],
-    [['servers'], 'servers has no value', 'muster config unset servers'],
-    [['servers.many', '3'], 'muster.servers.many: unknown key', 'muster.servers is a single value'],
-    [['vpn.port', '51999'], 'muster.vpn.port: is set on each machine', '/etc/muster/muster.yaml'],
+    ['a misspelt key', ['servrs', '3'], 'muster.servrs: unknown key', 'did you mean muster.servers?'],
+    ['an even server count', ['servers', '4'], 'muster.servers: must be auto, 1, 3, 5 or 7, not 4', 'hint'],
+    ['a key without a value', ['servers'], 'servers has no value', 'muster config unset servers'],
     [
+      'a subkey of a scalar setting',
+      ['servers.many', '3'],
+      'muster.servers.many: unknown key',
+      'muster.servers is a single value',
+    ],
+    [
+      'the per-machine key vpn.port',
+      ['vpn.port', '51999'],
+      'muster.vpn.port: is set on each machine',
+      '/etc/muster/muster.yaml',
+    ],
+    [
+      'vpn.cidr after bootstrap',
       ['vpn.cidr', '10.9.0.0/16'],
       'muster.vpn.cidr: cannot change after the cluster has formed',
       'create a new cluster',
     ],
-    [['distribution', '{}'], 'muster.distribution: is a group of settings', 'name one'],
-    [['distribution.bin', './k3s'], 'is set on each machine', 'muster k3s upgrade FILE'],
-    [['distribution.args', '--disable=traefik'], 'write it in [ ]', 'hint'],
-    [['distribution.args', '[--disable'], 'the value is not valid YAML', 'write a list as [a, b]'],
-    [['distribution.args', '[--token=x]'], 'distribution.args', 'hint'],
-  ])(
-    'rejects the arguments %j with exit code 2 and a hint, and changes no setting',
-    async (words, message, hint) => {
-      const { code, stderr } = await config(['set', '--yes', '--', ...words])
-      expect([code, stderr]).toEqual([2, expect.stringContaining(message)])
-      expect(stderr).toContain(hint)
-      expect(ordered()).toBeUndefined()
-    },
-  )
+    ['a group of keys', ['distribution', '{}'], 'muster.distribution: is a group of settings', 'name one'],
+    [
+      'the per-machine key distribution.bin',
+      ['distribution.bin', './k3s'],
+      'is set on each machine',
+      'muster k3s upgrade FILE',
+    ],
+    ['a list setting to a string', ['distribution.args', '--disable=traefik'], 'write it in [ ]', 'hint'],
+    [
+      'malformed YAML',
+      ['distribution.args', '[--disable'],
+      'the value is not valid YAML',
+      'write a list as [a, b]',
+    ],
+    ['the reserved k3s argument --token', ['distribution.args', '[--token=x]'], 'distribution.args', 'hint'],
+  ])('exits with 2 and changes nothing if asked to set %s', async (_, words, message, hint) => {
+    const { code, stderr } = await config(['set', '--yes', '--', ...words])
+    expect([code, stderr]).toEqual([2, expect.stringContaining(message)])
+    expect(stderr).toContain(hint)
+    expect(ordered()).toBeUndefined()
+  })
 
-  it('accepts --verbose as the value of a setting, but rejects the unknown option --dryrun after a value', async () => {
+  it('treats an argument such as --verbose as a value only if the argument directly follows a setting’s key', async () => {
     await config(['set', 'distribution.env.FLAGS', '--verbose', '--yes'])
     expect(ordered()).toMatchObject({ settings: { k3s: { server: { env: { FLAGS: '--verbose' } } } } })
     const { code, stderr } = await config(['set', 'servers', '3', '--dryrun', '--yes'])
@@ -179,8 +197,8 @@ describe('muster config set', () => {
   })
 })
 
-describe('the `muster config` subcommand', () => {
-  it('`add` or `remove` treats --disable=NAME as an item of distribution.args, not as a CLI option', async () => {
+describe('editing cluster settings', () => {
+  it('`muster config add` and `muster config remove` treat --disable=NAME as an item of `distribution.args`, not as a CLI option', async () => {
     await config(['add', 'distribution.args', '--disable=servicelb', '--yes'])
     expect(ordered()).toMatchObject({
       settings: { k3s: { server: { args: ['--disable=traefik', '--disable=servicelb'] } } },
@@ -189,12 +207,12 @@ describe('the `muster config` subcommand', () => {
     expect(ordered()).toMatchObject({ settings: { k3s: { server: { args: [] } } } })
   })
 
-  it('`remove` prints a list setting’s items if the item to remove is not among them', async () => {
+  it('`muster config remove` exits with 2 and prints a list’s current items if the given item is not in the list', async () => {
     const { code, stderr } = await config(['remove', '--yes', 'distribution.args', '--disable=traefic'])
     expect([code, stderr]).toEqual([2, expect.stringContaining('it contains --disable=traefik')])
   })
 
-  it('`unset` requires --allow-downgrade to clear the k3s version and download settings', async () => {
+  it('`muster config unset` refuses to clear `distribution.version` and `distribution.download` without --allow-downgrade', async () => {
     const words = ['unset', '--yes', 'distribution.version', 'distribution.download']
     const { code, stderr } = await config(words)
     expect([code, stderr, ordered()]).toEqual([1, expect.stringContaining('--allow-downgrade'), undefined])
@@ -202,7 +220,7 @@ describe('the `muster config` subcommand', () => {
     expect(ordered()).toMatchObject({ settings: { k3s: { version: null, artefacts: [] } } })
   })
 
-  it('`unset` resets the named setting to its default value', async () => {
+  it('`muster config unset` resets the setting to its default value', async () => {
     await config(['unset', '--yes', 'admission'], {}, { ...settings, admission: 'approve' })
     expect(ordered()).toMatchObject({ settings: { admission: 'open' } })
   })
@@ -215,7 +233,7 @@ describe('muster config edit', () => {
     return { env: { VISUAL: path, EDITOR: 'false' } }
   }
 
-  it('applies the changes after the editor exits', async () => {
+  it('applies the edited cluster settings after the editor exits', async () => {
     await config(['edit', '--yes'], editor('admission: open', 'admission: approve'))
     expect(ordered()).toMatchObject({ settings: { admission: 'approve' } })
   })
@@ -267,7 +285,7 @@ describe('muster config set distribution.version', () => {
     }
   })
 
-  it('makes the machines download the requested k3s release if the current k3s binary was uploaded by an operator', async () => {
+  it('sets the new k3s version, and removes the previously uploaded k3s binary from the cluster settings', async () => {
     const { code, stderr } = await config(['set', '--yes', 'distribution.version', 'v1.36.3+k3s1'])
     expect(code, stderr).toBe(0)
     expect(ordered()).toMatchObject({ settings: { k3s: { version: 'v1.36.3+k3s1', artefacts: [] } } })
@@ -309,7 +327,7 @@ describe('muster config apply', () => {
     expect(ordered()).toBeUndefined()
   })
 
-  it('keeps the k3s environment variables if the configuration file sets only k3s arguments and the user chooses to keep omitted settings', async () => {
+  it('keeps the k3s environment variables that the configuration file omits if the user chooses "keep" at the prompt', async () => {
     const words = ['apply', file(', args: [--disable=servicelb]')]
     await config(words, { isInteractive: true, stdin: 'k\n' })
     const server = { ...k3s.server, args: ['--disable=servicelb'] }
@@ -326,7 +344,7 @@ describe('muster config apply', () => {
     expect(ordered()).toMatchObject({ settings: { k3s: PROGRAM_ALONE } })
   })
 
-  it('clears the cluster’s k3s version setting if the configuration file omits it and --allow-downgrade is given', async () => {
+  it('clears `distribution.version` if --allow-downgrade is given and the configuration file names no version', async () => {
     await config(['apply', '--yes', '--allow-downgrade', file('')])
     expect(ordered()).toMatchObject({ settings: { k3s: plainKubernetes() } })
   })
@@ -366,7 +384,7 @@ describe('muster config apply', () => {
     })
   })
 
-  it('warns that resetting the settings that the file omits will restart k3s, but gives no such warning with --keep', async () => {
+  it('warns of a k3s restart if k3s settings would be reset because the configuration file omits them', async () => {
     const images = `, images: [{name: shop.tar, checksum: ${OTHER}}]`
     const kept = await config(['apply', '--keep', file(images)], { isInteractive: true, stdin: 'n\n' })
     expect(kept.stderr).toContain('distribution.images')
@@ -375,7 +393,7 @@ describe('muster config apply', () => {
     expect(stderr).toContain('If they are reset: k3s restarts on the servers')
   })
 
-  it('does not reset the mesh CIDR, which is fixed at bootstrap, if the configuration file omits that setting', async () => {
+  it('keeps the cluster’s custom mesh CIDR if the configuration file omits `vpn.cidr`', async () => {
     await config(['apply', '--yes', file('')], {}, { ...settings, vpnCidr: '10.99.0.0/24', maxNodes: 250 })
     expect(ordered()).toMatchObject({ settings: { k3s: PROGRAM_ALONE } })
     expect(ordered()).not.toHaveProperty('settings.vpnCidr')
@@ -427,7 +445,7 @@ describe('the cluster setting failover_after', () => {
     },
   )
 
-  it('is updated by `config apply --keep` without changing the k3s environment', async () => {
+  it('can be set to "never" with `config apply --keep` without changing any k3s setting', async () => {
     await config(
       ['apply', '--keep', '--yes', fileWith('  failover_after: never\n')],
       undefined,

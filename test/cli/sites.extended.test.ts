@@ -81,7 +81,7 @@ describe('muster sites', () => {
     expect(stderr).toContain('keeps trusting any machine with the token of site-0')
   })
 
-  it('queries sites in parallel, so that unresponsive sites do not add up their timeouts', async () => {
+  it('gets the status of all 20 responsive sites even if 20 other sites never answer', async () => {
     const { type, members, contexts } = await knowing(40)
     const unreachable = createServer()
     const port = await listenOnLoopback(unreachable)
@@ -112,7 +112,7 @@ describe('muster sites', () => {
     expect(rowsOf(await type(['sites']))[0]).toMatch(/^shop +formed/)
   })
 
-  it('with --watch redraws until it is interrupted', async () => {
+  it('keeps showing the site list until the user interrupts the command if --watch is given', async () => {
     const { type } = await knowing(1)
     const leaving = new AbortController()
     const stdout = new Screen(true)

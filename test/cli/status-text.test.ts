@@ -86,7 +86,7 @@ waiting for  1 more machine: 2 of 3 are here, for 40 s
     )
   })
 
-  it('describes etcd as "not reachable from this machine yet" while the other members have not reported their startup progress', () => {
+  it('describes etcd as "not reachable from this machine yet" if the local machine is starting etcd and knows no other member’s state', () => {
     const status = readyStatus()
     const distribution = { ...status.distribution, healthy: false, members: [] }
     const nodes = status.nodes.map((node) => ({
@@ -164,7 +164,7 @@ at risk            rack-2 alone runs shop/stock`)
     expect(text).not.toContain('this machine')
   })
 
-  it('shows the datastore as healthy only if all of its members are', () => {
+  it('names the unhealthy etcd member and says "works with 1 of 2" if one of two etcd members is unhealthy', () => {
     const { distribution, ...status } = readyStatus()
     const [first, second] = distribution.members
     if (first === undefined || second === undefined) throw new Error('it has members')
@@ -198,7 +198,7 @@ at risk            rack-2 alone runs shop/stock`)
     expect(shown({ ...readyStatus(), rollout: { ...rollout, state: 'done' } })).not.toContain('rollout')
   })
 
-  it('shows the unreachable machines, the operation in progress and the problems in order of severity if the cluster is degraded', () => {
+  it('lists the unreachable machines of a degraded cluster, and sorts the cluster’s problems by severity', () => {
     expect(shown(degradedStatus())).toBe(`
 shop-12: degraded, 2 of 4 machines, 1 more not admitted yet, no leader; this machine rack-1 (server, 10.86.0.1) is ready
 
@@ -235,7 +235,7 @@ info: this machine has no ID of its own: a copied disk cannot be told from the o
     )
   })
 
-  it('shows the number of discovered machines and "plan none yet" while the local machine waits to be admitted to a cluster', () => {
+  it('says "joining" and shows the plan as "none yet" while the local machine waits to be admitted to a cluster', () => {
     const forming = formingStatus()
     const status: StatusDocument = {
       ...forming,

@@ -21,7 +21,7 @@ async function waitInVain(options: readonly string[]): Promise<CommandResult> {
 }
 
 describe('muster status', () => {
-  it('prints the daemon’s status', async () => {
+  it('starts its output with the cluster’s name, state, machine count and leader', async () => {
     const { code, stdout, stderr } = await run(status())
     expect([code, stderr]).toEqual([0, ''])
     expect(stdout).toMatch(/^shop-12: formed, 4 of 4 machines, leader rack-2; this machine rack-1 /)
@@ -60,13 +60,13 @@ describe('muster status', () => {
     expect((await run(status())).code).toBe(0)
   })
 
-  it('prints the status document unchanged with --json', async () => {
+  it('prints the daemon’s status response unchanged if --json is given', async () => {
     const ran = await run(status('--json'))
     expect(ran).toMatchObject({ code: 0, stderr: '' })
     expect(documentOf(ran)).toEqual(readyStatus())
   })
 
-  it('uses MUSTER_SOCKET unless --socket is given', async () => {
+  it('connects to the socket in MUSTER_SOCKET unless --socket names another socket', async () => {
     const ran = await run(['status', '--json'], { env: { MUSTER_SOCKET: lab().socket } })
     expect(documentOf(ran)).toEqual(readyStatus())
     expect((await run(status(), { env: { MUSTER_SOCKET: '/nonexistent' } })).code).toBe(0)
@@ -107,7 +107,7 @@ describe('muster status --wait', () => {
     ['blocked', 'ready'],
     ['blocked', 'leaving'],
   ] as const)(
-    'times out with exit code 1 if the node stays "%s" while the command waits for it to become "%s"',
+    'times out with exit code 1 if the node’s lifecycle stage stays "%s" and the requested stage is "%s"',
     async (stage, wanted) => {
       const ready = readyStatus()
       lab().daemon.current = { ...ready, self: { ...ready.self, stage } }
@@ -161,14 +161,14 @@ describe('muster status --wait', () => {
     expect(documentOf(ran)).toMatchObject({ error: { code: 'MUSTER_E_NOT_REACHED' }, status: forming })
   })
 
-  it('exits with 3 if no daemon ever responded', async () => {
+  it('exits with 3 if no daemon responds before the timeout', async () => {
     await lab().stop()
     const { code, stderr } = await run(status('--wait', 'ready'), { timeout: AbortSignal.timeout(1) })
     expect(code).toBe(3)
     expect(stderr).toContain('no daemon answers')
   })
 
-  it('exits with 1 at the timeout, and says that the daemon no longer answers, if the daemon stopped during the wait', async () => {
+  it('exits with 1 and prints "the daemon no longer answers" if the daemon stops during the wait', async () => {
     lab().daemon.current = formingStatus()
     const over = new AbortController()
     const waiting = run(status('--wait', 'ready'), { timeout: over.signal })
@@ -201,7 +201,7 @@ describe('muster status --wait', () => {
 })
 
 describe('muster status --watch', () => {
-  it('prints only when the status changes if stdout is not a terminal', async () => {
+  it('does not reprint an unchanged status if stdout is not a terminal', async () => {
     lab().daemon.current = formingStatus()
     const stdout = new Screen()
     const end = new AbortController()
@@ -248,7 +248,7 @@ describe('muster status --watch', () => {
     expect(stdout.text).toContain('this machine rack-1 (server, 10.86.0.1)')
   })
 
-  it('exits with 3 if it is interrupted before any daemon responded', async () => {
+  it('exits with 3 if the user interrupts the command before the daemon has responded', async () => {
     await lab().stop()
     const stdout = new Screen()
     const end = new AbortController()
@@ -260,7 +260,7 @@ describe('muster status --watch', () => {
 })
 
 it.for(['', '--wait=ready', '--watch'])(
-  '`muster status %s` exits with 1 if the daemon returns an error',
+  '`muster status` exits with 1 if the daemon returns an error and the command’s option string is %j',
   async (option) => {
     lab().daemon.status = () => {
       throw new Error('detail')
@@ -270,21 +270,21 @@ it.for(['', '--wait=ready', '--watch'])(
   },
 )
 
-describe('the option validation of `muster status`', () => {
+describe('`muster status` with invalid arguments', () => {
   it.each([
-    [['--wait', 'redy'], 'did you mean ready?'],
-    [['--wait', 'happy'], 'the stages are discovering, founding'],
-    [['--wait'], 'argument missing'],
-    [['--wait', 'ready', '--timeout', '5'], '"5" is not a duration'],
-    [['--wait', 'ready', '--timeout', '-5s'], '"-5s" is not a duration'],
-    [['--wait', 'ready', '--timeout', '0s'], '"0s" is not a duration'],
-    [['--wait', 'ready', '--timeout', '999h'], '"999h" is not a duration'],
-    [['--timeout', '5s'], '--wait ready'],
-    [['--watch', '--wait', 'ready'], 'cannot be used together'],
-    [['--watch', '--json'], 'muster status --json'],
-    [['--jsno'], 'Did you mean --json?'],
-    [['extra'], 'too many arguments'],
-  ])('rejects the arguments %j with exit code 2 and an explanation', async (options, words) => {
+    ['--wait names a misspelt lifecycle stage', ['--wait', 'redy'], 'did you mean ready?'],
+    ['--wait names an unknown lifecycle stage', ['--wait', 'happy'], 'the stages are discovering, founding'],
+    ['--wait has no value', ['--wait'], 'argument missing'],
+    ['--timeout has no unit', ['--wait', 'ready', '--timeout', '5'], '"5" is not a duration'],
+    ['--timeout is negative', ['--wait', 'ready', '--timeout', '-5s'], '"-5s" is not a duration'],
+    ['--timeout is zero', ['--wait', 'ready', '--timeout', '0s'], '"0s" is not a duration'],
+    ['--timeout is too long', ['--wait', 'ready', '--timeout', '999h'], '"999h" is not a duration'],
+    ['--timeout is given without --wait', ['--timeout', '5s'], '--wait ready'],
+    ['--watch is combined with --wait', ['--watch', '--wait', 'ready'], 'cannot be used together'],
+    ['--watch is combined with --json', ['--watch', '--json'], 'muster status --json'],
+    ['an option is misspelt', ['--jsno'], 'Did you mean --json?'],
+    ['a positional argument is given', ['extra'], 'too many arguments'],
+  ])('exits with 2 and an explanation if %s', async (_, options, words) => {
     const { code, stderr } = await run(status(...options))
     expect(code).toBe(2)
     expect(stderr).toContain(words)

@@ -44,17 +44,17 @@ describe('muster token new', () => {
   })
 
   it.each([
-    [[], '--expect'],
-    [['--expect', '3'], '--network'],
-    [['--expect', '0', '--network', 'a'], 'from 1 to 512'],
-    [['--expect', '513', '--network', 'a'], 'from 1 to 512'],
-    [['--expect', '3.5', '--network', 'a'], '"3.5" is not a number'],
-    [['--expect', '-3', '--network', 'a'], 'not a number'],
-    [['--expect', 'three', '--network', 'a'], '"three" is not a number'],
-    [['--expect', '3', '--network', 'Shop 12'], 'is not a DNS label'],
-    [['--expect', '3', '--network', ''], 'is not a DNS label'],
-    [['--expect', '3', '--network', 'a', 'b'], 'too many arguments'],
-  ])('exits with 2 and prints no token if the argument list is %j', async (options, words) => {
+    ['no option is given', [], '--expect'],
+    ['--network is missing', ['--expect', '3'], '--network'],
+    ['--expect is 0', ['--expect', '0', '--network', 'a'], 'from 1 to 512'],
+    ['--expect exceeds 512', ['--expect', '513', '--network', 'a'], 'from 1 to 512'],
+    ['--expect is a fraction', ['--expect', '3.5', '--network', 'a'], '"3.5" is not a number'],
+    ['--expect is negative', ['--expect', '-3', '--network', 'a'], 'not a number'],
+    ['--expect is not a number', ['--expect', 'three', '--network', 'a'], '"three" is not a number'],
+    ['--network is not a DNS label', ['--expect', '3', '--network', 'Shop 12'], 'is not a DNS label'],
+    ['--network is empty', ['--expect', '3', '--network', ''], 'is not a DNS label'],
+    ['a positional argument is given', ['--expect', '3', '--network', 'a', 'b'], 'too many arguments'],
+  ])('exits with 2 and prints no token if %s', async (_, options, words) => {
     const { code, stdout, stderr } = await run(['token', 'new', ...options])
     expect([code, stdout]).toEqual([2, ''])
     expect(stderr).toContain(words)

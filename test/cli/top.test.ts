@@ -126,7 +126,7 @@ describe('keyboard input in muster top', () => {
     expect(stateAfter(what, at, 'j', 'l', 'escape', 'escape')).toMatchObject({ view: 'cluster' })
   })
 
-  it('opens the details or log of the matching machine if a search filter hides the other machines', () => {
+  it('applies the keys Enter (details) and "l" (log) to the machine that a search has found', () => {
     const what = seen()
     for (const key of ['return', 'l']) {
       const state = stateAfter(what, plainRoom(), '/', 'a', 'g', 'e', 'n', 't', 'return', key)
@@ -146,7 +146,7 @@ describe('keyboard input in muster top', () => {
     ).toBeNull()
   })
 
-  it('filters the machines by a search term', () => {
+  it('filters the machine list by the search term that the user types after "/"', () => {
     const what = seen()
     const typed = ['/', 'A', 'g', 'x', 'backspace', 'e', 'n', 't']
     expect(shown(what, plainRoom(), ...typed)).toMatch(/\n\/Agent_/)
@@ -154,7 +154,7 @@ describe('keyboard input in muster top', () => {
     expect(stateAfter(what, plainRoom(), '/', 'q', 'escape')).toEqual(INITIAL_STATE)
   })
 
-  it.each(['q', 'f10', 'ctrl-c', '? q', '/ ctrl-c'])('quits if the user presses "%s"', (keys) => {
+  it.each(['q', 'f10', 'ctrl-c', '? q', '/ ctrl-c'])('quits the program on the key sequence "%s"', (keys) => {
     expect(stateAfter(seen(), plainRoom(), ...keys.split(' '))).toBeNull()
   })
 
@@ -205,7 +205,7 @@ describe('muster top', () => {
     await running
   })
 
-  it('follows the log of the selected machine', async () => {
+  it('shows the selected machine’s log when the user presses "l"', async () => {
     lab().daemon.answers.set('12D3KooWDelta', async function* () {
       yield { at: null, source: 'muster', level: 'info', text: 'words of rack-4', fields: {} }
     })
@@ -217,7 +217,7 @@ describe('muster top', () => {
   })
 })
 
-it('muster top without a terminal suggests `muster status --watch`', async () => {
+it('`muster top` exits with 2 and suggests `muster status --watch` if there is no terminal', async () => {
   const { code, stderr } = await run(['top'])
   expect(code).toBe(2)
   expect(stderr).toMatch(/no terminal, which `muster top` requires\n.*muster status --watch/)

@@ -40,7 +40,7 @@ it('`muster up` prints configuration errors and exits with 2', async () => {
   expect(stderr).toBe('muster: /etc/muster/a.yaml:3: is odd\n  hint: make it even\n')
 })
 
-it('`muster up` starts no daemon for invalid arguments or --help', async () => {
+it('`muster up` does not start the daemon if an argument is invalid or --help is given', async () => {
   for (const argv of [
     ['up', '--role', 'server'],
     ['up', 'now'],

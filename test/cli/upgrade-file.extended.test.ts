@@ -128,7 +128,7 @@ const targets = () =>
 const written = (name: string, bytes: Uint8Array | string): string => putFile(join(work, name), bytes)
 
 describe('upgrading a remote cluster from a local file', () => {
-  it('uploads and rolls out only the contained OS image, without the network token, if the file is a disk image', async () => {
+  it('uploads only the OS image from a disk image, so the disk image’s network token is not sent', async () => {
     const { code, stderr } = await upgrade(at('shop-12.img'), '--yes')
     expect(stderr).toMatch(/its token and its cloud-config stay here.*sent 0 MiB of .*\(100 %\)/s)
     expect(code).toBe(0)
@@ -203,7 +203,7 @@ describe('upgrading a remote cluster from a local file', () => {
     ['a directory', () => work, /is not a file/],
     ['a truncated archive', () => written('cut.gz', gzipSync(system).subarray(0, 4_000)), /cannot be read/],
     [
-      'a compressed disk image',
+      'a disk image that has not been decompressed',
       () => written('disk.gz', gzipSync(readFileSync(at('shop-12.img')).subarray(0, 4_096))),
       /unpack it first/,
     ],
@@ -213,7 +213,7 @@ describe('upgrading a remote cluster from a local file', () => {
       /cannot use an image from a file of this type/,
     ],
     [
-      'a path with the prefix `ocifile:`',
+      'an `ocifile:` reference instead of a plain path',
       () => `ocifile:${at('os.tar')}`,
       /to upload a file from this computer, pass its plain path/,
     ],
@@ -240,7 +240,7 @@ describe('upgrading a remote cluster from a local file', () => {
     expect(offsets).toEqual([])
   })
 
-  it('`muster image extract` copies the OS image out of a disk image and prints its digest', async () => {
+  it('can be prepared with `muster image extract`, which copies the OS image out of a disk image and prints the OS image’s digest', async () => {
     const file = join(work, 'system.img')
     const { stdout } = await computer.type(['image', 'extract', at('shop-12.img'), file])
     expect(stdout).toContain(`http://SERVER/system.img@sha256:${sumOf(system)}`)
@@ -317,7 +317,7 @@ describe('muster upgrade --with-config', () => {
       () => diskWith('write_files: [{path: /etc/a, encoding: gz+b64, content: PACKED}]'),
       'must not be uploaded',
     ],
-    ['a disk image built by muster 0.2.0', async () => at('shop-12.img'), 'of this release'],
+    ['a disk image from an older muster release', async () => at('shop-12.img'), 'of this release'],
     ['a container image', async () => 'docker://registry.example.org/os:2', 'requires a disk image'],
   ])('fails and uploads nothing if given %s', async (_, image, words) => {
     expect((await upgrade(await image(), '--with-config', '--yes')).stderr).toContain(words)

@@ -19,7 +19,7 @@ const ordered = () =>
 const upgrade = (...words: string[]) => run(['upgrade', ...words, '--socket', lab().socket])
 
 describe('muster upgrade', () => {
-  it('sends the image and the rollout policy to the daemon', async () => {
+  it('sends the OS image’s URL and rollout options such as --canary and --window to the daemon', async () => {
     const flags = ['--named', 'v2', '--canary', '1', '--max-unavailable', '3', '--health-deadline', '5m']
     const { code, stderr } = await upgrade(
       IMAGE,
@@ -90,7 +90,7 @@ describe('muster upgrade', () => {
   })
 
   it.each(['oci:r.test/os:1', 'ocifile:/os.tar', 'ocidir:/os:v1', 'dir:/root', 'file:/os.img', 'ref:dup'])(
-    'exits with 1 and starts no rollout if the daemon finds no image at the source %j',
+    'exits with 1 and starts no rollout if the image reference %j points to no existing image',
     async (source) => {
       const { code, stderr } = await upgrade(source, '--yes')
       expect(code).toBe(1)
@@ -119,7 +119,7 @@ describe('muster upgrade', () => {
     ])
   })
 
-  it('with --dry-run lists canary machines first, and prints whether the leader would accept the upgrade', async () => {
+  it('lists the machines in upgrade order, with the canary machines first, if --dry-run is given', async () => {
     lab().daemon.answer = {
       ok: true,
       message: 'nothing stands in the way of the upgrade',
@@ -138,7 +138,7 @@ nothing stands in the way of the upgrade
 `)
   })
 
-  it('with --dry-run exits with 1 and the reason if the upgrade would be refused', async () => {
+  it('exits with 1 and prints the daemon’s reason if the daemon refuses the upgrade in a dry run', async () => {
     lab().daemon.answer = { ok: false, message: 'no quorum', hint: 'add servers', later: false }
     const { code, stdout, stderr } = await upgrade(IMAGE, '--dry-run')
     expect(code).toBe(1)
@@ -152,7 +152,7 @@ nothing stands in the way of the upgrade
   })
 
   it.for<readonly [string, string[], string]>([
-    ['a URL without a digest', [ADDRESS], 'is not an image'],
+    ['an image URL without a digest', [ADDRESS], 'is not an image'],
     ['a k3s version instead of an image', ['v1.34.1+k3s1'], '`muster k3s upgrade VERSION`'],
     ['a malformed digest', [`${ADDRESS}@sha256:abc`], 'is not an image'],
     [
@@ -161,10 +161,10 @@ nothing stands in the way of the upgrade
       'must be the only image',
     ],
     ['a bare word that is neither a file nor a URL', ['dup'], 'ref:WORDS'],
-    ['--arch with the URL of an OS image', [IMAGE, '--arch', 'arm64'], '--arch'],
-    ['a --named value of 257 characters', [IMAGE, '--named', 'v'.repeat(257)], '--named'],
+    ['--arch without a container image', [IMAGE, '--arch', 'arm64'], '--arch'],
+    ['an overlong version name in --named', [IMAGE, '--named', 'v'.repeat(257)], '--named'],
     ['a malformed --health-deadline', [IMAGE, '--health-deadline', 'soon'], 'not a duration'],
-    ['a --health-deadline of only 1s', [IMAGE, '--health-deadline', '1s'], '--health-deadline: '],
+    ['a too short --health-deadline', [IMAGE, '--health-deadline', '1s'], '--health-deadline: '],
     ['a --canary count above 64', [IMAGE, '--canary', '65'], '--canary: '],
     ['a malformed --window', [IMAGE, '--window', 'nights'], '--window: must be hours such as'],
     ['a zero-length --window', [IMAGE, '--window', '02:00-02:00'], '--window: must not begin and end'],
@@ -180,7 +180,7 @@ nothing stands in the way of the upgrade
     expect(stderr).toContain(expected)
   })
 
-  it('accepts any HTTP or HTTPS URL followed by @sha256:DIGEST as an OS image, but rejects the same argument with a trailing space', () => {
+  it('parses an OS image argument of the form URL@sha256:DIGEST for randomly generated HTTP and HTTPS URLs', () => {
     fc.assert(
       fc.property(
         fc.webUrl({ validSchemes: ['https', 'http'] }),
@@ -252,7 +252,7 @@ describe('muster upgrade --yes --json', () => {
     ['done', false],
     ['halted', true],
   ] as const)(
-    'if all machines already run the requested OS image and the last rollout is "%s", prints "changed": %s',
+    'answers a request for the already running OS image, after a rollout that ended as "%s", with `"changed": %s`',
     async ([state, changed]) => {
       report(1, state, SUM)
       expect(documentOf(await upgrade(IMAGE, '--yes', '--json'))).toMatchObject({ changed })
@@ -261,16 +261,16 @@ describe('muster upgrade --yes --json', () => {
   )
 
   it.for([
-    ['0 if the rollout completes with the requested OS image', 'done', SUM, 0, '"changed": true'],
-    ['1 if the rollout halts', 'halted', 'old', 1, 'is halted: no disk'],
+    ['0 if --wait is given and the rollout succeeds', 'done', SUM, 0, '"changed": true'],
+    ['1 if --wait is given and the rollout halts', 'halted', 'old', 1, 'is halted: no disk'],
     [
-      '1 if the rollout completes but the machines run another OS image',
+      '1 if --wait is given and the machines run the wrong OS image after the rollout',
       'done',
       'another',
       1,
       'not all machines report this image',
     ],
-  ] as const)('with --wait exits with %s', async ([_, state, digest, code, text]) => {
+  ] as const)('exits with %s', async ([_, state, digest, code, text]) => {
     lab().daemon.onOrder = () => report(1, state, digest)
     expect(await upgrade(IMAGE, '--yes', '--wait', '--json')).toMatchObject({
       code,

@@ -31,11 +31,11 @@ const parsed = (text: string): UserData => parse(text, { version: '1.1' })
 describe('muster user-data', () => {
   it.each([
     ['only a `muster:` block', BLOCK],
-    ['a BOM and CRLF', `\uFEFF#cloud-config\n${BLOCK}`.replaceAll('\n', '\r\n')],
+    ['a byte order mark and CRLF line endings', `\uFEFF#cloud-config\n${BLOCK}`.replaceAll('\n', '\r\n')],
     ['tab-indented JSON syntax', JSON.stringify({ muster: { token: TOKEN } }, null, '\t')],
     ['JSON syntax', JSON.stringify({ muster: { token: TOKEN } })],
     ['`---` lines and an empty write_files', `#cloud-config\n---\nwrite_files: []\n${BLOCK}---\n`],
-  ])('turns input with %s into user data that installs and configures muster', async (_, text) => {
+  ])('generates user data that installs muster from an input file with %s', async (_, text) => {
     const { code, stdout, stderr } = await userData(text)
     expect({ code, stderr }).toEqual({ code: 0, stderr: '' })
     expect(stdout).toMatch(/^#cloud-config\n/)
@@ -103,7 +103,7 @@ write_files:
     expect(await userData(text)).toMatchObject({ code: 0, stderr: expect.stringContaining(warning) })
   })
 
-  it('quotes the package URL for the shell, and finds the package’s checksum in a checksum list', async () => {
+  it('writes the shell-quoted package URL, and the matching entry of the --checksum file, into the install script', async () => {
     const url = "https://files.example/it's$(false)/m.deb?a=1&b=$HOME"
     const list = files.write('SUMS', `${SHA256}  other.deb\n${'cd'.repeat(32)}  dist/m.deb\n`)
     const ran = await userData(BLOCK, '--url', url, '--checksum', list, '--retry-for', '2m', '--json')

@@ -33,7 +33,7 @@ it.each([
   [['node', 'revoke', node(0).id], 'until you restore them on another machine'],
   [['node', 'replace', 'rack-1', 'rack-4'], 'only if it has the old disk'],
   [['reset'], 'until the machine rejoins'],
-])('the confirmation prompt of the command %j lists the target machine’s volumes', async (words, fate) => {
+])('the prompt of the CLI command %j lists the volumes on the departing machine', async (words, fate) => {
   has({ ...volume('till', 'rack-1'), backupAgeMs: 720_000 }, volume('stock', 'rack-2'))
   const question = await asked(...words)
   expect(question).toContain(fate)
@@ -73,7 +73,7 @@ it('`node remove` does not mention volumes if the machine has none', async () =>
   expect(await asked('node', 'remove', 'rack-1')).not.toContain('volume')
 })
 
-it('`node remove --yes` lists the first twenty affected volumes on stderr', async () => {
+it('`node remove --yes` lists only the first 20 volumes if the machine has 25', async () => {
   has(...Array.from({ length: 25 }, (_, n) => volume(`db-${n}`, 'rack-2')))
   const { code, stdout, stderr } = await run(at('node', 'remove', 'rack-2', '--yes'))
   expect([code, stdout]).toEqual([0, 'done\n'])

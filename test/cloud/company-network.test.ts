@@ -85,7 +85,7 @@ describeNeeds(
       return await cloud().userData(`#cloud-config\n${stringify(config)}`, '--url', byName(debianPackage.url))
     }
 
-    it('upgrade k3s without failing a request to an app or restarting a container', async () => {
+    it('complete a k3s upgrade with no failed app request and no restart of an app container', async () => {
       const { lab, origin } = cloud()
       const [appImage = '', ...addOns] = await archivesFor(testedK3s.images ?? '', lab.directory)
       await startInternet(appImage)

@@ -48,7 +48,7 @@ it.each([
     stop: 'systemctl stop firewalld',
   },
 ])(
-  '`muster doctor` reports the traffic that $name blocks, and the suggested commands allow it',
+  '`muster doctor` reports that $name blocks cluster traffic, and suggests commands that fix the firewall rules',
   async ({ name, start, openPorts, forbid, stop }) => {
     const block = `muster:\n  token: ${tokenFor(2)}\n`
     const boot = async (keys: string): Promise<DebianMachine> =>

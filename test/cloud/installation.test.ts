@@ -50,7 +50,7 @@ it.each<[string, () => string[], RegExp]>([
   },
 )
 
-it('installing muster from user data waits for the network and for apt’s lock', async () => {
+it('installing muster from user data retries until the download server is reachable and apt’s lock is free', async () => {
   const route = `unreachable ${cloud().origin.host.address}`
   const lock =
     'import fcntl, signal; f = open("/var/lib/dpkg/lock-frontend", "w"); fcntl.lockf(f, fcntl.LOCK_EX); signal.pause()'

@@ -41,13 +41,13 @@ it.each<[string, 'done' | 'error', () => object]>([
     'error',
     () => ({ cloud_final_modules: ['final-message'], bootcmd: ['exit 1'] }),
   ],
-  ['only runcmd unblocks its download', 'done', () => ({ bootcmd: [route('add')], runcmd: [route('del')] })],
+  ['downloads fail until runcmd runs', 'done', () => ({ bootcmd: [route('add')], runcmd: [route('del')] })],
   [
     'runcmd blocks until muster’s service is active',
     'done',
     () => ({ runcmd: ['until systemctl is-active --quiet muster; do sleep 5; done'] }),
   ],
-])('muster starts even if %s, and `cloud-init status` reports "%s"', async (_, status, keys) => {
+])('muster starts on a VM even if %s (cloud-init then reports "%s")', async (_, status, keys) => {
   const machine = await bootWith(cloud(), keys())
   await expectInstalled(machine)
   expect((await cloudInitStatus(machine)).stdout).toContain(`status: ${status}`)

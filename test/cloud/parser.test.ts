@@ -146,7 +146,7 @@ const file = fc
   )
   .map((text) => `#cloud-config\n${text}`)
 
-it('`muster user-data` does not change how cloud-init parses the user’s own settings in randomly generated cloud-configs', async () => {
+it('`muster user-data` preserves the user’s settings, as parsed by cloud-init, in randomly generated cloud-configs', async () => {
   const property = fc.asyncProperty(file, async (text) => {
     const before = await meaning(text, false)
     fc.pre(before !== null)
@@ -155,7 +155,7 @@ it('`muster user-data` does not change how cloud-init parses the user’s own se
   await fc.assert(property, { numRuns: 500, maxSkipsPerRun: 1, endOnFailure: true })
 })
 
-it('if a random character is inserted into a cloud-config, `muster user-data` either rejects the file or passes on the user’s settings as cloud-init would parse them', async () => {
+it('`muster user-data` either rejects a cloud-config with one random stray character or preserves all of the file’s settings', async () => {
   const property = fc.asyncProperty(
     file,
     fc.nat(),

@@ -47,7 +47,7 @@ it.each([
     gzipSync(`## template: jinja\n${TOP_LEVEL.replace('none', '{{ "none" }} ')}`),
   ],
 ] as const)(
-  'a VM forms a cluster if its image has muster’s %s preinstalled, /etc/machine-id contains "%s", and the user data is %s',
+  'a VM with the muster %s preinstalled forms a cluster if /etc/machine-id starts out as "%s" and the user data is %s',
   async (form, machineId, _, userData) => {
     const machine = await cloud().boot({ userData, machineId, customize: INSTALL[form]() })
     expect((await cloudInitStatus(machine)).stdout).toContain('status: done')
@@ -80,7 +80,7 @@ it('a preinstalled muster service stays disabled if the VM’s user data does no
   expect(await unitState(machine, 'muster-user-data')).toBe('static inactive')
 })
 
-it('reboots and package updates keep muster’s systemd units enabled or disabled as the administrator set them', async () => {
+it('muster’s systemd units keep their enabled or disabled state across a package reinstallation and a reboot', async () => {
   const machine = await cloud().boot({ userData: TOP_LEVEL, machineId: '', customize: INSTALL.package() })
   const { cluster } = await readyStatus(machine)
   await reboot(machine)

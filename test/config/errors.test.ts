@@ -42,7 +42,7 @@ describe('a configuration error', () => {
     ])
   })
 
-  it('gives the line number inside the anchored block if the invalid value comes from a YAML alias', () => {
+  it('points to the line where an invalid value is defined, not to the YAML alias that uses the value', () => {
     const text = `#cloud-config\nbase: &base\n  vpn:\n    mode: tunnel\nmuster: *base\n`
     expect(errorsIn(text)).toContain('4 muster.vpn.mode: must be wireguard or none, not "tunnel"')
   })
@@ -71,12 +71,12 @@ describe('an unknown configuration key', () => {
     ['k3s: {version: v1.33.10+k3s1}', 'did you mean muster.distribution?'],
     ['name: rack-1', 'muster uses the machine’s host name: leave this out'],
     ['vpn: {on: true}', 'known keys here: mode, cidr, interface, port, names'],
-  ])('in `%s` is rejected with the hint "%s"', (line, hint) => {
+  ])('makes the line `%s` fail validation with the hint "%s"', (line, hint) => {
     expect(hintIn(muster(line))).toBe(hint)
   })
 
   it.each(['image', 'packages', 'users'])(
-    'gets a hint to add the missing #cloud-config header if it is the cloud-config key `%s`',
+    'produces a hint to add the #cloud-config header if the file has the top-level key `%s` but no header',
     (key) => {
       expect(hintIn(`${key}: []\n${muster()}`)).toMatch(
         /^a file with .* must begin with the line #cloud-config$/,
@@ -99,72 +99,131 @@ describe('an unknown configuration key', () => {
 
 describe('configuration validation', () => {
   it.each([
-    ['expect: 0', '4 muster.expect: must be a whole number from 1 to 512, not 0'],
-    ['expect: 2.5', '4 muster.expect: must be a whole number from 1 to 512, not 2.5'],
-    ['expect: three', '4 muster.expect: must be a whole number from 1 to 512, not "three"'],
-    ['servers: none', errorAt('4 muster.servers', 'auto, 1, 3, 5 or 7', 'none')],
-    ['admission: closed', '4 muster.admission: must be open or approve, not "closed"'],
-    ['promote: all', '4 muster.promote: must be founders or any, not "all"'],
+    ['`expect` below 1', 'expect: 0', '4 muster.expect: must be a whole number from 1 to 512, not 0'],
     [
+      'a fraction in `expect`',
+      'expect: 2.5',
+      '4 muster.expect: must be a whole number from 1 to 512, not 2.5',
+    ],
+    [
+      'a word instead of a number in `expect`',
+      'expect: three',
+      '4 muster.expect: must be a whole number from 1 to 512, not "three"',
+    ],
+    ['zero `servers`', 'servers: none', errorAt('4 muster.servers', 'auto, 1, 3, 5 or 7', 'none')],
+    [
+      'an unknown `admission` mode',
+      'admission: closed',
+      '4 muster.admission: must be open or approve, not "closed"',
+    ],
+    ['an unknown `promote` mode', 'promote: all', '4 muster.promote: must be founders or any, not "all"'],
+    [
+      'a `replace_after` duration without a unit',
       'replace_after: 3',
       '4 muster.replace_after: must be a duration such as 10s, 2m or 1h30m, or never, not 3',
     ],
-    ['replace_after: 721h', '4 muster.replace_after: must be a duration from 0s to 720h, not "721h"'],
     [
+      'a `replace_after` duration above 720h',
+      'replace_after: 721h',
+      '4 muster.replace_after: must be a duration from 0s to 720h, not "721h"',
+    ],
+    [
+      'an `operators` item that is not a public key',
       'operators: [me]',
       '4 muster.operators.0: is not an operator’s public key, which begins with 12D3KooW: see `muster operator new`',
     ],
-    ['role: server', '4 muster.role: must be auto or agent, not "server"'],
-    ['max_nodes: 5000', '4 muster.max_nodes: must be a whole number from 1 to 4096, not 5000'],
-    ['vpn: wireguard', '4 muster.vpn: must be a map of settings, not "wireguard"'],
+    ['an unsupported `role`', 'role: server', '4 muster.role: must be auto or agent, not "server"'],
     [
+      '`max_nodes` above 4096',
+      'max_nodes: 5000',
+      '4 muster.max_nodes: must be a whole number from 1 to 4096, not 5000',
+    ],
+    ['a scalar `vpn` block', 'vpn: wireguard', '4 muster.vpn: must be a map of settings, not "wireguard"'],
+    [
+      'a space in `vpn.interface`',
       'vpn: {interface: "a b"}',
       '4 muster.vpn.interface: must be an interface name of 1 to 15 letters, digits, _, . and -, not "a b"',
     ],
-    ['vpn: {port: 0}', '4 muster.vpn.port: must be a whole number from 1 to 65535, not 0'],
-    ['vpn: {cidr: 10.86.3.0/16}', '4 muster.vpn.cidr: must begin with its network address: 10.86.0.0/16'],
-    ['discovery: {mdns: perhaps}', '4 muster.discovery.mdns: must be true or false, not "perhaps"'],
+    ['0 as `vpn.port`', 'vpn: {port: 0}', '4 muster.vpn.port: must be a whole number from 1 to 65535, not 0'],
     [
+      'a `vpn.cidr` with host bits set',
+      'vpn: {cidr: 10.86.3.0/16}',
+      '4 muster.vpn.cidr: must begin with its network address: 10.86.0.0/16',
+    ],
+    [
+      'a `discovery.mdns` value that is not a boolean',
+      'discovery: {mdns: perhaps}',
+      '4 muster.discovery.mdns: must be true or false, not "perhaps"',
+    ],
+    [
+      'a `discovery.peers` value that is not a list',
       'discovery: {peers: 10.0.0.1}',
       '4 muster.discovery.peers: must be a list of addresses, not "10.0.0.1": write it in [ ], with commas between the items',
     ],
     [
+      'an `operators` value that is not a list',
       'operators: 12D3KooWLPwjdiBPdzh6tbB21ZBoCxPfxhzf64Thaaz1ZHTBrj9R',
       '4 muster.operators: must be a list of public keys, not a string of 52 characters: write it in [ ], with commas between the items',
     ],
     [
+      'a rendezvous address without a peer ID',
       'discovery: {rendezvous: [/ip4/192.0.2.7/tcp/4001]}',
       '4 muster.discovery.rendezvous.0: is not a multiaddr with a peer ID: "/ip4/192.0.2.7/tcp/4001"',
     ],
     [
+      'a rendezvous address that uses QUIC instead of TCP',
       'discovery: {rendezvous: [/ip4/192.0.2.7/udp/4001/quic-v1/p2p/QmaCpDMGvV2BGHeYERUEnRQAwe3N8SzbUtfsmvsqQLuvuJ]}',
       '4 muster.discovery.rendezvous.0: uses ip4/udp/quic-v1, but muster connects only over TCP',
     ],
-    ['founders: []', '4 muster.founders: is empty, so no machine could form the cluster'],
     [
+      'an empty `founders` list',
+      'founders: []',
+      '4 muster.founders: is empty, so no machine could form the cluster',
+    ],
+    [
+      'a `founders` item that is not a node ID',
       'founders: [me]',
       '4 muster.founders.0: is not a node ID, which begins with 12D3KooW: see self.id in `muster status --json`',
     ],
     [
+      'a `server_preference` other than prefer, neutral or avoid',
       'server_preference: always',
       '4 muster.server_preference: must be prefer, neutral or avoid, not "always"',
     ],
-    ['settle: 10', '4 muster.settle: must be a duration such as 10s, 2m or 1h30m, not 10'],
-    ['settle: 61m', '4 muster.settle: must be a duration from 0s to 60m, not "61m"'],
-    ['listen: []', '4 muster.listen: has no address to listen on'],
-    ['listen: [node-1]', '4 muster.listen.0: must be an IP address of this machine, not "node-1"'],
-    ['state: muster', '4 muster.state: must be an absolute path'],
-    [`socket: /${'s'.repeat(120)}`, '4 muster.socket: must not be longer than 107 bytes'],
     [
+      'a `settle` duration without a unit',
+      'settle: 10',
+      '4 muster.settle: must be a duration such as 10s, 2m or 1h30m, not 10',
+    ],
+    ['`settle` above 60m', 'settle: 61m', '4 muster.settle: must be a duration from 0s to 60m, not "61m"'],
+    ['an empty `listen` list', 'listen: []', '4 muster.listen: has no address to listen on'],
+    [
+      'a host name instead of an IP address in `listen`',
+      'listen: [node-1]',
+      '4 muster.listen.0: must be an IP address of this machine, not "node-1"',
+    ],
+    ['a relative path in `state`', 'state: muster', '4 muster.state: must be an absolute path'],
+    [
+      'a `socket` path longer than 107 bytes',
+      `socket: /${'s'.repeat(120)}`,
+      '4 muster.socket: must not be longer than 107 bytes',
+    ],
+    [
+      'an unescaped percent sign in the `backups.s3` URL',
       'backups: {s3: "https://s3.example.org/100%"}',
       '4 muster.backups.s3: is not the URL of a bucket: write https://HOST/BUCKET or https://HOST/BUCKET/PREFIX, and any % in it as %25',
     ],
     [
+      'a link-local host in the `backups.s3` URL',
       'backups: {s3: "http://[fe80::1]/backups"}',
       '4 muster.backups.s3: has a link-local host: such addresses belong to services of the machine or the cloud, not to S3',
     ],
-    ['max_nodes:', '4 muster.max_nodes: has no value: it must be a whole number from 1 to 4096'],
-  ])('rejects the invalid setting `%s`', (line, error) => {
+    [
+      '`max_nodes` without a value',
+      'max_nodes:',
+      '4 muster.max_nodes: has no value: it must be a whole number from 1 to 4096',
+    ],
+  ])('rejects %s', (_, line, error) => {
     expect(errorsIn(muster(line))).toEqual([error])
   })
 
@@ -266,7 +325,7 @@ describe('loading the configuration', () => {
     expect(errorsIn(`${muster()}muster: {}\n`)).toEqual([errorAt('4 muster', 'twice')])
   })
 
-  it('reports no YAML alias error if a file references one anchor 4,096 times', () => {
+  it('does not hit the limit on YAML aliases if a file references one anchor 4,096 times', () => {
     const text = `${muster()}  nonsense: [&dns {a: b}, ${'*dns, '.repeat(4_096)}]\n`
     expect(errorsIn(text)).toEqual([expect.stringContaining('muster.nonsense: unknown key')])
   })

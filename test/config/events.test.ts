@@ -7,27 +7,47 @@ const KEY = files.write('key', 'a key of sixteen characters or more')
 const written = (events: string): string => files.write('events.yaml', muster(`events: {${events}}`))
 
 it.each([
-  ['webhook: "https://ntfy.sh/shop"', 'ntfy'],
-  ['webhook: "https://push.example.org/shop?auth=QmVh", format: ntfy', 'ntfy'],
-  ['webhook: "https://hooks.slack.com/services/T0/B0/x"', 'slack'],
-  [`webhook: "https://hooks.slack.com/services/T0/B0/x", key_file: ${KEY}`, 'slack'],
-  ['webhook: "https://discord.com/api/webhooks/1/x/slack"', 'slack'],
-  ['webhook: "https://chat.googleapis.com/v1/spaces/A/messages?key=x&token=y"', 'slack'],
-  ['webhook: "https://chat.example.org/hooks/x", format: Slack', 'slack'],
-  [`webhook: "https://alerts.example.org/muster", key_file: ${KEY}`, 'json'],
+  ['"ntfy" for an ntfy.sh URL', 'webhook: "https://ntfy.sh/shop"', 'ntfy'],
+  ['"ntfy" if `format` is ntfy', 'webhook: "https://push.example.org/shop?auth=QmVh", format: ntfy', 'ntfy'],
+  ['"slack" for a Slack URL', 'webhook: "https://hooks.slack.com/services/T0/B0/x"', 'slack'],
+  [
+    '"slack" for a Slack URL even if `events.key_file` is set',
+    `webhook: "https://hooks.slack.com/services/T0/B0/x", key_file: ${KEY}`,
+    'slack',
+  ],
+  ['"slack" for a Discord /slack URL', 'webhook: "https://discord.com/api/webhooks/1/x/slack"', 'slack'],
+  [
+    '"slack" for a Google Chat URL',
+    'webhook: "https://chat.googleapis.com/v1/spaces/A/messages?key=x&token=y"',
+    'slack',
+  ],
+  ['"slack" if `format` is Slack', 'webhook: "https://chat.example.org/hooks/x", format: Slack', 'slack'],
+  ['"json" for a generic URL', `webhook: "https://alerts.example.org/muster", key_file: ${KEY}`, 'json'],
   // With a key, the receiver is a program that reads the released format.
-  [`webhook: "https://ntfy.sh/shop", key_file: ${KEY}`, 'json'],
-])('with `events: {%s}` configured, webhook alerts use the payload format "%s"', (events, format) => {
+  [
+    '"json" for an ntfy.sh URL if `key_file` is set',
+    `webhook: "https://ntfy.sh/shop", key_file: ${KEY}`,
+    'json',
+  ],
+])('webhook alerts use the payload format %s', (_, events, format) => {
   expect(read([written(events)]).events?.format).toBe(format)
 })
 
 it.each([
-  ['webhook: "https://alerts.example.org/muster"', 'needs key_file too'],
-  ['webhook: "https://ntfy.sh"', 'the webhook URL has no ntfy topic after the host name'],
-  ['format: ntfy', 'needs webhook too'],
-  [`key_file: ${KEY}`, 'needs webhook too'],
-  ['webhook: "https://ntfy.sh/shop", format: mail', 'must be json, ntfy or slack, not "mail"'],
-])('configuration validation rejects `events: {%s}` with the error "%s"', (events, message) => {
+  ['a JSON webhook but no `key_file`', 'webhook: "https://alerts.example.org/muster"', 'needs key_file too'],
+  [
+    'an ntfy URL without a topic',
+    'webhook: "https://ntfy.sh"',
+    'the webhook URL has no ntfy topic after the host name',
+  ],
+  ['`format` but no `webhook`', 'format: ntfy', 'needs webhook too'],
+  ['`key_file` but no `webhook`', `key_file: ${KEY}`, 'needs webhook too'],
+  [
+    'an unknown `format`',
+    'webhook: "https://ntfy.sh/shop", format: mail',
+    'must be json, ntfy or slack, not "mail"',
+  ],
+])('configuration validation rejects an `events` block with %s', (_, events, message) => {
   expect(errorsOf([written(events)]).map((error) => error.message)).toEqual([message])
 })
 
