@@ -9,7 +9,7 @@ import { refuseMistakenName } from '../../../src/features/apps/cli/app-name.ts'
 import { neutralValues, packChart, unreadValues } from '../../../src/features/apps/cli/charts/chart-files.ts'
 import { inNamespace, scoped } from '../../../src/features/apps/cli/namespace.ts'
 
-describe('`app apply` of a file with the same name as an existing app', () => {
+describe('given a manifest file that is named like an existing app, `muster app apply`', () => {
   const objectsOf = (list: string): AppObject[] =>
     list.split(' ').map((word) => {
       const [kind = '', name = ''] = word.replace('PVC', 'PersistentVolumeClaim').split('/')
@@ -30,27 +30,37 @@ describe('`app apply` of a file with the same name as an existing app', () => {
       )
   }
 
-  it.for<[string, string, string?]>([
-    ['Namespace/live PVC/shop', 'Namespace/live PVC/blog'],
-    ['Deployment/web PVC/shop', 'Deployment/web PVC/blog'],
-    ['Secret/key Deployment/db PVC/db', 'Secret/key ConfigMap/hours'],
-    ['Secret/pull PVC/shop', 'Secret/pull Deployment/blog'],
-    ['PVC/data Deployment/shop', 'PVC/data Deployment/blog'],
-    ['Deployment/redis Deployment/shop PVC/shop', 'Deployment/redis Deployment/blog'],
-    ['Deployment/shop PVC/shop', 'Deployment/blog', 'no matches for kind "Ingres"'],
-  ])(
-    'is refused as a name clash with an unrelated app if the app has the objects [%s] and the file has [%s]',
-    (given) => {
-      expect(check(...given)).toThrow('already exists')
-    },
-  )
+  it.for<[string, string, string, string?]>([
+    ['the file and the app share only a Namespace', 'Namespace/live PVC/shop', 'Namespace/live PVC/blog'],
+    ['the file would replace the app’s only PVC', 'Deployment/web PVC/shop', 'Deployment/web PVC/blog'],
+    [
+      'the file shares only a Secret with the app and has no workload',
+      'Secret/key Deployment/db PVC/db',
+      'Secret/key ConfigMap/hours',
+    ],
+    ['the file and the app share only a Secret', 'Secret/pull PVC/shop', 'Secret/pull Deployment/blog'],
+    ['the file and the app share only a PVC', 'PVC/data Deployment/shop', 'PVC/data Deployment/blog'],
+    [
+      'the file keeps only one of the app’s two Deployments and drops the PVC',
+      'Deployment/redis Deployment/shop PVC/shop',
+      'Deployment/redis Deployment/blog',
+    ],
+    [
+      'the file shares no object with the app, even if the app failed to apply',
+      'Deployment/shop PVC/shop',
+      'Deployment/blog',
+      'no matches for kind "Ingres"',
+    ],
+  ])('refuses to overwrite the app if %s', ([, ...given]) => {
+    expect(check(...given)).toThrow('already exists')
+  })
 
-  it.for<[string, string, string?]>([
-    ['Namespace/live', 'Namespace/live Deployment/shop'],
-    ['Deployment/shop PVC/old', 'Deployment/shop'],
-    ['Service/shop Deployment/shop', 'Service/shop StatefulSet/shop'],
-    ['ConfigMap/Hours', 'ConfigMap/hours', 'metadata.name: Invalid value'],
-  ])('is accepted as an update if the existing app has the objects [%s] and the file has [%s]', (given) => {
+  it.for<[string, string, string, string?]>([
+    ['only adds a Deployment', 'Namespace/live', 'Namespace/live Deployment/shop'],
+    ['only drops a PVC', 'Deployment/shop PVC/old', 'Deployment/shop'],
+    ['changes only a workload’s kind', 'Service/shop Deployment/shop', 'Service/shop StatefulSet/shop'],
+    ['fixes an invalid object name', 'ConfigMap/Hours', 'ConfigMap/hours', 'metadata.name: Invalid value'],
+  ])('treats the file as an update of the app if the file %s', ([, ...given]) => {
     expect(check(...given)).not.toThrow()
   })
 })
@@ -64,7 +74,7 @@ it('`app apply --namespace` adds no namespace to objects whose kind the cluster 
   ).toBeNull()
 })
 
-describe('a Helm chart', () => {
+describe('when it prepares a Helm chart for upload, muster', () => {
   const filesOf = (files: Record<string, string>) =>
     Object.entries(files).map(([path, text]) => ({
       path,
@@ -73,11 +83,11 @@ describe('a Helm chart', () => {
     }))
 
   it.for<[string, string, string[]]>([
-    ['without its extra values files', 'kind: Pod', ['values-live.yaml', 'sites/rome.yml']],
-    ['without the unused values-live.yaml', 'tpl .Values.config .', ['values-live.yaml']],
-    ['without the unused values-live.yaml', '.Files.Glob "sites/*"', ['values-live.yaml']],
-    ['with all of its extra values files', '.Files.Get (printf "values-%s.yaml" .Values.site)', []],
-  ])('is uploaded %s if its only template is `%s`', ([, template, omitted]) => {
+    ['omits all values files except values.yaml', 'kind: Pod', ['values-live.yaml', 'sites/rome.yml']],
+    ['omits the unreferenced file values-live.yaml', 'tpl .Values.config .', ['values-live.yaml']],
+    ['omits values-live.yaml but keeps sites/rome.yml', '.Files.Glob "sites/*"', ['values-live.yaml']],
+    ['keeps every values file', '.Files.Get (printf "values-%s.yaml" .Values.site)', []],
+  ])('%s if the chart’s only template is `%s`', ([, template, omitted]) => {
     const others = [
       'values.yaml',
       'values-live.yaml',
@@ -96,7 +106,7 @@ describe('a Helm chart', () => {
     ).toEqual(omitted)
   })
 
-  it('archive is scanned for extra values files, and the scan finds values-live.yaml but ignores the default values.yaml', async () => {
+  it('detects values-live.yaml, but not the default values.yaml, as an additional values file in the chart archive', async () => {
     const files = filesOf({ 'values.yaml': 'a', 'values-live.yaml': 'a', 'templates/secret.yaml': 'a' })
     expect(extraValuesFiles(await packChart(files))).toEqual(['values-live.yaml'])
   })
@@ -104,20 +114,20 @@ describe('a Helm chart', () => {
   it.for([
     ['contains a nested map', '---\nport: 80\nimage: {tag: 1}', '"image": {}\n'],
     ['contains only a boolean', 'debug: no', '"debug": false\n'],
-    ['has no values', '# none', '"global": {}\n'],
+    ['contains only a comment', '# none', '"global": {}\n'],
   ] as const)(
-    'gets a no-op override, so that Helm does not reuse earlier values, if its values.yaml %s',
+    'generates non-empty values that change no default, to stop Helm from reusing old values, if values.yaml %s',
     async ([, defaults, neutral]) => {
       expect(await neutralValues(await packChart(filesOf({ 'values.yaml': defaults })))).toBe(neutral)
     },
   )
 
   it.for([
-    Buffer.from('archive'),
-    { chart: 'till', repo: 'http://charts.example', version: '1.0.0', plainHTTP: true },
-  ])(
-    'keeps its source, values and timeout when it is written to a HelmChart manifest and read back (sample chart %$)',
-    (source) => {
+    ['an archive', Buffer.from('archive')],
+    ['a repository', { chart: 'till', repo: 'http://charts.example', version: '1.0.0', plainHTTP: true }],
+  ] as const)(
+    'writes a HelmChart manifest that preserves the source, values and timeout of a chart from %s',
+    ([, source]) => {
       const chart = { source, values: ['a: 1', 'b: 2'], timeout: '9ms' }
       expect(chartOfManifest('till', chartManifest('till', 'shop', chart, 'again'))).toEqual({
         ...chart,

@@ -104,7 +104,7 @@ describe('on a computer without Helm,', () => {
     expect(stderr).toContain('Helm cannot move a release')
   })
 
-  it('repeating `muster app remove` prints an error if the removed app’s Helm release still exists or cannot be read', async () => {
+  it('`muster app remove` prints an error for an already removed app whose Helm release still exists or cannot be read', async () => {
     const { daemon, socket } = lab()
     daemon.appsNow = [
       { name: 'till', sha256: NO_OBJECTS_SHA256, state: 'applied', reason: null, objects: [] },
@@ -124,7 +124,7 @@ describe('on a computer without Helm,', () => {
     expect((await apply(file('till.tgz', ARCHIVE), '-f', file('v.yaml', text))).stderr).toContain(words)
   })
 
-  it('`muster app apply` changes nothing if a chart’s default app name belongs to a Helm release of a different chart', async () => {
+  it('`muster app apply` refuses a chart if an app of the same name was installed from a different chart', async () => {
     lab().daemon.appsNow = [
       {
         name: 'till',
@@ -141,7 +141,7 @@ describe('on a computer without Helm,', () => {
     expect(lab().daemon.orders).toEqual([])
   })
 
-  it('the arguments that muster would pass to `helm template` for an existing release include --is-upgrade and the cluster’s Kubernetes and API versions', () => {
+  it('muster builds `helm template` arguments that include --is-upgrade and --kube-version if the release already exists', () => {
     expect(
       templateFlags({ ...release, rendered: '' }, 'v1.36.3+k3s1', [
         { apiVersion: 'a/v1', kind: 'B', namespaced: true },
@@ -172,41 +172,46 @@ describe('on a computer without Helm,', () => {
     ['an oversized chart', 'larger than 768 KiB', () => [file('till.tgz', randomBytes(768 * 1024 + 1))]],
     ['a truncated chart', 'the archive is damaged', () => [file('till.tgz', ARCHIVE.subarray(0, 50))]],
     [
-      'key=value in a values file',
+      'a values file in key=value syntax',
       'not a YAML map',
       () => [file('till.tgz', ARCHIVE), '--values', file('v.yaml', 'a=1')],
     ],
     [
-      'Markdown in a values file',
+      'a values file that contains Markdown',
       'has a code fence',
       () => [file('till.tgz', ARCHIVE), '-f', file('v.yaml', '```yaml\na: 1\n```')],
     ],
     ['the --set option', 'pass `--values FILE`', () => [file('till.tgz', ARCHIVE), '--set', 'a=1']],
     ['a REPO/CHART name', 'needs Helm to pull this chart', () => ['shop/till']],
-    ['a chart plus a file', 'cannot be combined', () => [file('till.tgz', ARCHIVE), 'values.yaml']],
-    ['a manifest with --values', 'only for Helm charts', () => ['shop.yaml', '--values', 'values.yaml']],
+    ['both a chart and a YAML file', 'cannot be combined', () => [file('till.tgz', ARCHIVE), 'values.yaml']],
+    ['--values for a plain manifest', 'only for Helm charts', () => ['shop.yaml', '--values', 'values.yaml']],
     ['an oci:// chart', 'helm is not on the PATH', () => ['oci://registry.example/till']],
     [
       'a chart version range',
       'needs an exact version',
       () => ['oci://registry.example/till', '--version', '^1', '--pull-in-cluster'],
     ],
-    ['an HTTP repository', 'must be an https:// URL', () => ['till', '--repo', 'http://charts.example']],
+    ['an http:// --repo URL', 'must be an https:// URL', () => ['till', '--repo', 'http://charts.example']],
     [
-      'a namespace change',
+      'a new --namespace for an existing Helm release',
       'cannot move a release',
       () => [file('till.tgz', ARCHIVE), '--namespace', 'other'],
     ],
-  ])('`app apply` rejects %s with exit code 2 and the error "%s"', async ([, message, words]) => {
+  ])('`app apply` exits with 2 if it is given %s, and prints "%s"', async ([, message, words]) => {
     expect(await apply(...words())).toMatchObject({ code: 2, stderr: expect.stringContaining(message) })
   })
 
   it.for<[string, string, string, Partial<ReleaseReport>]>([
     ['the cluster runs k0s', 'only with k3s', 'k0s', {}],
-    ['k3s is outdated', 'too old to retry', 'k3s', { isSupported: false }],
-    ['the HelmChart name is taken', 'does not belong to this app', 'k3s', { isNameTaken: true }],
+    ['the k3s version cannot retry failed Helm releases', 'too old to retry', 'k3s', { isSupported: false }],
+    ['an unrelated HelmChart has the same name', 'does not belong to this app', 'k3s', { isNameTaken: true }],
     ['a HelmChartConfig conflicts', 'overrides the failure policy', 'k3s', { isPolicyOverridden: true }],
-    ['a takeover is not confirmed', 'takes over the existing Helm release', 'k3s', { rendered: '' }],
+    [
+      'the user has not agreed to adopt a release installed outside muster',
+      'takes over the existing Helm release',
+      'k3s',
+      { rendered: '' },
+    ],
     [
       'the user has not confirmed a change that might delete objects',
       'cannot preview',
@@ -226,12 +231,12 @@ it('the remote API does not allow a reader key to read a Helm release', () => {
 })
 
 it.for([
-  ['a warning', '{}', 1],
-  ['a warning', '{failurePolicy: reinstall}', 1],
-  ['no warning', '{failurePolicy: abort}', 0],
+  ['warns', 'sets no failurePolicy', '{}', 1],
+  ['warns', 'has the failurePolicy "reinstall"', '{failurePolicy: reinstall}', 1],
+  ['does not warn', 'has the failurePolicy "abort"', '{failurePolicy: abort}', 0],
 ] as const)(
-  'muster gives %s about k3s reinstalling failed releases for a user’s HelmChart with the spec %s',
-  ([, spec, count]) => {
+  'muster %s that k3s reinstalls failed Helm releases if a user’s HelmChart %s',
+  ([, , spec, count]) => {
     const text = `apiVersion: helm.cattle.io/v1\nkind: HelmChart\nmetadata: {name: till}\nspec: ${spec}`
     expect(readManifest(Buffer.from(text), 'it')).toHaveProperty('warnings.length', count)
   },
@@ -274,7 +279,12 @@ describe('a Helm chart in a cloud-config', () => {
       'k3s',
       'not a valid entry',
     ],
-    ['k0s is used', '{chart: "oci://registry.example/till", version: 1.5.0}', 'k0s', 'only with k3s'],
+    [
+      'the configured distribution is k0s',
+      '{chart: "oci://registry.example/till", version: 1.5.0}',
+      'k0s',
+      'only with k3s',
+    ],
   ] as const)('is rejected if %s', ([, entry, kind, message]) => {
     expect(errorsOf(config(entry, kind))[0]?.message).toContain(message)
   })
@@ -338,9 +348,13 @@ describe('the status check of a Helm chart installation', () => {
 
   it.for<[string, string, Revision[]]>([
     ['pending', 'Helm has deployed only the old chart', [['OLD', 'deployed']]],
-    ['pending', 'the latest Helm revision is a failure of the old chart', [HOOK_FAILED, ['OLD', 'failed']]],
-    ['pending', 'helm-set-status forced it to fail', [['NEW', 'failed', 'status forced by helm-set-status']]],
-    ['pending', 'Helm was interrupted while preparing it', [['NEW', 'failed', 'Preparing upgrade']]],
+    ['pending', 'the latest failed revision is from the previous chart', [HOOK_FAILED, ['OLD', 'failed']]],
+    [
+      'pending',
+      'the release was only marked as failed by the helm-set-status plugin',
+      [['NEW', 'failed', 'status forced by helm-set-status']],
+    ],
+    ['pending', 'Helm was interrupted while preparing the upgrade', [['NEW', 'failed', 'Preparing upgrade']]],
     ['failed', 'Helm retries a failed hook', [['OLD', 'deployed'], HOOK_FAILED, ['NEW', 'pending-upgrade']]],
     ['deployed', 'a retry succeeded after a hook failed', [HOOK_FAILED, ['NEW', 'deployed']]],
   ])('reports a chart upgrade as "%s" if %s', async ([kind, , revisions]) => {
@@ -374,7 +388,7 @@ describe('the status check of a Helm chart installation', () => {
     })
   })
 
-  it('reports "pending" if Helm gets a 404 when downloading the chart archive from a server', async () => {
+  it('reports "pending" instead of a failure if Helm’s download of the chart from a cluster server returns HTTP 404', async () => {
     const log =
       '+ helm install till\nError: failed to fetch https://10.43.0.1/static/muster-charts/ab.tgz : 404 Not Found'
     expect((await check([], { log })).kind).toBe('pending')

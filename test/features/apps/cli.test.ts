@@ -57,7 +57,7 @@ beforeEach(async () => {
 })
 
 describe('muster app apply', () => {
-  it('prompts before it reuses the name of an earlier app whose objects still exist', async () => {
+  it('requires confirmation if objects of a removed app with the same name still exist', async () => {
     lab().daemon.leftovers = ['shop']
     const { code, stderr } = await app(['apply', fileWith('shop.yaml', HOURS)])
     expect([code, stderr]).toEqual([2, expect.stringContaining('objects of an earlier app named shop')])
@@ -91,7 +91,7 @@ describe('muster app apply', () => {
     expect(await apply()).toMatchObject({ code: 3 })
   })
 
-  it('exits with 1, names the blocking pod and suggests checking the machines if the daemon reports that the app is stalled', async () => {
+  it('exits with 1 and suggests checking the machines if the daemon reports that a stuck pod blocks the installation', async () => {
     becomes('refused', 'pod helm on rack-2', true)
     const { code, stderr } = await app(['apply', fileWith('shop.yaml', HOURS)])
     expect([code, stderr]).toEqual([1, expect.stringMatching(/on rack-2.*check the machines/s)])
@@ -119,7 +119,7 @@ describe('muster app apply', () => {
       `has the checksum ${sumOf(HOURS)}`,
     ],
     ['a manifest URL with a truncated checksum', HOURS, ['--checksum', 'a'.repeat(63)], 'has 63 digits'],
-    ['http:// without a checksum', HOURS, [], 'add --checksum'],
+    ['an http:// manifest URL unless --checksum is given', HOURS, [], 'add --checksum'],
   ] as const)('refuses %s', async ([, body, more, words]) => {
     expect((await app(['apply', await served(body), ...more])).stderr).toContain(words)
     expect(lab().daemon.orders).toEqual([])
@@ -161,18 +161,15 @@ describe('muster app apply', () => {
   })
 
   it.for([
-    [false, 'this machine cannot reapply it'],
-    [true, 'is still missing ConfigMap shop/hours'],
-  ] as const)(
-    'exits with 1 if an app’s deleted ConfigMap cannot be re-created, and the error contains "$1"',
-    async ([isServer, words]) => {
-      const strays = [{ object: hours, fate: 'deleted' }] as const
-      lab().daemon.appsNow = [{ ...appWith('shop', [hours]), sha256: sumOf(HOURS), strays }]
-      lab().daemon.applyAgain = async () => isServer
-      const { code, stderr } = await app(['apply', fileWith('shop.yaml', HOURS)])
-      expect([code, stderr]).toEqual([1, expect.stringContaining(words)])
-    },
-  )
+    ['the local machine cannot reapply manifests', false, 'this machine cannot reapply it'],
+    ['is still missing after the manifest is reapplied', true, 'is still missing ConfigMap shop/hours'],
+  ] as const)('exits with 1 if the app’s ConfigMap was deleted and %s', async ([, isServer, words]) => {
+    const strays = [{ object: hours, fate: 'deleted' }] as const
+    lab().daemon.appsNow = [{ ...appWith('shop', [hours]), sha256: sumOf(HOURS), strays }]
+    lab().daemon.applyAgain = async () => isServer
+    const { code, stderr } = await app(['apply', fileWith('shop.yaml', HOURS)])
+    expect([code, stderr]).toEqual([1, expect.stringContaining(words)])
+  })
 
   it('suggests --namespace if the manifest’s namespace does not exist, and succeeds when rerun with that option', async () => {
     const { daemon } = lab()
@@ -248,17 +245,14 @@ describe('muster app apply', () => {
 })
 
 it.for([
-  ['shop-1.5.yaml', [], 'shop'],
-  ['shop_v2.0.1-rc1.yml', ['shop'], 'shop'],
-  ['shop-1.5.yaml', ['shop-1-4'], 'shop-1-4'],
-  ['shop-1.5.yaml', ['shop', 'shop-1-5'], 'shop-1-5'],
-  ['till-2.yaml', ['till-1'], 'till-2'],
-] as const)(
-  '`app apply %s` derives the app name from the file name: if the existing apps are %j, the name is "%s"',
-  ([file, present, name]) => {
-    expect(appNameOf(file, undefined, present)).toBe(name)
-  },
-)
+  ['shop-1.5.yaml', 'names a new app "shop", without the version', [], 'shop'],
+  ['shop_v2.0.1-rc1.yml', 'ignores the version and updates the existing app "shop"', ['shop'], 'shop'],
+  ['shop-1.5.yaml', 'updates an existing app "shop-1-4" despite the new version', ['shop-1-4'], 'shop-1-4'],
+  ['shop-1.5.yaml', 'updates the app "shop-1-5" even if "shop" exists too', ['shop', 'shop-1-5'], 'shop-1-5'],
+  ['till-2.yaml', 'creates the app "till-2" instead of updating the app "till-1"', ['till-1'], 'till-2'],
+] as const)('`app apply %s` %s', ([file, , present, name]) => {
+  expect(appNameOf(file, undefined, present)).toBe(name)
+})
 
 describe('the preview of a change to the manifests in the cluster settings', () => {
   const withManifest = (name: string, sha256: string, distribution: 'k3s' | 'k0s'): ClusterSettings => ({

@@ -71,8 +71,8 @@ describe('an uploaded container image', () => {
     ['its app was just removed', plan(6, null, UPLOADS.slice(1))],
     ['its app has not been applied yet', plan(6, 'f', [...UPLOADS.slice(1), upload('g')], { index: 5 })],
     ['its app’s Helm chart is not deployed yet', plan(6, 'g', UPLOADS, { images: null })],
-    ['the server lacks the app’s manifest', { ...plan(6, null, UPLOADS), unread: ['shop'] }],
-    ['the server has an outdated plan', plan(4, 'e', UPLOADS)],
+    ['the garbage collector cannot read the app’s manifest', { ...plan(6, null, UPLOADS), unread: ['shop'] }],
+    ['the garbage collector has an outdated plan', plan(4, 'e', UPLOADS)],
     ['another app’s manifest refers to it', plan(6, 'a', UPLOADS, { name: 'till' })],
   ])('is not garbage-collected if %s', ([, seen]) => {
     expect(unusedArchives(recordVersions(SIX, seen), seen, [])).toEqual([])
@@ -93,14 +93,14 @@ it('retrying a failed Helm chart installation leaves the app’s version history
   expect(contentsOf(recordVersions(SIX, plan(6, 'f', UPLOADS, { sha256: 'retried' })))).toBe('bcdef')
 })
 
-it('trimming an app’s version history deletes the oldest versions first, and keeps the previous version while the app is not ready', () => {
+it('muster trims an app’s version history oldest first, but keeps the last two versions if the app is not ready', () => {
   const trimmed = (times: number, ready: string[]): History =>
     times === 0 ? SIX : trimOldest(trimmed(times - 1, ready), NOW, [], ready)
   expect([trimmed(1, []), trimmed(9, []), trimmed(9, ['shop'])].map(contentsOf)).toEqual(['cdef', 'ef', 'f'])
   expect(trimOldest(SIX, NOW, [...'bcde'], ['shop'])).toBe(SIX)
 })
 
-it('a large manifest that the app history stores in several Secrets is read back in full, and is treated as missing if one of the Secrets is deleted', async () => {
+it('an app’s version history splits a large manifest across Secrets, and returns the manifest only while all of those Secrets exist', async () => {
   const [api, text] = [fakeKubeSystem(), randomBytes(1_500_000).toString('base64')]
   const history = await changeHistory(
     api,

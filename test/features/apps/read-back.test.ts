@@ -95,7 +95,7 @@ describe('when muster checks whether k3s has applied an app’s manifest,', () =
       /^Job shop\/migrate cannot be changed in place.* anew$/,
     ],
     [
-      'stays pending if k3s cannot list a resource kind that the manifest does not use',
+      'is reported as pending, not refused, if k3s fails on an unknown resource kind that is not in the manifest',
       `failed to list shop.example/v1, Kind=Scale ${NO_KIND}`,
       'pending',
       /^the kind Scale of/,
@@ -143,7 +143,7 @@ describe('when muster checks whether k0s has applied an app’s manifest,', () =
     expect(server.isTouched()).toBe(true)
   })
 
-  it('muster parses the manifest as YAML 1.1, so that 0644 matches the applied value 420', async () => {
+  it('the app counts as applied if the manifest has the octal number 0644 and the live object has the decimal equivalent 420', async () => {
     const metadata = { name: 'hours', namespace: 'shop' }
     const last = JSON.stringify({ apiVersion: 'v1', kind: 'ConfigMap', metadata, mode: 420, true: 1_000 })
     const annotations = { 'k0s.k0sproject.io/last-applied-configuration': last }
@@ -154,7 +154,7 @@ describe('when muster checks whether k0s has applied an app’s manifest,', () =
     expect(await serverWith('k0s', `${MAP}mode: 0600\non: 1_000\n`, stored).at(0)).toEqual(['pending', null])
   })
 
-  it('an object without a namespace is reported as the cause of the failure', async () => {
+  it('muster reports the app as refused if a ConfigMap in the manifest has no namespace', async () => {
     const server = serverWith('k0s', MAP.replace(', namespace: shop', ''), {})
     await server.at(0)
     expect(await server.at(9)).toEqual(['refused', expect.stringMatching(/^ConfigMap hours: .*no namespace/)])
@@ -173,7 +173,7 @@ describe('muster redacts Secret values', () => {
     ['a value in plain text and in base64', SECRET, 'denied: sesame is too short, and so is c2VzYW1l'],
     ['a multi-line value', SECRET, 'Invalid value: "open\\nsimsim": no'],
     [
-      'an earlier value in a JSON patch',
+      'a JSON patch with the Secret’s previous value',
       SECRET,
       'patch: Invalid value: "{\\"data\\":{\\"old\\":\\"simsim of last year\\"}}": no',
     ],
@@ -184,7 +184,7 @@ describe('muster redacts Secret values', () => {
       `Object 'Kind' is missing in '{"stringData":{"a":"sesame"}}'`,
     ],
     [
-      'a value as an unknown YAML anchor',
+      'a value that YAML mistook for an alias because of a leading *',
       'kind: Secret\nstringData: {a: *sesame}',
       "yaml: unknown anchor 'sesame' referenced",
     ],
@@ -205,24 +205,24 @@ it('a Kubernetes error about an app’s invalid Secret is shortened to the Secre
 
 it.for([
   [
-    'intact if its k3s owner annotation names that app',
+    'still owned by the app if the k3s `owner-name` annotation matches the app’s name',
     'k3s',
     { annotations: { 'objectset.rio.cattle.io/owner-name': 'shop' } },
     [],
   ],
   [
-    'taken over if its k3s owner annotation names another app',
+    'taken over if the ConfigMap’s k3s `owner-name` annotation names another app',
     'k3s',
     { annotations: { 'objectset.rio.cattle.io/owner-name': 'till' } },
     ['taken'],
   ],
   [
-    'taken over if its k0s stack label names another app',
+    'taken over if the ConfigMap’s `k0s.k0sproject.io/stack` label names another app',
     'k0s',
     { labels: { 'k0s.k0sproject.io/stack': 'till' } },
     ['taken'],
   ],
-  ['deleted if it is terminating', 'k3s', { deletionTimestamp: '2026-01-02T03:00:00Z' }, ['deleted']],
+  ['deleted if deletionTimestamp is set', 'k3s', { deletionTimestamp: '2026-01-02T03:00:00Z' }, ['deleted']],
 ] as const)('muster reports an app’s ConfigMap as %s', async ([, kind, marks, outcomes]) => {
   const stored = {
     'GET /api/v1/namespaces/shop/configmaps/hours': { metadata: { name: 'hours', ...marks } },

@@ -39,7 +39,7 @@ describe('the readiness check of an app', () => {
     expect(await reasons({ deployments: [TILL, workload('other')] })).toBe('')
   })
 
-  it('measures how long the app has been ready from the last container restart or plan change, whichever is later', async () => {
+  it('counts the app’s time in the ready state from the last container restart or plan change, whichever is later', async () => {
     const at = (second: number): string => `2001-01-01T00:00:${second}Z`
     const status = {
       conditions: [{ type: 'Ready', status: 'True', lastTransitionTime: at(10) }],
@@ -60,7 +60,7 @@ describe('the readiness check of an app', () => {
     expect(await reasons({ deployments, pods })).toContain('cannot pull the image shop/till:3')
   })
 
-  it('waits for an unbound claim that a pod uses, even if the manifest does not define it', async () => {
+  it('reports the app as not ready if a pod uses an unbound PVC, even a PVC that is not in the app’s manifest', async () => {
     const pods = [pod('till', null, { spec: claiming('data'), status: {} })]
     expect(await reasons({ pods, persistentvolumeclaims: [{ metadata: named('data') }] })).toContain(
       'shop/data: it has no volume',
@@ -77,29 +77,26 @@ describe('the readiness check of an app', () => {
   })
 
   it.for([
-    ['understands built-in kinds, so it can tell', 'v1', false],
-    ['does not evaluate custom resources, so it cannot tell', 'postgresql.cnpg.io/v1', true],
-  ] as const)(
-    '%s whether a Helm release is ready if its only object has the apiVersion %s',
-    async ([, apiVersion, isUnknown]) => {
-      const manifest = JSON.stringify({ apiVersion, kind: 'Cluster', metadata: { name: 'db' } })
-      const release = btoa(gzipSync(JSON.stringify({ manifest })).toString('base64'))
-      const metadata = { ...named('till'), annotations: { 'muster.dev/chart-digest': 'a' } }
-      const lists = apiOf({ helmcharts: [{ metadata }], secrets: [{ metadata, data: { release } }] })
-      const request: typeof lists.request = async (method, path) =>
-        path.endsWith('/v1') ? '{"resources": []}' : lists.request(method, path)
-      const chart = { group: 'helm.cattle.io', kind: 'HelmChart', namespace: 'shop', name: 'till' }
-      expect(readinessOf([chart], await readCluster({ request }, readyStatus(), 0))).toMatchObject({
-        isUnknown,
-        isUnreadable: false,
-      })
-      const failing: typeof request = (method, path) =>
-        path.includes('/secrets') ? Promise.reject(new Error('timed out')) : request(method, path)
-      expect(
-        readinessOf([chart], await readCluster({ request: failing }, readyStatus(), 0)).isUnreadable,
-      ).toBe(true)
-    },
-  )
+    ['gives a definite result for a Helm release that has only a core API object', 'v1', false],
+    ['returns "unknown" for a Helm release that has only a custom resource', 'postgresql.cnpg.io/v1', true],
+  ] as const)('%s (apiVersion %s)', async ([, apiVersion, isUnknown]) => {
+    const manifest = JSON.stringify({ apiVersion, kind: 'Cluster', metadata: { name: 'db' } })
+    const release = btoa(gzipSync(JSON.stringify({ manifest })).toString('base64'))
+    const metadata = { ...named('till'), annotations: { 'muster.dev/chart-digest': 'a' } }
+    const lists = apiOf({ helmcharts: [{ metadata }], secrets: [{ metadata, data: { release } }] })
+    const request: typeof lists.request = async (method, path) =>
+      path.endsWith('/v1') ? '{"resources": []}' : lists.request(method, path)
+    const chart = { group: 'helm.cattle.io', kind: 'HelmChart', namespace: 'shop', name: 'till' }
+    expect(readinessOf([chart], await readCluster({ request }, readyStatus(), 0))).toMatchObject({
+      isUnknown,
+      isUnreadable: false,
+    })
+    const failing: typeof request = (method, path) =>
+      path.includes('/secrets') ? Promise.reject(new Error('timed out')) : request(method, path)
+    expect(readinessOf([chart], await readCluster({ request: failing }, readyStatus(), 0)).isUnreadable).toBe(
+      true,
+    )
+  })
 
   it('reports an unready Deployment that belongs to the app’s Helm release, and ignores an unrelated Deployment', async () => {
     const annotations = { 'meta.helm.sh/release-name': 'till', 'meta.helm.sh/release-namespace': 'shop' }

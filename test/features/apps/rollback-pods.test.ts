@@ -3,17 +3,17 @@ import { replaceStuckPods } from '../../../src/features/apps/rollback-pods.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 
 it.for([
-  ['is kept if it has the currentRevision and keepCurrent is requested', 'old', 'new', true, []],
+  ['keeps an unready pod of a StatefulSet’s currentRevision if `keepCurrent` is set', 'old', 'new', true, []],
   [
-    'is deleted if it has the abandoned revision, even if the caller asks to keep the currentRevision',
+    'deletes an unready StatefulSet pod of the revision being undone, even if `keepCurrent` is set',
     'new',
     'old',
     true,
     ['db-0'],
   ],
-  ['is deleted by default, even if it has the currentRevision', 'old', 'new', undefined, ['db-0']],
+  ['deletes a StatefulSet’s outdated, unready pod by default', 'old', 'new', undefined, ['db-0']],
 ] as const)(
-  'during an app rollback, a StatefulSet’s outdated and unready pod %s',
+  'when an app is rolled back, `replaceStuckPods` %s',
   async ([, hash, updateRevision, keepCurrent, pods]) => {
     const owner = {
       apiVersion: 'apps/v1',

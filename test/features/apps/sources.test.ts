@@ -49,16 +49,23 @@ describe('a folder passed to `app apply`', () => {
   })
 
   it.for([
-    ['values.yaml', 'replicas: 2', 'values.yaml lacks apiVersion or kind'],
-    ['compose.yaml', 'services:\n  web: {image: shop}', 'compose.yaml is a Docker Compose file'],
-    ['kustomization.yaml', 'resources: [a.yaml]', 'neither kubectl nor kustomize is installed'],
-    ['README.md', 'Shop', 'contains no .yaml, .yml or .json files'],
-  ] as const)(
-    'is rejected with an explanation if no manifest can be built from its only file, %s',
-    async ([name, text, message]) => {
-      await expect(read({ [name]: text })).rejects.toThrow(message)
-    },
-  )
+    ['a Helm values file', 'values.yaml', 'replicas: 2', 'values.yaml lacks apiVersion or kind'],
+    [
+      'a Docker Compose file',
+      'compose.yaml',
+      'services:\n  web: {image: shop}',
+      'compose.yaml is a Docker Compose file',
+    ],
+    [
+      'a kustomization.yaml, and neither kubectl nor kustomize is installed',
+      'kustomization.yaml',
+      'resources: [a.yaml]',
+      'neither kubectl nor kustomize is installed',
+    ],
+    ['a README.md', 'README.md', 'Shop', 'contains no .yaml, .yml or .json files'],
+  ] as const)('is rejected if it contains only %s', async ([, name, text, message]) => {
+    await expect(read({ [name]: text })).rejects.toThrow(message)
+  })
 })
 
 it('`app apply` reads a Flux Kustomization in kustomization.yaml as a plain manifest, without running kustomize', async () => {
@@ -73,7 +80,7 @@ it('`app apply` fails if one of the given manifest files is empty', async () => 
   await expect(read({ 'a.yaml': map('a'), 'b.yaml': '' }, ['a.yaml', 'b.yaml'])).rejects.toThrow('is empty')
 })
 
-it('`app apply` warns if a plain manifest contains a Helm hook that is meant to run only on deletion', async () => {
+it('`app apply` warns if an object in a plain manifest has the annotation `helm.sh/hook: pre-delete`', async () => {
   const { notes } = await read({ 'a.yaml': `${map('a')}  annotations: {helm.sh/hook: pre-delete}` })
   expect(notes).toEqual([expect.stringContaining('a Helm hook')])
 })
@@ -100,7 +107,7 @@ describe('app apply --namespace', () => {
     expect(JSON.parse(inNamespace(json('a'), 'dns').text).metadata.namespace).toBe('dns')
   })
 
-  it('skips cluster-scoped objects', () => {
+  it('adds no namespace to a CRD or to a cluster-scoped custom resource', () => {
     const text = `apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata: {name: tills.shop.example}

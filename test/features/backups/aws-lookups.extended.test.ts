@@ -11,7 +11,7 @@ const SCRIPT = join(import.meta.dirname, 'observed-s3-client.ts')
 /** These variables are not settings. They detect Lambda, and control a warning about old Node.js versions. */
 const NO_SETTINGS = /^AWS_(LAMBDA_.*|EXECUTION_ENV|SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED)$/
 
-it('the S3 client reads credentials and settings only from muster’s configuration', async () => {
+it('the S3 client for backups ignores the AWS_* environment variables and the AWS configuration and credentials files', async () => {
   const home = testDirectory()
   const other = join(home, 'config')
   writeFileSync(other, '[default]\nregion = elsewhere\naws_access_key_id = a\naws_secret_access_key = b\n')

@@ -24,7 +24,7 @@ describe('a datastore backup from an earlier release', () => {
   })
 
   it.each(['with-settings.backup', 'level-16.backup'])(
-    '(test file %s) can be opened, and contains its manifests and k3s settings such as cluster-cidr',
+    'still yields its manifests and k3s settings, as checked with the fixture %s',
     async (file) => {
       const settings = await opened(file)
       expect(settings).toMatchObject({
@@ -44,7 +44,7 @@ describe('a datastore backup from an earlier release', () => {
 
 describe('a datastore backup file', () => {
   it.each([15, 16])(
-    'written at format level %i encrypts the cluster settings and a large manifest, and both are read back unchanged',
+    'stores the cluster settings and a large manifest encrypted, and returns both unchanged, at format level %i',
     async (level) => {
       const directory = testDirectory()
       const packed = randomBytes(400_000).toString('base64')
@@ -108,9 +108,9 @@ describe('a datastore backup file', () => {
     ],
     ['is truncated', (bytes: Buffer) => bytes.subarray(0, -1_000)],
     ['is truncated inside its header', (bytes: Buffer) => bytes.subarray(0, 40)],
-    ['has unrelated content', () => Buffer.from('hello')],
+    ['contains arbitrary text instead of a backup', () => Buffer.from('hello')],
     ['is empty', () => Buffer.alloc(0)],
-  ])('that %s is reported as damaged', async (_, corrupt) => {
+  ])('is reported as damaged if the file %s', async (_, corrupt) => {
     const { path } = await backupIn(testDirectory())
     writeFileSync(path, corrupt(readFileSync(path)))
     await expect(checkBackup(path, 'first')).rejects.toThrow(BackupError)

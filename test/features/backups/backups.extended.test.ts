@@ -135,7 +135,7 @@ describe('a server’s datastore backups', () => {
     await expect(backups.save('a'.repeat(200))).rejects.toThrow(/up to 96 characters, but this one has 200/)
   })
 
-  it('cannot be opened by a cluster with a different distribution', async () => {
+  it('are rejected by a cluster whose distribution is etcd if they were made with k3s', async () => {
     const { backups, directory } = setUp()
     await backups.save('first')
     const other = setUp({}, 'etcd')
@@ -157,7 +157,7 @@ describe('a server’s datastore backups', () => {
     expect(checked).toHaveLength(1)
   })
 
-  it('are copied to a backup folder once it becomes available, even after a daemon restart', async () => {
+  it('are copied to a previously missing off-site folder once that folder exists, even after a daemon restart', async () => {
     const folder = join(testDirectory(), 'usb')
     const first = setUp({ folder })
     const { places, missing } = await first.backups.save('first')
@@ -184,7 +184,7 @@ describe('a server’s datastore backups', () => {
     expect(await prepareRestore(command, here, backups)).toMatchObject({ ok: false })
   })
 
-  it('include the app manifests, which by default replace another cluster’s manifests when restored there', async () => {
+  it('include the app manifests, and a restore into another cluster replaces that cluster’s manifests by default', async () => {
     const old = setUp({}, 'k3s', testDirectory(), { shop: 'version two' })
     await old.backups.save('last')
     const { backups, adopted } = setUp({}, 'k3s', testDirectory(), { shop: 'version one' })
@@ -242,7 +242,7 @@ describe('a server’s datastore backups', () => {
   })
 })
 
-it('scheduled datastore backups are on by default in a new cluster, while a cluster formed by an older release reports backup.unscheduled', async () => {
+it('scheduled datastore backups are on by default only in a new cluster; a cluster formed by an older release makes none and reports backup.unscheduled', async () => {
   const unsaid = { usesDefault: true }
   const founded = setUp(unsaid, 'k3s', testDirectory(), { isNew: true }).backups
   const older = setUp(unsaid).backups
@@ -302,7 +302,7 @@ describe('backups of uploaded container images', () => {
     expect(storedIn(folder)).not.toEqual(stored)
   })
 
-  it('are required for a complete backup: a folder that has the datastore backup but not the images counts as incomplete', async () => {
+  it('must be in an off-site folder before that folder counts as having a complete copy of the datastore backup', async () => {
     const folder = testDirectory()
     const { backups } = setUp({ folder }, 'k3s', testDirectory(), { images: ['image:1'] })
     writeFileSync(join(folder, 'images'), 'a file in place of the directory')
@@ -349,7 +349,7 @@ describe('backups of uploaded container images', () => {
 })
 
 it.each(['3613af61', 'with-settings', 'level-16'])(
-  'the datastore backup file %s.backup from an earlier release can be opened for disaster recovery',
+  'disaster recovery can open the fixture %s.backup, a datastore backup made by an earlier muster release',
   async (name) => {
     const { backups, checked } = setUp()
     const path = join(import.meta.dirname, `../../fixtures/backups/${name}.backup`)

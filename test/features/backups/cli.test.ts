@@ -157,7 +157,7 @@ describe('the `muster snapshot` subcommand', () => {
     )
   })
 
-  it('`save` fails without a datastore, and `restore` fails for an unknown backup or without confirmation', async () => {
+  it('`save` fails on a machine that has no datastore, and `restore` fails if the backup name is unknown or the user has not confirmed', async () => {
     expect((await run(at('save'))).stderr).toContain('there is no datastore here')
     expect((await run(at('restore', 'second', '--yes'))).stderr).toContain('no backup is called second')
     expect((await run(at('restore', 'first'))).code).toBe(2)

@@ -81,7 +81,7 @@ describe.each([
 })
 
 describe('a backup folder', () => {
-  it('is not created if it is missing, so that an unmounted path does not fill the disk', async () => {
+  it('is reported as unreadable, and is not created, if its path does not exist (for example, on an unmounted disk)', async () => {
     const directory = join(testDirectory(), 'not-mounted')
     const place = new BackupFolder(directory, directory, false)
     const { path, ...backup } = await backupIn(testDirectory())

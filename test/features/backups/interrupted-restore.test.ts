@@ -40,7 +40,7 @@ describe('a k3s server’s data', () => {
     expect(data()).toBe('of before')
   })
 
-  it('is not rolled back if the snapshot restore finished, or if the copy saved before the restore belongs to another cluster', async () => {
+  it('is not replaced with its pre-restore copy if the snapshot restore succeeded, or if the server now belongs to another cluster', async () => {
     const { server, path, undo, data } = setUp({ genesis: OWN, epoch: 1 })
     await copyAside(server, copyNameBeforeRestore({ genesis: OWN, epoch: 2 }))
     putFile(join(server, 'db/data'), 'of today')
@@ -52,7 +52,7 @@ describe('a k3s server’s data', () => {
     expect(data()).toBe('of today')
   })
 
-  it('is not backed up while k3s still uses the old token after a token rotation', async () => {
+  it('cannot be backed up after a rotation of the server token until k3s uses the new token', async () => {
     const root = testDirectory()
     const distro = k3sDistro({ ...directoriesIn(root), externalDatastore: null })
     const { paths } = distro
@@ -110,7 +110,7 @@ describe('a k0s server’s data', () => {
     return { paths, restore, data: () => readFileSync(join(paths.etcd, 'member/snap/db'), 'utf8') }
   }
 
-  it('is reverted to its previous state after an interrupted snapshot restore, so that another restore or a join can start', async () => {
+  it('is rolled back if a power cut interrupts a snapshot restore, and a later restore succeeds', async () => {
     const { paths, restore, data } = setUp()
     await expect(restore(2, 1)).rejects.toThrow(/power/)
     expect(readMarker(paths.marker)?.genesis).toBe(OTHER)

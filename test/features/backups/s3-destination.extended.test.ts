@@ -73,7 +73,7 @@ describe('the S3 backup destination', () => {
     expect(Math.max(...sizes)).toBeLessThanOrEqual(64 * 1024)
   })
 
-  it('ends a listing at an empty continuation token', async () => {
+  it('treats an empty continuation token from S3 as the last page of the backup list', async () => {
     const { bucket, s3 } = await bucketAt()
     bucket.hasEmptyToken = true
     bucket.page = 1
@@ -98,7 +98,7 @@ describe('the S3 backup destination', () => {
     await expect(restarted.put({ ...old, bytes: 1 }, path)).rejects.toThrow(/archived backup called old/)
   })
 
-  it('skips a backup that is deleted during a listing, and allows its name to be reused', async () => {
+  it('omits a backup from the list if the backup is deleted while the bucket is being listed', async () => {
     const { bucket, s3, port, keys } = await bucketAt()
     const { path, ...old } = await backupIn(testDirectory(), 'old')
     const { path: newer, ...backup } = await backupIn(testDirectory(), 'new')
@@ -132,7 +132,7 @@ describe('the S3 backup destination', () => {
   })
 
   it.each(['/backups/shop-12', '/shop-12'])(
-    'stores backups in a bucket that requires virtual-hosted-style requests, if the configured URL has the path %s',
+    'accepts a URL with the path %s, and stores backups under shop-12/, if the bucket "backups" requires virtual-hosted-style requests',
     async (path) => {
       namesLeadHere()
       const host = path === '/shop-12' ? 'backups.s3.example' : 's3.example'

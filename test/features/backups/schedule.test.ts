@@ -75,7 +75,7 @@ describe('a scheduled datastore backup', () => {
     expect(overdueMs(often, [backup('20T02:41')], 0, now)).toBeNull()
   })
 
-  it('is still required if the only existing backup is dated in the future', () => {
+  it('is due even if a backup with a future date exists', () => {
     const future = backup('25T03:00')
     const now = at('20T10:00')
     expect(dueSince(NIGHTLY, [future], now)).toBe(at('20T03:00'))
@@ -120,7 +120,7 @@ describe('backup retention', () => {
     expect(outdatedBackups([...changes, ...days.map((day) => backup(day))], 4, now)).toEqual(['20T01:30'])
   })
 
-  it('does not delete daily datastore backups to make room for the extra backups made when volumes are created', () => {
+  it('keeps all daily datastore backups even if the creation of volumes has triggered several newer backups', () => {
     const extra = ['01', '02', '03', '04'].map((hour) => backup(`20T${hour}:30`, { occasion: 'new-volume' }))
     expect(outdatedBackups([...extra, ...days.map((day) => backup(day))], 4, now)).toEqual(['20T01:30'])
   })

@@ -12,18 +12,15 @@ function cluster(...args: string[]): RestoringCluster {
 
 describe('restoring a datastore backup in another cluster', () => {
   it.each([
-    [['--cluster-cidr', '10.52.0.0/16'], [], '--cluster-cidr=10.52.0.0/16'],
-    [[], ['--service-cidr=10.53.0.0/16'], '--service-cidr=10.43.0.0/16'],
-    [['--secrets-encryption'], [], '--secrets-encryption=true'],
-    [[], ['--secrets-encryption'], '--secrets-encryption=false'],
-  ])(
-    'is refused if an immutable k3s flag differs (arguments in the backup: %j, in the target cluster: %j)',
-    (then, now, fix) => {
-      expect(() => takeoverOf(saved(...then), cluster(...now), 'last')).toThrow(
-        expect.objectContaining({ hint: expect.stringContaining(`again with ${fix} in distribution.args`) }),
-      )
-    },
-  )
+    ['the backup sets --cluster-cidr', ['--cluster-cidr', '10.52.0.0/16'], [], '--cluster-cidr=10.52.0.0/16'],
+    ['that cluster sets --service-cidr', [], ['--service-cidr=10.53.0.0/16'], '--service-cidr=10.43.0.0/16'],
+    ['the backup uses --secrets-encryption', ['--secrets-encryption'], [], '--secrets-encryption=true'],
+    ['that cluster uses --secrets-encryption', [], ['--secrets-encryption'], '--secrets-encryption=false'],
+  ])('is refused if only %s', (_, then, now, fix) => {
+    expect(() => takeoverOf(saved(...then), cluster(...now), 'last')).toThrow(
+      expect.objectContaining({ hint: expect.stringContaining(`again with ${fix} in distribution.args`) }),
+    )
+  })
 
   it('gives no warning if both clusters have equivalent k3s flags in different notations', () => {
     const then = saved('--secrets-encryption=true', '--cluster-cidr=10.42.0.0/16', '--disable', 'traefik')
@@ -48,7 +45,7 @@ describe('restoring a datastore backup in another cluster', () => {
     expect(takeoverOf(null, { ...cluster(), isSame: true }, 'last').remarks).toEqual([])
   })
 
-  it('skips a manifest whose content the backup lacks, with a warning', () => {
+  it('skips a manifest and warns if the backup has the manifest’s name but not its content', () => {
     const manifests = [{ name: 'shop', url: null, sha256: 'cd'.repeat(32), packed: null }]
     expect(takeoverOf({ ...saved(), manifests }, cluster(), 'last')).toMatchObject({
       manifests: [],

@@ -28,7 +28,7 @@ const imageFor = (arch: string, version = 'v2'): Partial<SystemFile> => ({
   ...{ arch, name: `${arch}-${version}.img`, source: `https://files.test/${arch}/${version}.img` },
 })
 
-it('an offline bundle’s summary suggests one `muster upgrade` command for all architectures', () => {
+it('the summary of an offline bundle combines the amd64 and arm64 images of an OS version in one suggested `muster upgrade` command', () => {
   const wordFor = (arch: string, version: string) =>
     `${arch}=https://files.test/${arch}/${version}.img@sha256:${SUM}`
   expect(

@@ -129,7 +129,7 @@ describe('muster bundle make', () => {
     expect(await run(['bundle', 'check', bundlePath()])).toMatchObject({ code: 0, stderr: '' })
   })
 
-  it('includes the default k3s release with --k3s, even if the configuration contains only a token', async () => {
+  it('adds the default k3s release to the bundle if --k3s is given and the configuration names no k3s version', async () => {
     const [version, other] = ['v1.36.9+k3s1', Buffer.from('k3s for arm64')]
     const release = `/${encodeURIComponent(version)}`
     files.set(`${release}/k3s`, PROGRAM).set(`${release}/k3s-arm64`, other)
@@ -245,7 +245,7 @@ describe('muster bundle make', () => {
     expect(stderr).toContain('cannot write beside')
   })
 
-  it('includes a container OS image, so that the site needs no registry', {
+  it('copies the OS image from a registry into the bundle if --os is a docker:// URL', {
     tags: ['e2fsprogs'],
   }, async () => {
     await using registry = await startRegistry(lab().directory, 'r.test')
@@ -309,9 +309,9 @@ describe('muster bundle load', () => {
   })
 
   it.each<[string, string, () => void]>([
-    ['that is truncated', 'is incomplete', () => truncateSync(bundlePath(), 100_000)],
+    ['is truncated', 'is incomplete', () => truncateSync(bundlePath(), 100_000)],
     [
-      'with a corrupted byte',
+      'has a corrupted byte',
       'has the SHA-256',
       () => {
         const bytes = readFileSync(bundlePath())
@@ -320,7 +320,7 @@ describe('muster bundle load', () => {
       },
     ],
     [
-      'with more content than its index lists',
+      'contains an entry that is larger than the bundle’s index says',
       'is damaged',
       () => {
         const folder = join(lab().directory, 'spoilt')
@@ -331,10 +331,10 @@ describe('muster bundle load', () => {
         execFileSync('tar', ['-cf', bundlePath(), '-C', folder, ...names])
       },
     ],
-    ['that is not a bundle', 'is not a muster bundle', () => writeFileSync(bundlePath(), PROGRAM)],
-    ['that is empty', 'is not a muster bundle', () => writeFileSync(bundlePath(), '')],
-    ['that does not exist', 'cannot be read', () => execFileSync('rm', [bundlePath()])],
-  ])('and `bundle check` both exit with 1 for a file %s', async (_, why, corrupt) => {
+    ['is not in the bundle format', 'is not a muster bundle', () => writeFileSync(bundlePath(), PROGRAM)],
+    ['is empty', 'is not a muster bundle', () => writeFileSync(bundlePath(), '')],
+    ['does not exist', 'cannot be read', () => execFileSync('rm', [bundlePath()])],
+  ])('exits with 1, as does `muster bundle check`, if the bundle file %s', async (_, why, corrupt) => {
     await lab().start()
     const config = configure()
     await make(config)

@@ -55,7 +55,7 @@ it.each(['SIGINT', 'SIGTERM', 'SIGHUP'] as const)(
   },
 )
 
-it('if a CLI command is still cleaning up after a SIGINT, a second SIGINT some time later ends the command immediately', async () => {
+it('a CLI command aborts its cleanup after a SIGINT if further SIGINTs keep arriving', async () => {
   const { child, untilPrinted } = await started(
     'await new Promise((resolve) => setTimeout(resolve, 600_000))',
   )

@@ -48,7 +48,7 @@ describe('muster dashboard', () => {
     ['remove', 'rack-1 leaves the cluster permanently.'],
     ['revoke', 'rack-1 is banned permanently, and from now on new machines need `muster node approve`.'],
   ])(
-    'shows the CLI’s confirmation text for %s, and changes nothing before it is confirmed',
+    'asks the same confirmation question as `muster node %s`, and sends the command only after the user confirms',
     async (verb, question) => {
       const { home, read, send } = await open()
       const path = `${home}do/node-${verb}?node=rack-1`
@@ -170,7 +170,7 @@ describe('muster dashboard', () => {
     ])
   })
 
-  it('shows a button for each command in a problem’s hint that changes the cluster, but not for read-only commands', async () => {
+  it('turns the commands in a problem’s hint into buttons, except read-only commands such as `muster status`', async () => {
     const { home, read, get } = await open()
     const hint = 'see `muster status`; `muster node approve rack-9 --server` or `muster rollout resume --os`'
     const problem = {
@@ -187,7 +187,7 @@ describe('muster dashboard', () => {
     expect(page).toContain('do/rollout-resume?os=on"')
   })
 
-  it('shows an error while the daemon is down, and recovers when it returns', async () => {
+  it('shows an error page while the daemon is down, and shows the cluster status again once the daemon is back', async () => {
     const { home, read } = await open()
     await lab().stop()
     expect(await read(home)).toMatch(/^This page cannot be shown no daemon answers at/)
@@ -297,7 +297,7 @@ it('`muster dashboard` exits with code 3 and prints no URL if no daemon responds
   expect(await run(['page', '--socket', lab().socket])).toMatchObject({ code: 3, stdout: '' })
 })
 
-it('the dashboard removes nothing and asks for confirmation again if another machine has taken the target’s name since the removal form was opened', async () => {
+it('the dashboard asks for a new confirmation before it removes a machine if the name on the submitted form now belongs to a different machine', async () => {
   const { home, fill } = await open()
   const submit = await fill(`${home}do/node-remove?node=rack-4`)
   lab().daemon.current = { ...readyStatus(), nodes: [node(0), node(3, { id: 'successor', role: 'agent' })] }

@@ -22,7 +22,7 @@ const words = (text: string, id: string) =>
     .trim()
 
 describe('the dashboard', () => {
-  it('renders all other sections if one section throws', async () => {
+  it('still shows its other sections if rendering one section throws an exception', async () => {
     const parts: string[] = []
     const status = { ...readyStatus(), waitingFor: null as never }
     const shown = {
@@ -107,7 +107,7 @@ describe('the dashboard', () => {
     'http://shop.example/api(/|$)',
     `http://shop.example/"${MARKUP}`,
     '192.0.2.10:5432/TCP',
-  ])('shows the unsafe or non-browsable app endpoint %s as text, not as a link', async (endpoint) => {
+  ])('does not link to the app endpoint `%s`, because it is not a plain HTTP URL', async (endpoint) => {
     const health = healthOf({ ...STOCK, endpoints: [endpoint, 'https://shop.example/a'] })
     const text = String(
       await renderDashboard({ status: readyStatus(), health, history: [] }, NOW, actionLinks('')),
@@ -140,7 +140,7 @@ describe('the dashboard', () => {
     }
   })
 
-  it('shows each machine’s resource usage, or that it is unknown', async () => {
+  it('shows each machine’s CPU, memory and disk usage, or "usage unknown" if there is no data', async () => {
     const text = words(await page(readyStatus(), [], healthOf()), 'machines')
     expect(text).toMatch(
       /rack-1 server ready 20 % 50 % 97 % \/var 10.86.0.1 rack-2 server, leader ready usage unknown/,

@@ -86,7 +86,7 @@ describe('the unauthenticated dashboard that the daemon serves', () => {
     }
   })
 
-  it('serves status, history and metrics, but no secrets or commands', async () => {
+  it('serves the status and history, but returns HTTP 404 for the token, kubeconfig and command endpoints', async () => {
     const port = await freePort()
     open(port, ['127.0.0.1'])
     await opened('127.0.0.1', port)

@@ -78,7 +78,7 @@ describe('an encrypted disk', () => {
       [],
       false,
     ],
-    ['loses a LUKS key slot created under its machine’s previous identity', {}, [OLD, B], [B], [OLD], false],
+    ['drops a LUKS key slot created before its machine got a new identity', {}, [OLD, B], [B], [OLD], false],
     [
       'stops using a revoked unlock server, even if its only other unlock server is unreachable',
       left('c', 'revoked'),
@@ -96,7 +96,7 @@ describe('an encrypted disk', () => {
       [B, C],
       false,
     ],
-    ['gets no plain-text key once its machine is removed', left('a', 'removed'), [], [], [], false],
+    ['gets no plain-text key if its machine has left the cluster', left('a', 'removed'), [], [], [], false],
     [
       'keeps using members as unlock servers until the configured Tang server works',
       { tang: [TANG] },
@@ -148,7 +148,11 @@ const report = (opens: Record<string, boolean>, hasClearKey = false) => ({
 it.each([
   ['disk.unprotected if the disk has a plain-text key', report({}, true), ['disk.unprotected.a']],
   ['disk.locked-out if all unlock servers fail', report({ b: false, c: false }), ['disk.locked-out.a']],
-  ['a problem if a reachable unlock server fails', report({ b: false, c: true }), ['disk.keeper-fails.a']],
+  [
+    'disk.keeper-fails if one of two unlock servers is reachable but cannot unlock the disk',
+    report({ b: false, c: true }),
+    ['disk.keeper-fails.a'],
+  ],
   ['no problem if one unlock server works and the other is unreachable', report({ b: true, c: false }), []],
 ])('for an encrypted disk, the status reports %s', (_, given, codes) => {
   expect(diskProblems('a', given, new Set('b')).map(({ code }) => code)).toEqual(codes)
@@ -176,14 +180,8 @@ it.each([
     ['a'],
     'vetoed',
   ],
-  ['is refused if machine A is off and no other machine has a key for its disk', null, ['a'], [], 'vetoed'],
-  [
-    'is refused while A is off, because muster cannot test A’s other unlock server',
-    null,
-    ['a'],
-    ['a'],
-    'unknown',
-  ],
+  ['is refused if A is off and only B has a key for A’s disk', null, ['a'], [], 'vetoed'],
+  ['is refused if A is off and therefore cannot test its other unlock server', null, ['a'], ['a'], 'unknown'],
   ['is allowed if machine B is already unreachable', report({ b: true }), null, [], 'allowed'],
   [
     'is refused while the only other way to unlock the disk is a temporary plain-text key',
@@ -199,23 +197,31 @@ it.each([
     [],
     'unknown',
   ],
-])('removing machine B, an unlock server for machine A’s disk, %s', (_, ofA, keptByB, keptByC, verdict) => {
-  const refusal = lockOutRefusal({ id: 'b', name: 'b', report: null, keeps: keptByB }, [
-    { id: 'a', name: 'a', report: ofA, keeps: ofA && [] },
-    { id: 'c', name: 'c', report: null, keeps: keptByC },
-  ])
-  expect((refusal && (refusal.isUnknown ? 'unknown' : 'vetoed')) ?? 'allowed').toBe(verdict)
-})
+])(
+  'if machine B is an unlock server for machine A’s disk, removing B %s',
+  (_, ofA, keptByB, keptByC, verdict) => {
+    const refusal = lockOutRefusal({ id: 'b', name: 'b', report: null, keeps: keptByB }, [
+      { id: 'a', name: 'a', report: ofA, keeps: ofA && [] },
+      { id: 'c', name: 'c', report: null, keeps: keptByC },
+    ])
+    expect((refusal && (refusal.isUnknown ? 'unknown' : 'vetoed')) ?? 'allowed').toBe(verdict)
+  },
+)
 
 it.each([
-  ['warns', 'only B', report({ b: true }), 'disk of a UNPROTECTED'],
-  ['warns', 'only B, which is down', report({ b: false }), 'disk of a UNPROTECTED'],
-  ['warns', 'B and a Tang server that fails', report({ b: true, [TANG.id]: false }), 'disk of a UNPROTECTED'],
-  ['does not warn', 'B and a machine that is down', report({ b: true, c: false }), null],
-  ['does not warn', 'only a Tang server', report({ [TANG.id]: false }), null],
-  ['warns', 'servers that muster cannot determine', 'unknown', 'disk of a could not be checked'],
+  ['warns', 'B is A’s only unlock server', report({ b: true }), 'disk of a UNPROTECTED'],
+  ['warns', 'B is A’s only unlock server and is down', report({ b: false }), 'disk of a UNPROTECTED'],
+  [
+    'warns',
+    'A’s only other unlock server is a failing Tang server',
+    report({ b: true, [TANG.id]: false }),
+    'disk of a UNPROTECTED',
+  ],
+  ['does not warn', 'A has a second unlock server that is merely down', report({ b: true, c: false }), null],
+  ['does not warn', 'A’s only unlock server is a Tang server', report({ [TANG.id]: false }), null],
+  ['warns', 'A’s unlock servers are unknown', 'unknown', 'disk of a could not be checked'],
 ] as const)(
-  'the removal of machine B %s about machine A’s encrypted disk if the disk is unlocked by %s',
+  'when machine B is removed, muster %s that machine A’s encrypted disk may become unprotected if %s',
   (_outcome, _servers, disk, warning) => {
     const remaining = [
       { id: 'a', name: 'a', disk },

@@ -37,14 +37,14 @@ describe('muster node reset', () => {
     expect([code, marks, lab().daemon.orders]).toEqual([1, [], []])
   })
 
-  it('removes the machine from the cluster with a reason that contains the factory reset request’s ID', async () => {
+  it('requests the machine’s removal from the cluster, and records "factory reset" and the reset’s ID as the reason', async () => {
     expect((await reset(['rack-2', '--why', 'full'], 'y\n')).code).toBe(0)
     expect(lab().daemon.orders).toMatchObject([
       { command: { verb: 'remove', node: id }, by: { why: `factory reset ${marks[0]}: full` } },
     ])
   })
 
-  it('includes the factory reset’s ID in its request to remove the machine if the cluster is at format level 16', async () => {
+  it('sends the factory reset’s ID in the `reset` field of the removal request, not in the reason text, at format level 16', async () => {
     const { daemon } = lab()
     daemon.current = { ...daemon.current, cluster: { ...daemon.current.cluster, level: 16 } }
     await reset(['rack-2', '--yes'])

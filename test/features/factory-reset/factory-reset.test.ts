@@ -75,18 +75,19 @@ async function tokenOfNewMachine(configured = CONFIGURED): Promise<string | null
 }
 
 describe('a machine with a pending factory reset', () => {
-  it.each([null, MARK_FORGOTTEN, '12345678'])(
-    'erases nothing if it is removed from the cluster for another reason (reset ID in the removal: %j)',
-    async (why) => {
-      const reset = await start(OWN)
-      await reset.prepare(MARK)
-      removedWith = why
-      await reset.reconcileOnce()
-      expect([done, inOem()]).toEqual([[], ['muster-cluster']])
-    },
-  )
+  it.each([
+    ['mentions no factory reset', null],
+    ['no longer includes the reason', MARK_FORGOTTEN],
+    ['refers to a different factory reset', '12345678'],
+  ] as const)('erases nothing if the cluster’s record of the machine’s removal %s', async (_, why) => {
+    const reset = await start(OWN)
+    await reset.prepare(MARK)
+    removedWith = why
+    await reset.reconcileOnce()
+    expect([done, inOem()]).toEqual([[], ['muster-cluster']])
+  })
 
-  it('reports reset.failed if the cluster no longer records whether the machine was removed for that reset', async () => {
+  it('reports reset.failed if the machine has been removed but the cluster no longer records why', async () => {
     const reset = await start(OWN)
     await reset.prepare(MARK)
     removedWith = MARK_FORGOTTEN
@@ -101,7 +102,7 @@ describe('a machine with a pending factory reset', () => {
     expect([done, inOem()]).toEqual([['reboot'], ['factory-reset', 'muster-cluster', 'muster-rejoin']])
   })
 
-  it('reports reset.failed instead of rebooting again if the first reboot did not erase its data', async () => {
+  it('reports reset.failed, and does not reboot again, if its data is still there after the reboot for the reset', async () => {
     await ordered(OWN)
     const reset = await start([], 'second boot')
     await reset.reconcileOnce()
@@ -119,7 +120,7 @@ describe('a machine with a pending factory reset', () => {
     expect(inOem()).toEqual(['muster-cluster'])
   })
 
-  it('saves the newest network token, pinned to its cluster, for rejoining after the reset', async () => {
+  it('saves the current network token as a pinned token, so that the machine can rejoin the same cluster', async () => {
     await ordered(OWN)
     expect(await rejoinToken(CONFIGURED, { root, stateDirectory: stateDirectory(), isNew: false })).toBeNull()
     for (const _ of ['first start', 'second start'])
@@ -131,14 +132,19 @@ describe('a machine with a pending factory reset', () => {
 it.each([
   ['a package-based Linux distribution', [], /no factory reset.*deletes nothing/],
   ['an OS image from muster 0.1', ['run/cos/active_mode'], /upgrade the machine/],
-  ['a machine that runs the recovery system', [...OWN, 'run/cos/recovery_mode'], /boot menu/],
+  ['the recovery system', [...OWN, 'run/cos/recovery_mode'], /boot menu/],
   [
     'Kairos on a disk built by muster 0.1',
     [...KAIROS, 'run/initramfs/cos-state/grub.cfg'],
     /reinstall the machine/,
   ],
-])('muster refuses a factory reset on %s, and suggests an alternative', async (_, files, expected) => {
-  const refusal = await (await start(files)).prepare(MARK).catch(({ message, hint }) => `${message}: ${hint}`)
-  expect(refusal).toMatch(expected)
-  expect(existsSync(join(stateDirectory(), 'factory-reset'))).toBe(false)
-})
+])(
+  'muster refuses a factory reset, and suggests an alternative, if the machine runs %s',
+  async (_, files, expected) => {
+    const refusal = await (await start(files))
+      .prepare(MARK)
+      .catch(({ message, hint }) => `${message}: ${hint}`)
+    expect(refusal).toMatch(expected)
+    expect(existsSync(join(stateDirectory(), 'factory-reset'))).toBe(false)
+  },
+)

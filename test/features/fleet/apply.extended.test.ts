@@ -93,7 +93,7 @@ it('`sites apply` does not proceed to later sites while an app keeps restarting,
   expect([verbs(a), verbs(b)]).toEqual(['manifest', ''])
 })
 
-it('`sites apply` halts if another run replaces the deployed version while it waits for a site’s apps to stay ready', async () => {
+it('`sites apply` exits with 1 and skips later sites if someone else changes the app at a site that has just been updated', async () => {
   const { a, b, write, apply } = await setUp()
   write('till.yaml', `${APP}data: {}\n`)
   a.readiness = () => {
@@ -103,7 +103,7 @@ it('`sites apply` halts if another run replaces the deployed version while it wa
   expect([await apply(), verbs(b)]).toEqual([exits(1, 'a: no longer matches the folder'), ''])
 })
 
-it('`sites apply` does not deploy a version to later sites if the first wave has meanwhile been reverted', async () => {
+it('`sites apply` does not update the third wave if an app in the first wave has been reverted during the run', async () => {
   const { a, b, c, write, apply } = await setUp()
   write('fleet.yaml', FLEET.replace('soak:', '  - {name: last, sites: [c]}\nsoak:'))
   write('till.yaml', `${APP}data: {}\n`)
@@ -115,21 +115,24 @@ it('`sites apply` does not deploy a version to later sites if the first wave has
 })
 
 it.for<[string, object, number, string]>([
-  ['continues if it is unready once', { blockers: [{ reason: 'down' }] }, 1, ''],
-  ['halts if its readiness stays unknown', { sha256: V2 }, 99, 'a: timed out'],
-  ['halts if a Job has failed', { blockers: [{ reason: 'Job x', isFinal: true }] }, 1, 'Job x'],
-])('`sites apply` checks the first wave again before the third, and %s', async ([, state, times, error]) => {
-  const { a, b, c, write, apply } = await setUp()
-  write('fleet.yaml', FLEET.replace('soak:', '  - {name: last, sites: [c]}\nsoak:'))
-  write('till.yaml', `${APP}data: {}\n`)
-  let polls = 0
-  a.readiness = () => (verbs(b) !== '' && polls++ < times ? state : {})
-  expect([await apply('--yes --timeout 2s'), verbs(c)]).toEqual(
-    error ? [exits(1, error), ''] : [exits(0), 'manifest'],
-  )
-})
+  ['continues if an app is unready in only one poll', { blockers: [{ reason: 'down' }] }, 1, ''],
+  ['halts if an app’s readiness stays unknown', { sha256: V2 }, 99, 'a: timed out'],
+  ['halts if a first-wave Job has failed', { blockers: [{ reason: 'Job x', isFinal: true }] }, 1, 'Job x'],
+])(
+  '`sites apply` rechecks the first wave before it starts the third wave, and %s',
+  async ([, state, times, error]) => {
+    const { a, b, c, write, apply } = await setUp()
+    write('fleet.yaml', FLEET.replace('soak:', '  - {name: last, sites: [c]}\nsoak:'))
+    write('till.yaml', `${APP}data: {}\n`)
+    let polls = 0
+    a.readiness = () => (verbs(b) !== '' && polls++ < times ? state : {})
+    expect([await apply('--yes --timeout 2s'), verbs(c)]).toEqual(
+      error ? [exits(1, error), ''] : [exits(0), 'manifest'],
+    )
+  },
+)
 
-it('`sites apply` replaces the stuck pod of a StatefulSet whose revert to an earlier version was interrupted', async () => {
+it('`sites apply` replaces an outdated pod that keeps a StatefulSet unready, even if the site’s manifest is already up to date', async () => {
   const { a, apply } = await setUp()
   a.readiness = () => ({
     blockers: a.unblocked.length > 0 ? [] : [{ reason: 'StatefulSet shop/db: it crashes' }],
@@ -138,7 +141,7 @@ it('`sites apply` replaces the stuck pod of a StatefulSet whose revert to an ear
   expect(a.unblocked).toEqual([{ name: 'db', keepCurrent: true }])
 })
 
-it('if an OS rollout has halted at a site, `sites apply` retries the same image only with --retry, but rolls out the old image if the fleet file is reverted', async () => {
+it('after a site’s OS rollout has halted, `sites apply` requires --retry for the same image, but not for a return to the previous image', async () => {
   const { a, b, write, apply } = await setUp()
   a.nextRollout = { state: 'halted', reason: 'no disk' }
   write('fleet.yaml', FLEET.replace(V1, V2))
@@ -178,7 +181,7 @@ it('`sites apply` skips an offline site and updates it in a later run, but halts
   expect([await running, verbs(b)]).toEqual([exits(0), 'manifest'])
 })
 
-it('`sites apply` fails if a site has an unexpected network name, or if a change would delete a volume or the caller’s operator key without the flag that allows this', async () => {
+it('`sites apply` requires --delete-volumes to delete a volume, --remove-own-key to remove the user’s operator key, and a matching network name at each site', async () => {
   const { a, b, write, apply } = await setUp()
   a.setApp('till', APP.replace('ConfigMap', 'PersistentVolumeClaim'))
   expect([await apply(), verbs(a)]).toEqual([exits(1, 'add --delete-volumes'), ''])
@@ -195,7 +198,7 @@ it('`sites apply` fails if a site has an unexpected network name, or if a change
   expect(a.settings.operators).toEqual([b.id])
 })
 
-it('`sites apply` changes the other sites of a wave in which one site refuses, unless the image has failed there, and halts later waves', async () => {
+it('if one site fails its pre-checks, `sites apply` updates the rest of that wave but no later wave, and does not spread an OS image that has already failed', async () => {
   const { a, b, c, write, apply } = await setUp()
   const fleet = FLEET.replace('[a]', '[a, c]')
   write('fleet.yaml', fleet)
@@ -215,24 +218,24 @@ it.for([
   ['a misspelt key', 'soak:', 'saok:', ':4: saok: unknown key'],
   ['a duration without a unit', '400ms', '5', ':4: soak: must be a duration'],
   ['a duplicate site', '[b]', '[a]', ':3: waves.1.sites.0: a is listed twice'],
-  ['an unknown site', '[b]', '[012]', ':3: waves.1.sites.0: no context is called 012'],
+  ['a site for which no context exists', '[b]', '[012]', ':3: waves.1.sites.0: no context is called 012'],
   ['a path to a missing manifest', 'till.yaml', 'til.yaml', ':8: apps.till.source: '],
   ['a chart without a version', 'till.yaml', 'oci://registry.example/till', 'needs a version'],
   [
-    'Helm values for a manifest',
+    'Helm values for an app that is not a Helm chart',
     'till.yaml',
     'till.yaml, values: common.yaml',
     'only a Helm chart has values',
   ],
   ['an OS image without a digest', 'https', 'docker', ':6: image: the digest of this image is unknown'],
   [
-    'an override for an unknown app',
+    'site-specific settings for an undefined app',
     'apps:',
     'sites: {b: {apps: {til: {}}}}\napps:',
     ':7: sites.b.apps.til: has no source',
   ],
 ] as const)(
-  '`sites apply` exits with 2 before it contacts any site if the fleet file has %s',
+  '`sites apply` exits with 2 before it contacts any site if fleet.yaml has %s',
   async ([, right, wrong, message]) => {
     const { a, write, apply } = await setUp()
     write('fleet.yaml', FLEET.replace(right, wrong))

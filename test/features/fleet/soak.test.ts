@@ -15,57 +15,52 @@ const [READY, UNREADY, UNKNOWN] = [seen(), seen({ blockers: [{ reason: 'down' }]
 const RULES = { soakMs: 3, timeoutMs: 5, hasChanges: true }
 
 it.for<[string, Observation[], string, boolean?]>([
+  ['the site passes at once if the apps were already ready for that long', [seen({ steadyMs: 3 })], 'passed'],
   [
-    'passes at once if the site reports that they have already been ready for that long',
-    [seen({ steadyMs: 3 })],
-    'passed',
-  ],
-  [
-    'keeps waiting if they have been ready for only part of that time',
+    'the wait continues if the apps have been ready for only part of that duration',
     [seen({ steadyMs: 1 }), READY],
     'soaking',
     false,
   ],
   [
-    'waits the full time on a muster 0.4.0 site if the command has changes to apply',
+    'a run with changes waits in full if the site does not report how long the apps have been ready',
     [READY, READY, READY],
     'soaking',
   ],
   [
-    'passes at once on a ready muster 0.4.0 site if the command has nothing to change',
+    'a run without changes skips the wait if the apps are ready but the site does not report since when',
     [READY],
     'passed',
     false,
   ],
   [
-    'keeps waiting on a muster 0.4.0 site whose pods have restarted, even if the command has nothing to change',
+    'even a run without changes waits if a pod has restarted at an unknown time',
     [seen({ restarts: 1 })],
     'soaking',
     false,
   ],
-  ['does not count time with unknown readiness', [READY, UNKNOWN, UNKNOWN, READY, READY], 'soaking'],
-  ['waits if a Helm release cannot be read', [seen({ isUnknown: true, isUnreadable: true })], 'waiting'],
-  ['fails if the readiness stays unknown', Array(6).fill(UNKNOWN), 'failed'],
+  ['periods of unknown readiness are not counted', [READY, UNKNOWN, UNKNOWN, READY, READY], 'soaking'],
   [
-    'starts over, and then passes, if an app is unready once',
+    'an unreadable Helm release prolongs the wait instead of failing the site',
+    [seen({ isUnknown: true, isUnreadable: true })],
+    'waiting',
+  ],
+  ['the site fails if repeated polls return no readiness data', Array(6).fill(UNKNOWN), 'failed'],
+  [
+    'the site still passes after a new wait if an app is unready once',
     [READY, UNREADY, READY, READY, READY, READY],
     'passed',
   ],
   [
-    'fails at the second pod restart',
+    'the site fails at the second pod restart',
     [READY, seen({ restarts: 1 }), UNKNOWN, seen({ restarts: 2 })],
     'failed',
   ],
-  ['fails if pods keep being replaced between two polls', Array(10).fill(seen({ steadyMs: 1 })), 'failed'],
-  ['fails for an app whose readiness the site cannot determine', [seen({ isUnknown: true })], 'failed'],
-  [
-    'ignores an app that the user has exempted from the check',
-    [seen({ isUnknown: true }, ['till'])],
-    'passed',
-    false,
-  ],
+  ['the site fails if its pods keep being replaced', Array(10).fill(seen({ steadyMs: 1 })), 'failed'],
+  ['the site fails if muster cannot evaluate an app’s readiness', [seen({ isUnknown: true })], 'failed'],
+  ['apps that the user has exempted are ignored', [seen({ isUnknown: true }, ['till'])], 'passed', false],
 ])(
-  'the check in `sites apply` that a site’s apps stay ready for the soak time %s',
+  'when `sites apply` requires a site’s apps to stay ready for the `soak` duration, %s',
   ([, observations, verdict, hasChanges = true]) => {
     const last = observations.reduce(
       (soak, each) => soakAfter(soak, each, 1, { ...RULES, hasChanges }),
@@ -75,7 +70,7 @@ it.for<[string, Observation[], string, boolean?]>([
   },
 )
 
-it('`sites apply` never accepts a site before its apps have stayed ready for the whole soak time, despite random app crashes, lost replies and killed runs (rule 26)', () => {
+it('`sites apply` never passes a site before its apps have stayed ready for the `soak` duration, despite random crashes and lost replies (rule 26 in docs/protocol.md)', () => {
   const events = fc.array(
     fc.constantFrom('tick', 'tick', 'crash', 'unseen crash', 'down', 'lost', 'killed'),
     { size: 'medium' },

@@ -77,16 +77,16 @@ it.each([
     0,
   ],
   [
-    'a pod is not moved if the lost machine has the last good replica',
+    'a pod is not moved if the only healthy replica of its volume is on the failed machine',
     'ReplicaSet',
     ['till'],
     'rebuilding',
     UNREACHABLE,
     0,
   ],
-  ['a pod owned by a Kubernetes operator is not moved', 'Cluster', ['till'], 'good', UNREACHABLE, 0],
+  ['a pod owned by a custom resource is not moved', 'Cluster', ['till'], 'good', UNREACHABLE, 0],
 ] as const)(
-  'when a machine whose pods use Longhorn volumes fails, %s',
+  'during the failover of a machine with Longhorn volumes, %s',
   async (_, kind, claims, other, key, count) => {
     const api = kubernetes({
       ...longhorn('degraded', ['good', other]),

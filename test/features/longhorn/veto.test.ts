@@ -89,7 +89,7 @@ it.each(['remove rack-2', 'replace rack-2 rack-4', 'reset rack-2'])(
   },
 )
 
-it('while the Kubernetes API is down, a machine that never ran Longhorn can be removed but not factory-reset', async () => {
+it('if Longhorn replicas cannot be checked through Kubernetes, muster allows removing a machine that reports no Longhorn data, but refuses a factory reset', async () => {
   await post(REMOVE)
   answers.longhorn = [false]
   await post(ERASE)
@@ -98,7 +98,7 @@ it('while the Kubernetes API is down, a machine that never ran Longhorn can be r
   expect((await post(REMOVE)).ok).toBe(true)
 })
 
-it('muster allows revoking a machine that has a volume’s last Longhorn replica, and allows removing that machine once the machine is unreachable', async () => {
+it('a machine with a volume’s last Longhorn replica can be revoked, and can also be removed if the machine is unreachable', async () => {
   replicasOn('rack-2')
   expect((await post({ verb: 'revoke', node: 'rack-2' })).ok).toBe(true)
   lab().daemon.current = { ...lab().daemon.current, nodes: [node(0), node(1, { alive: false })] }

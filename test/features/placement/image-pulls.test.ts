@@ -44,43 +44,45 @@ it('muster pre-pulls an app’s container image onto a machine that lacks the im
 const crowdedNode = nodeWith('rack-3', ...Array.from({ length: 49 }, (_, n) => `large-${n}`))
 
 it.each([
-  ['starts for an app with the default imagePullPolicy', TILL, 'begin', 'images are missing on rack-3'],
+  ['pre-pulls an app’s image onto other machines by default', TILL, 'begin', 'images are missing on rack-3'],
   [
-    'is skipped with imagePullPolicy: Never, and the missing images are reported',
+    'reports which machines lack an app’s image, but pulls nothing, if the imagePullPolicy is Never',
     tillWith('Never'),
     'none',
     'images are missing on rack-3',
   ],
   [
-    'is skipped with imagePullPolicy: Always, and IfNotPresent is suggested',
+    'suggests IfNotPresent, and pre-pulls no image, if an app’s imagePullPolicy is Always',
     tillWith('Always'),
     'none',
     'set `imagePullPolicy: IfNotPresent`',
   ],
-  ['is skipped for an app with a volume', tillWith('IfNotPresent', claiming('data')), 'none', undefined],
   [
-    'starts without a missing-image warning if a Node’s image list is truncated',
+    'does not pre-pull the image of an app that has a volume',
+    tillWith('IfNotPresent', claiming('data')),
+    'none',
+    undefined,
+  ],
+  [
+    'pre-pulls an app’s image, without reporting the image as missing, if a Node’s `status.images` is truncated',
     { ...TILL, nodes: [nodeWith('rack-1'), crowdedNode] },
     'begin',
     undefined,
   ],
-])(
-  'pre-pulling an app’s container image onto other machines for failover %s',
-  async (_, lists, kind, why) => {
-    const index = await indexOf(lists)
-    expect(nextPull(new Map(), index, true, 0).action.kind).toBe(kind)
-    expect(risksOf(index)[1]).toBe(why && `shop/till cannot move without the registry: ${why}`)
-  },
-)
+])('to prepare for failover, muster %s', async (_, lists, kind, why) => {
+  const index = await indexOf(lists)
+  expect(nextPull(new Map(), index, true, 0).action.kind).toBe(kind)
+  expect(risksOf(index)[1]).toBe(why && `shop/till cannot move without the registry: ${why}`)
+})
 
 it.each([
-  ['is left to finish while its pod is being created', waiting('ContainerCreating'), true, [], 'wait'],
-  ['ends when its pod fails', { phase: 'Failed' }, true, [], 'end'],
-  ['ends if the registry is unreachable', waiting('ErrImagePull'), true, [], 'end'],
-  ['ends if its machine is unreachable', waiting('ContainerCreating'), true, ['rack-3'], 'end'],
-  ['is cancelled during a rollout', waiting('ContainerCreating'), false, [], 'end'],
+  ['waits if the pod is in ContainerCreating', waiting('ContainerCreating'), true, [], 'wait'],
+  ['ends the attempt if the pod has failed', { phase: 'Failed' }, true, [], 'end'],
+  ['ends the attempt if the pod reports ErrImagePull', waiting('ErrImagePull'), true, [], 'end'],
+  ['gives up if the pod’s machine is unreachable', waiting('ContainerCreating'), true, ['rack-3'], 'end'],
+  ['ends the attempt if a rollout is in progress', waiting('ContainerCreating'), false, [], 'end'],
 ])(
-  'a pre-pull of a container image that is already in progress %s',
+  'while a helper pod pre-pulls a container image, muster %s',
   async (_, status, mayPull, unreachable, kind) => {
     const pulling = pod('pull', 'rack-3', { status, metadata: { name: PULL_POD, ownerReferences: [] } })
     const index = await indexOf({ ...TILL, pods: [...TILL.pods, pulling] }, ...unreachable)

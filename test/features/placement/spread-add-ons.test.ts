@@ -53,7 +53,7 @@ describe('when it configures k3s’ bundled Traefik, muster', () => {
     expect(api.objects.get(CONFIG)).toMatchObject({ spec: { valuesContent: '' } })
   })
 
-  it('leaves the Helm values written by muster 0.3.0 unchanged until the replica count changes, and then adds a readiness probe delay', async () => {
+  it('postpones adding a readiness probe delay to Helm values from an older muster release until the replica count changes', async () => {
     const api = withChart()
     const values = () => (api.objects.get(CONFIG) as { spec: { valuesContent: string } }).spec.valuesContent
     await spreadIngress(api, nodes(3))
@@ -86,11 +86,14 @@ describe('when it configures k3s’ bundled Traefik, muster', () => {
     ['pins', 'node.kubernetes.io/unreachable', 'NoExecute', true],
     ['pins', 'muster.dev/lost', 'NoSchedule', true],
     ['pins', 'node.cloudprovider.kubernetes.io/uninitialized', 'NoSchedule', true],
-  ])('%s Traefik to the servers if they have the taint %s:%s', async (_, key, effect, isBound) => {
-    const api = withChart()
-    await spreadIngress(api, [...tainted(nodes(2), key, effect), ...nodes(1, 2)])
-    expect(api.objects.has(CONFIG)).toBe(isBound)
-  })
+  ])(
+    '%s Traefik’s pods to the servers if the servers have the taint %s:%s',
+    async (_, key, effect, isBound) => {
+      const api = withChart()
+      await spreadIngress(api, [...tainted(nodes(2), key, effect), ...nodes(1, 2)])
+      expect(api.objects.has(CONFIG)).toBe(isBound)
+    },
+  )
 
   it('sets the HelmChartConfig’s failurePolicy to retry, unless the user has set it to abort', async () => {
     const api = withChart()

@@ -47,7 +47,7 @@ class Leader {
   }
 }
 
-it('if both replicas of an app run on one machine, muster evicts one once another machine has been up for a full minute', async () => {
+it('muster evicts one of two app replicas that share a machine after a second machine has been reachable for a minute', async () => {
   const leader = new Leader()
   expect(await leader.sees(50)).toEqual([])
   expect(await leader.sees(10, {}, 'rack-2', 'rack-3')).toEqual([])
@@ -56,7 +56,7 @@ it('if both replicas of an app run on one machine, muster evicts one once anothe
   expect(await leader.sees(600, { pods: [replica('shop', 1), replica('shop', 3, 'rack-2')] })).toEqual([])
 })
 
-it('if the replacement of a pod that muster evicted to spread replicas stays unready, muster evicts no other pod of that app and continues with the next app', async () => {
+it('when it spreads replicas across machines, muster moves on to the next app if an evicted pod’s replacement stays unready', async () => {
   const leader = new Leader()
   expect(await leader.sees(70, { pods: [...pair('shop'), ...pair('till')] })).toEqual(['evict shop-2'])
   const pods = [replica('shop', 1), replica('shop', 3, 'rack-2', { status: UNREADY }), ...pair('till')]
@@ -69,7 +69,7 @@ it('if a PodDisruptionBudget blocks an eviction that would spread an app’s rep
   expect(await new Leader().sees(140, { pods })).toEqual(['evict shop-2', 'evict till-2', 'evict shop-2'])
 })
 
-it('if a pod that muster evicted to spread replicas returns to the same machine, muster evicts no more until another machine becomes ready', async () => {
+it('when it spreads replicas, muster pauses an app’s evictions until another Node becomes Ready if a replacement pod lands on the same machine', async () => {
   const leader = new Leader()
   await leader.sees(70)
   expect(await leader.sees(10, { pods: [replica('shop', 1), replica('shop', 3)] })).toEqual([
@@ -89,8 +89,12 @@ const selecting = {
 }
 
 it.each<[string, Lists, string]>([
-  ['there is only one pod', { deployments: [workload('shop')], pods: [replica('shop', 1)] }, 'a second one'],
-  ['one of the app’s replicas is missing', { deployments: [workload('shop', 3)] }, 'not ready'],
+  [
+    'the app has only one replica',
+    { deployments: [workload('shop')], pods: [replica('shop', 1)] },
+    'a second one',
+  ],
+  ['the app has fewer pods than its replica count', { deployments: [workload('shop', 3)] }, 'not ready'],
   [
     'the app has a local volume',
     { pods: pair('shop', { spec: claiming('data') }), persistentvolumes: [localVolume('data', 'rack-1')] },
@@ -119,7 +123,7 @@ it.each<[string, Lists, string]>([
   ],
   ['all other machines have failed', { nodes: othersWith('muster.dev/lost') }, 'no other machine'],
 ])(
-  'muster does not spread an app’s pods across machines, and says why in a hint, if %s',
+  'muster evicts no pod to spread an app across machines, and gives the reason in a hint, if %s',
   async (_, lists, hint) => {
     expect(await new Leader().sees(600, lists)).toEqual([])
     const apps = judgeApps(await indexOf({ ...CROWDED, ...lists }), Date.now())

@@ -48,7 +48,7 @@ function running(version: string): void {
   daemon.current = { ...daemon.current, distribution: { ...daemon.current.distribution, version } }
 }
 
-it('`snapshot recover` lists the settings and images that will and will not be restored before asking for confirmation', async () => {
+it('before it asks for confirmation, `snapshot recover` lists which settings and container images can and cannot be restored', async () => {
   running('v1.33.10+k3s1')
   expect(await recover(await preview(), { stdin: 'n\n' })).toMatch(
     /address: not set → 192\.0\.2\.10.*shop:1.*Will not come back:.*till:1.*Continue\?/s,

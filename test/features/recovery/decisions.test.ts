@@ -31,13 +31,13 @@ const merge = (oldFile: Some, backup: Some, newFile: Some, more: Partial<MergeIn
 describe('in a disaster recovery, the cluster settings', () => {
   const [one, two] = [{ address: '192.0.2.1' }, { address: '192.0.2.2' }]
 
-  it('take their values from the backup if the new cluster’s configuration file is unchanged or omits those settings', () => {
+  it('are restored from the backup if the configuration file omits them or still has the lost cluster’s initial values', () => {
     expect(merge(one, two, one)).toEqual({ wanted: { ...CLUSTER, ...two }, missing: [] })
     expect(merge(one, one, {}, { unset: ['address'] }).wanted).toMatchObject(one)
     expect(merge(one, {}, one).wanted).toStrictEqual(CLUSTER)
   })
 
-  it('do not take a value from the backup if the user has configured a new value or the old value is unusable', () => {
+  it('do not get the backup’s shared address if the user has configured a new address or the old address is in use', () => {
     expect(merge(one, one, two)).toMatchObject({
       wanted: two,
       missing: [{ what: 'the setting address (192.0.2.1)' }],
@@ -66,11 +66,11 @@ describe('after a disaster recovery, the authorized operator keys', () => {
   })
 
   it.each([
-    ['that backup may be outdated', merge({}, keys('anna'), {}, { mayBeOutdated: true })],
-    ['the cluster is restoring its own backup', merge({}, keys('anna'), {}, { isInPlace: true })],
+    ['a newer backup may exist', merge({}, keys('anna'), {}, { mayBeOutdated: true })],
+    ['the backup was made by the same, surviving cluster', merge({}, keys('anna'), {}, { isInPlace: true })],
     ['that key was deleted from the configuration file', merge(keys('anna'), keys('anna'), keys())],
     ['that key is now configured as a reader key', merge({}, keys('anna'), { readers: [nodeId('anna')] })],
-  ])('omit a key found in the restored backup if %s', (_, { wanted, missing }) => {
+  ])('do not include a key from the backup if %s', (_, { wanted, missing }) => {
     expect(wanted.operators).toEqual([])
     expect(missing[0]?.why).toContain('`muster operator add anna`')
   })
@@ -79,7 +79,7 @@ describe('after a disaster recovery, the authorized operator keys', () => {
 // A backup is written as its cluster's letter and its hour. `b2<a2` is from a cluster that was recovered from a2.
 it.each([
   ['ignores the backups of the new cluster that it runs on', 'z2 z1 a2 a1', 'a2'],
-  ['ignores an abandoned replacement cluster that made only one backup', 'b1 a2 a1', 'a2'],
+  ['prefers a cluster with two backups to a cluster with a single backup of similar age', 'b1 a2 a1', 'a2'],
   [
     'prefers a cluster that was itself recovered from the original cluster’s last backup',
     'b2<a2 b1 a2 a1',
@@ -91,13 +91,9 @@ it.each([
     'b2 a2',
   ],
   ['prefers the cluster that used the configured network token', 'x2 x1 a2 a1', 'a2'],
+  ['lets the user choose if two clusters both used the configured network token', 'b2 b1 a2 a1', 'b2 a2'],
   [
-    'offers the newest backup of each of two equally likely clusters instead of guessing',
-    'b2 b1 a2 a1',
-    'b2 a2',
-  ],
-  [
-    'offers both the original cluster and its recovered successor when their network tokens differ',
+    'offers both the original cluster and a cluster restored from the original under another network token',
     'x2<a2 a2 a1',
     'x2 a2',
   ],
@@ -131,10 +127,18 @@ it.each([
 })
 
 it.each([
-  ['undefined if no restore was ever started', 'recovered restored', undefined],
-  ['"running" if the history has its start but not its end', 'restore restored restore', 'running'],
-  ['"done" if it ended before a forced disruption lock release', 'restore restored act-broken', 'done'],
-  ['"cancelled" if its disruption lock was forcibly released', 'restore act-broken restored', 'cancelled'],
+  ['`undefined` if no restore was ever started', 'recovered restored', undefined],
+  ['"running" if the cluster history records a start but no end', 'restore restored restore', 'running'],
+  [
+    '"done" if the disruption lock was forcibly released only after the restore finished',
+    'restore restored act-broken',
+    'done',
+  ],
+  [
+    '"cancelled" if the disruption lock was forcibly released during the restore',
+    'restore act-broken restored',
+    'cancelled',
+  ],
 ])('muster reports the state of the last datastore restore as %s', (_, causes, state) => {
   const history = causes
     .split(' ')
@@ -142,7 +146,7 @@ it.each([
   expect(lastRestore({ history, settings: CLUSTER })?.state).toBe(state)
 })
 
-it('disaster recovery distrusts a backup’s date that is hours in the future, unless all of that cluster’s backups have future dates', () => {
+it('disaster recovery treats a backup as misdated if its date is hours in the future and the same cluster also has a backup dated in the past', () => {
   const dated = (minutes: number, cluster = 'lost') => ({
     id: '',
     about: { at: minutes * 60_000, cluster, isScheduled: true },
@@ -152,7 +156,7 @@ it('disaster recovery distrusts a backup’s date that is hours in the future, u
   expect(isMisdated(dated(600), [dated(600), dated(300), dated(0, 'new')], 0)).toBe(false)
 })
 
-it('disaster recovery uses the timestamps in backup names to detect a backup that is a day newer than the chosen backup', () => {
+it('disaster recovery flags a backup as much newer than the selected backup if the timestamp in its name is a day later, but not an hour later', () => {
   const names = ['shop-20261221-073018', 'shop-20261220-080000', 'last']
   expect(names.filter((name) => isNamedMuchNewer(name, Date.UTC(2026, 11, 20, 7)))).toEqual([names[0]])
 })

@@ -22,7 +22,7 @@ async function imported(...files: readonly string[]): Promise<string> {
   return stderr
 }
 
-it('importing from k3s suggests --data-dir if it finds no k3s server', async () => {
+it('the import of an existing k3s cluster suggests --data-dir if the data directory contains no k3s server data', async () => {
   expect(await imported()).toMatch(/there is no k3s server in .*k3s\/server\n.*--data-dir/)
 })
 

@@ -66,7 +66,7 @@ describe('the muster settings derived from an imported k3s cluster', () => {
     })
   })
 
-  it('translate the flannel and embedded-registry flags to muster keys', () => {
+  it('contain `flannel: none` and `registry: true` if k3s ran with `--flannel-backend none` and `--embedded-registry`', () => {
     const words = ['--flannel-backend', 'none', '--embedded-registry', 'true', '--disable-network-policy']
     expect(neededSettings(words, false)).toEqual({
       flannel: 'none',
