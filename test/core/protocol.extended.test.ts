@@ -52,7 +52,7 @@ describe('decoding a peer message', () => {
     for (const message of heard) expect(decodeMessage(encodeMessage(message))).toEqual(message)
   })
 
-  test('throws only ProtocolError for arbitrary bytes', () => {
+  test('either succeeds or throws ProtocolError, never another error, if the input is random bytes', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 400 }), (bytes) => {
         read(bytes)
@@ -82,7 +82,7 @@ describe('decoding a peer message', () => {
     )
   })
 
-  test('throws only ProtocolError if any one byte is changed', () => {
+  test('either succeeds or throws ProtocolError, never another error, if one byte of a valid message is changed', () => {
     fc.assert(
       fc.property(fc.nat(), fc.nat(), fc.integer({ min: 1, max: 255 }), (which, at, by) => {
         const message = heard[which % heard.length]
@@ -142,11 +142,11 @@ describe('the size limits for peer messages', () => {
   const hash = (n: number): Digest => digest(n.toString(16).padStart(64, '0'))
   const idOf = (n: number) => nodeId(`12D3KooW${n.toString().padStart(44, 'x')}`)
 
-  test('allow the largest batch of gossiped node records', () => {
+  test('leave room for a full batch of gossiped node records, even if every record has the maximum size', () => {
     expect(RECORDS_PER_MESSAGE * RECORD_BYTES_MAX).toBeLessThan(MESSAGE_BYTES_MAX)
   })
 
-  test('allow a gossip message that lists the maximum number of node records', () => {
+  test('leave room for an `inventory` gossip message that lists the maximum number of nodes', () => {
     const seqs = Array.from({ length: RECORDS_MAX }, (_, i): [ReturnType<typeof idOf>, number] => [
       idOf(i),
       MAX_TERM,
@@ -183,7 +183,7 @@ describe('the size limits for peer messages', () => {
     return { maxNodes: most }
   }
 
-  test('reject lists that exceed their maximum length by one', () => {
+  test('make decoding fail if a message has one more node record or signature than the maximum', () => {
     const records = (count: number): Message => ({
       kind: 'records',
       records: Array.from({ length: count }, () => record),

@@ -13,7 +13,7 @@ const rotate = (world: TestWorld, acceptDowntime = false): CommandAnswer =>
 const first = (actors: readonly Actor[]): Actor => defined(actors[0])
 
 describe('a token rotation', () => {
-  test('rolls out new secrets to one server at a time, and to agents last', async () => {
+  test('applies the new k3s secrets to one server at a time, and then to the agents', async () => {
     const world = await running({ count: 5 })
     const before = orderOf(first(serversOf(world)))
     expect(rotate(world)).toMatchObject({ ok: true, message: expect.stringContaining('new token') })
@@ -62,8 +62,8 @@ describe('a token rotation', () => {
     expect(new Set(others.flatMap(told)).size).toBe(1)
   })
 
-  test.each(['moved to another machine', 'started before it got the new secret'])(
-    'stops a restarted node from using the old secret for peer connections, even if the node was %s',
+  test.each(['moved to other hardware', 'restarted before receiving the new secret'])(
+    'stops a restarted node from using the old network secret for peer connections, even if the node was %s',
     async (how) => {
       const world = await running({ count: 4 })
       const agent = first(agentsOf(world))
@@ -127,7 +127,7 @@ describe('a token rotation', () => {
     expect(planIn(world.actor(0)).plan.rollout).toBeNull()
   })
 
-  test('must follow a node’s revocation before an operator can set `admission: open` again', async () => {
+  test('is required before an operator can set `admission: open` if a node has been revoked', async () => {
     const world = await running({ count: 5 })
     const gone = first(agentsOf(world))
     expect(give(world, { verb: 'revoke', node: gone.id }).ok).toBe(true)
@@ -144,7 +144,7 @@ describe('a token rotation', () => {
     expect(gone.state.durable.agentSecret?.generation).toBe(0)
   })
 
-  test('does not clear the warning that a revoked server knows cluster secrets', async () => {
+  test('does not clear the problem secrets.exposed, which revoking a server causes', async () => {
     const world = await running({ count: 5 })
     const reply = () =>
       statusIn(world, world.actor(0)).problems.find(({ code }) => code === 'secrets.exposed')?.message

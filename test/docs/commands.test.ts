@@ -78,7 +78,7 @@ describe('extracting commands from Markdown', () => {
     ])
   })
 
-  it('throws if a lookup by prefix does not match exactly one command', () => {
+  it('throws if a test looks up a documented command by a prefix that matches no command or several commands', () => {
     expect(() => command('README.md', 'muster gone')).toThrow('README.md has 0 commands that begin with')
     expect(() => command('docs/machines.md', 'muster node')).toThrow(/has [1-9]\d* commands/)
     expect(() => filled('muster logs MACHINE', { NODE: 'rack-1' })).toThrow('there is no NODE in')

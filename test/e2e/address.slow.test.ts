@@ -116,7 +116,7 @@ describe('an IPv6 shared address', () => {
   })
 })
 
-describe('a shared address problem is reported', () => {
+describe('the status', () => {
   const untilProblem = (code: string, on: readonly LabHost[], isThere = true): Promise<unknown> =>
     untilView(on, `${code} is ${isThere ? 'there' : 'gone'}`, (view) =>
       [...view.values()].some(
@@ -124,7 +124,7 @@ describe('a shared address problem is reported', () => {
       ),
     )
 
-  it('if a host outside the cluster already uses the address, in which case no server assigns the address to itself', async () => {
+  it('reports address.taken, and no server claims the shared address, if a host outside the cluster already uses that IP address', async () => {
     await set(client.address)
     await untilProblem('address.taken', servers)
     for (const host of servers) expect(await addressesOf(host)).not.toContain(`${client.address}/32`)
@@ -133,7 +133,7 @@ describe('a shared address problem is reported', () => {
     await untilProblem('address.taken', servers, false)
   })
 
-  it('if a host outside the cluster starts to use the address while a server holds it', async () => {
+  it('reports address.contested if a host outside the cluster starts to use the shared address that a server already holds', async () => {
     const holder = await untilAddressHolder(servers)
     const place = [`${ADDRESS}/32`, 'dev', 'eth0']
     await client.exec(['ip', 'address', 'add', ...place])
@@ -143,7 +143,7 @@ describe('a shared address problem is reported', () => {
     await untilProblem('address.contested', [holder], false)
   })
 
-  it('if the address is a server’s own address', async () => {
+  it('reports address.own if the shared address is set to a server’s own LAN address', async () => {
     const [first] = servers
     if (first === undefined) throw new Error('no server')
     await set(first.address)
@@ -152,7 +152,7 @@ describe('a shared address problem is reported', () => {
     await untilProblem('address.own', [first], false)
   })
 
-  it('if no server is in the address’s subnet', async () => {
+  it('reports address.no-network if no server is in the subnet of the shared address', async () => {
     await set('198.51.100.7')
     await untilProblem('address.no-network', servers)
     await set(ADDRESS)

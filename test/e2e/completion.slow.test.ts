@@ -61,7 +61,7 @@ describe('shell completion', () => {
     }
   })
 
-  it('inserts unique completions in zsh', async () => {
+  it('completes a word in zsh if exactly one candidate matches', async () => {
     const single = CASES.flatMap(([line, [word, ...more]]) =>
       word === undefined || more.length > 0 ? [] : [{ line, word }],
     )

@@ -51,7 +51,7 @@ async function expectToFit(name: string): Promise<void> {
 }
 
 describe('muster dashboard in a browser', () => {
-  it('shows links to the apps, and passes a ticked checkbox on to the daemon when a user submits the form that removes a machine', async () => {
+  it('links to the apps, and sends the "allow-unchecked" option to the daemon if a user ticks that box when removing a machine', async () => {
     const { daemon } = lab()
     daemon.current = shopStatus()
     daemon.history = historyOfThree

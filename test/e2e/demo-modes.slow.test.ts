@@ -10,7 +10,7 @@ import { makeNodes, sha256 } from '../host/downloads/nodes.ts'
 import { directoryOf, MODES, play, start, startWith } from './demo.ts'
 
 it.for(MODES)(
-  '`npm run demo` succeeds and prints the expected result when it is run with the command-line options $mode',
+  '`npm run demo` with the options $mode succeeds and prints the output line expected for those options',
   { timeout: 900_000 },
   async ({ mode, shows }) => {
     expect(await play(...mode)).toContain(shows)

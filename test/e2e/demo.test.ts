@@ -57,27 +57,27 @@ describe('`npm run demo` with --loopback', () => {
 
 describe('`npm run demo`', () => {
   it.each([
-    '--nodes 0',
-    '--nodes 31',
-    '--nodes three',
-    '--nodes',
-    '--colour',
-    '5',
-    '--chaos --nodes 2',
-    '--distribution k0s',
-    `--k3s-bin ${process.execPath}`,
-    '--distribution k3s --k3s-bin /nowhere/k3s',
-    '--distribution k3s --loopback',
-  ])('rejects the invalid arguments `%s`', (args) => {
+    ['zero nodes', '--nodes 0'],
+    ['more than 30 nodes', '--nodes 31'],
+    ['a node count that is not written in digits', '--nodes three'],
+    ['an option that lacks its value', '--nodes'],
+    ['an unknown option', '--colour'],
+    ['a positional argument', '5'],
+    ['--chaos with fewer than three nodes', '--chaos --nodes 2'],
+    ['a distribution that the demo does not support', '--distribution k0s'],
+    ['--k3s-bin without `--distribution k3s`', `--k3s-bin ${process.execPath}`],
+    ['a k3s binary that does not exist', '--distribution k3s --k3s-bin /nowhere/k3s'],
+    ['k3s combined with --loopback', '--distribution k3s --loopback'],
+  ])('rejects %s, as in `%s`', (_, args) => {
     expect(() => parseOptions(args.split(' '))).toThrow(UsageError)
   })
 
   it.each([
-    [['--rollout', '--nodes', '2']],
-    [['--rollout', '--rollout-bad']],
-    [['--rollout-bad', '--loopback']],
-    [['--rollout', '--distribution', 'k3s']],
-  ])('rejects the incompatible options %j', (args) => {
+    ['--rollout with fewer than three nodes', ['--rollout', '--nodes', '2']],
+    ['--rollout combined with --rollout-bad', ['--rollout', '--rollout-bad']],
+    ['--rollout-bad combined with --loopback', ['--rollout-bad', '--loopback']],
+    ['--rollout combined with `--distribution k3s`', ['--rollout', '--distribution', 'k3s']],
+  ])('rejects %s', (_, args) => {
     expect(() => parseOptions(args)).toThrow(UsageError)
   })
 

@@ -103,7 +103,7 @@ it('an encrypted disk that is bound to two Tang servers unlocks even if one Tang
   expect(await opens()).toBe(true)
 })
 
-it('after a Tang key rotation, an encrypted disk is rebound and still unlocks, but a copy made before the rotation does not', async () => {
+it('muster binds an encrypted disk to a Tang server’s new key after a key rotation, and an older copy of the disk stops unlocking once the old key is deleted', async () => {
   const server = await startTang()
   expect(await binderFor([{ ...server, thumbprint: 'A'.repeat(43) }]).reconcile()).toMatchObject({
     hasClearKey: true,
@@ -124,7 +124,7 @@ it('after a Tang key rotation, an encrypted disk is rebound and still unlocks, b
   expect(await errors()).toEqual([expect.stringContaining('Error communicating')])
 })
 
-it('a damaged LUKS key slot is detected within a day and rebound, and the user’s passphrase is kept', async () => {
+it('muster repairs the damaged LUKS key slot of a Tang binding within a day, and the user’s own passphrase still works', async () => {
   const own = ['--pbkdf=pbkdf2', '--pbkdf-force-iterations=1000', '--key-file', places.passphrase]
   await execa('cryptsetup', ['luksAddKey', ...own, places.device, '-'], { input: 'mine' })
   const binder = binderFor([await startTang()])

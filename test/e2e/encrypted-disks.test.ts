@@ -61,7 +61,7 @@ beforeAll(async () => {
 })
 afterAll(() => cluster.lab.destroy())
 
-it('a lone machine reports its encrypted disk as unprotected until two more machines join and become its unlock servers', async () => {
+it('the first machine of a cluster reports disk.unprotected for its encrypted disk until other machines join and act as unlock servers', async () => {
   await a.startDaemon({ upArguments: [] })
   await problemsOn(a).toEqual(['disk.unprotected.a'])
   for (const host of [b, c]) await host.startDaemon({ upArguments: [] })
@@ -72,7 +72,7 @@ it('a lone machine reports its encrypted disk as unprotected until two more mach
   await problemsOn(a).toEqual([])
 })
 
-it('a machine that joins later binds its encrypted disk to unlock servers, and can still unlock it after being removed from the cluster', async () => {
+it('a machine that joins after bootstrap gets three unlock servers, and its encrypted disk still unlocks after `muster node remove` removes the machine', async () => {
   const d = cluster.host(4)
   await d.startDaemon({ upArguments: [] })
   await unlockServersOf(d).toEqual(['a', 'b', 'c'])

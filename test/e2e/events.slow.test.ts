@@ -56,7 +56,7 @@ function receivedEvents(): WebhookEvent[] {
 
 const IN_TIME_MS = 120_000
 
-it('the webhook is notified within two minutes when a server and an agent go down, and again when they return', async () => {
+it('the alert webhook receives one alert per machine within two minutes when a server and an agent go down, and again when both return', async () => {
   const view = await untilReady(hosts)
   const off = ['server', 'agent'].map((role) => {
     const host = hosts.find(({ index }) => view.get(index)?.self.role === role)
@@ -83,7 +83,7 @@ it('the webhook is notified within two minutes when a server and an agent go dow
   ).toEqual(['problem.gone', 'server.back'])
 })
 
-it('the webhook is notified when quorum is lost and regained', async () => {
+it('the alert webhook receives quorum.lost when a network partition separates all servers, and quorum.regained when the partition heals', async () => {
   const [one, two, three, four] = [cluster.host(1), cluster.host(2), cluster.host(3), cluster.host(4)]
   const before = receivedEvents().length
   await cluster.lab.cut([one, cluster.host(5)], [two], [three], [four])

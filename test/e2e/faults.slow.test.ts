@@ -233,8 +233,8 @@ async function fill(host: LabHost): Promise<void> {
 const end = (host: LabHost, word: string) =>
   succeeded(host.exec(['pkill', '-f', `[${word.slice(0, 1)}]${word.slice(1)}`]))
 
-describe('a port conflict', () => {
-  it('on the daemon’s TCP port makes the daemon exit with 1 and print the port number', async () => {
+describe('port conflicts:', () => {
+  it('the daemon exits with 1 and prints the port number if another process listens on the daemon’s TCP port', async () => {
     const host = await newHost()
     host.spawn([process.execPath, '-e', `require('net').createServer().listen(7946)`])
     await until('it listens', async () => (await sh(host, 'ss -ltn')).includes(':7946'))
@@ -248,7 +248,7 @@ describe('a port conflict', () => {
     await untilReady([host])
   })
 
-  it('on the mesh’s UDP port is reported in the status until the other process releases the port', async () => {
+  it('the status reports mesh.port-taken for as long as another process uses the mesh’s UDP port', async () => {
     const host = await newHost()
     host.spawn([process.execPath, '-e', `require('dgram').createSocket('udp4').bind(51871)`])
     await until('it is bound', async () => (await sh(host, 'ss -lun')).includes(':51871'))
@@ -321,7 +321,7 @@ describe('if a program that the daemon needs is not installed,', () => {
   })
 })
 
-it('a mesh CIDR that overlaps the LAN is reported and prevents bootstrap', async () => {
+it('a machine reports mesh.range-overlap and does not bootstrap if `vpn.cidr` overlaps the LAN’s subnet', async () => {
   const host = await newHost()
   const upArguments = cluster.upWith('overlap', { vpn: { cidr: '10.77.0.0/16' } })
   await host.startDaemon({ upArguments })

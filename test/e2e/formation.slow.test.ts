@@ -39,7 +39,7 @@ const isOlder = (since: Date | null, ms: number): boolean =>
 const LONG_MS = 6_000
 
 describe('three machines', () => {
-  it('that start seconds apart form exactly one cluster and one datastore', async (test) => {
+  it('form exactly one cluster with one datastore if their daemons start several seconds apart', async (test) => {
     const { lab, host } = await make(test, { name: 'in-turn', hosts: 3, distribution: 'etcd' })
     await host(3).startDaemon()
     await untilView([host(3)], 'alone for seconds', (view) =>
@@ -53,7 +53,7 @@ describe('three machines', () => {
     await expectBootstrappedOnce(lab.hosts, await untilReady(lab.hosts))
   })
 
-  it('that all have the same host name get three different node names in the cluster', async (test) => {
+  it('get three different node names even if they all have the same host name', async (test) => {
     const { lab } = await make(test, { name: 'twins', hosts: 3, hostName: () => 'twin' })
     await startAll(lab.hosts)
     const view = await untilReady(lab.hosts)
@@ -97,7 +97,7 @@ describe.concurrent('with five expected machines,', () => {
     expect(all.get(5)?.self.role).toBe('agent')
   })
 
-  it('a network partition into one and four machines lets the four bootstrap, and the fifth joins when it heals', async (test) => {
+  it('four machines bootstrap while a network partition isolates the fifth, which joins after the partition heals', async (test) => {
     const { lab, host } = await make(test, { name: 'cut-1-4', hosts: 5, expect: 5 })
     const [alone, ...four] = lab.hosts
     if (alone === undefined) throw new Error('no hosts')
@@ -114,7 +114,7 @@ describe.concurrent('with five expected machines,', () => {
     expect(all.get(1)?.self.role).toBe('agent')
   })
 
-  it('a network partition into two and three machines prevents bootstrap until it heals', async (test) => {
+  it('no cluster forms while the network is partitioned into groups of two and three, and one cluster forms after the partition heals', async (test) => {
     const { lab, host } = await make(test, { name: 'cut-2-3', hosts: 5, expect: 5 })
     const sides = [
       [host(1), host(2)],

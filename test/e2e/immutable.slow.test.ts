@@ -60,7 +60,7 @@ describe('a cluster of machines with an immutable OS', () => {
     }
   })
 
-  it('treats a machine that boots the Kairos recovery system as unreachable', async () => {
+  it('shows a machine as unreachable while that machine runs the Kairos recovery system', async () => {
     const host = cluster.host(2)
     const others = cluster.lab.hosts.filter((each) => each !== host)
     await cluster.lab.powerOff(host)
@@ -81,7 +81,7 @@ describe('a cluster of machines with an immutable OS', () => {
     expect(genesisOf(view)).toBe(genesis)
   })
 
-  it('shows a server in muster’s recovery system as "in recovery", and readmits it after a reboot', async () => {
+  it('shows a server as "in recovery" while the server runs muster’s recovery system, and as ready after a normal boot', async () => {
     const { hosts } = cluster.lab
     const host = cluster.host(2)
     const boot = async (initrd: string): Promise<void> => {

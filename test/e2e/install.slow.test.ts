@@ -92,7 +92,7 @@ it('`image serve --dhcp` offers a boot file to UEFI and BIOS network boot client
   })
 })
 
-it('`image serve` does not reuse an address that it leased in an earlier run', async () => {
+it('`image serve --dhcp` does not offer a new client an IP address that an earlier run leased to another machine', async () => {
   const [asking, installed] = [cluster.host(1), cluster.host(2)]
   const offered = async (host: LabHost, ...more: readonly string[]): Promise<string> => {
     await using serving = serve('--dhcp')
@@ -107,7 +107,7 @@ it('`image serve` does not reuse an address that it leased in an earlier run', a
 })
 
 it.each(['reading the disk', IS_SERVING])(
-  '`image serve` deletes its temporary files if it is stopped after it prints "%s"',
+  '`image serve` leaves no temporary files or open ports behind when stopped right after printing the message "%s"',
   async (moment) => {
     const files = () => [
       ...readdirSync(directory),

@@ -3,7 +3,7 @@ import { createSites } from '../../lab/machines/sites.ts'
 import { pathBetween } from '../../lab/machines/view.ts'
 import { createCluster, genesisOf, startAll, untilReady, untilView } from './cluster.ts'
 
-it('sites behind symmetric IPv4 NATs connect directly over IPv6, and a site without IPv6 is relayed', async ({
+it('machines behind symmetric IPv4 NATs connect directly over IPv6, while an IPv4-only machine reaches an IPv6-only machine through a relay', async ({
   onTestFinished,
 }) => {
   const [SERVER, ONE, OTHER, SIX_ALONE, FOUR_ALONE] = [1, 2, 3, 4, 5] as const

@@ -53,7 +53,7 @@ describe('a nine-machine cluster with one configured peer address and no multica
 
   const discovery = (peer: LabHost) => ({ mdns: false, peers: [peer.address] })
 
-  it('admits a machine that knows only an agent and finds the leader through the DHT', async () => {
+  it('admits a new machine that is given only an agent’s address and must look up other members in the distributed hash table', async () => {
     const late = await cluster.lab.addHost()
     const { exitCode, stderr } = await late.exec(['sh', '-c', FAKE_MEMORY, 'sh', DISK_PATH])
     expect(exitCode, stderr).toBe(0)

@@ -81,7 +81,7 @@ async function bootAll(): Promise<unknown> {
 }
 
 it(
-  'machines with a Kairos-like file system layout form a cluster, and remain the same cluster across three boots',
+  'machines with a Kairos-like file system layout form a cluster, and return to the same cluster after each of two reboots',
   async () => {
     const first = await bootAll()
     for (let boot = 2; boot <= 3; boot++) {

@@ -80,7 +80,7 @@ it('a remote operator reads a guarded command’s output from each machine, with
   expect(output).not.toContain(cluster.token)
 })
 
-it('a remote `muster config set --dry-run` with an unacceptable value exits with 1 and prints the same error as without --dry-run', async () => {
+it('a remote `muster config set` rejects a too low `max_nodes` with the same error message with and without --dry-run', async () => {
   const [tried, real] = [
     await type('config', 'set', 'max_nodes', '2', '--dry-run'),
     await type('config', 'set', 'max_nodes', '2', '--yes'),
@@ -88,7 +88,7 @@ it('a remote `muster config set --dry-run` with an unacceptable value exits with
   expect([tried.exitCode, tried.stderr]).toEqual([1, real.stderr])
 })
 
-it('a remote `muster node reset` resets a server only if no other server is down, and the reset machine rejoins with the rotated network token', async () => {
+it('a remote `muster node reset` of a server is refused while another server is down, and succeeds once all servers are up', async () => {
   const [witness, away, target] = [cluster.host(1), cluster.host(2), cluster.host(3)]
   const before = await statusOf(target)
   await outputOf(type('token', 'rotate', '--yes'))
@@ -124,7 +124,7 @@ it('a remote `muster node reset` resets a server only if no other server is down
   expect(readFileSync(onDisk(target, 'oem/90_custom.yaml'), 'utf8')).toContain(cluster.token)
 })
 
-it('an agent can neither read the command output of other machines nor reset them', async () => {
+it('`muster act output` and `muster node reset` are refused if they are run on an agent and target another machine', async () => {
   const agent = cluster.host(3)
   expect((await agent.muster(['act', 'output', 'node-1'])).stdout).toContain('only a server may ask')
   expect((await agent.muster(['node', 'reset', 'node-1', '--yes'])).stderr).toContain('only a server may ask')

@@ -12,9 +12,9 @@ const lookUp = async (host: LabHost, name: string): Promise<string> =>
 const hostsOf = async (host: LabHost): Promise<string> => (await host.exec(['cat', '/etc/hosts'])).stdout
 
 describe.each([
-  ['that can be replaced', ['/etc']],
-  ['that is a mount, as in a container', []],
-])('machines with an /etc/hosts %s', (_, ownDirectories) => {
+  ['a regular file', ['/etc']],
+  ['a bind mount', []],
+])('machines whose /etc/hosts is %s', (_, ownDirectories) => {
   let cluster: Cluster
   /** The original /etc/hosts, which is the same on every machine. */
   let before: string
@@ -53,7 +53,7 @@ describe.each([
     await untilSeen([three], 'it has no names itself', async () => (await hostsOf(three)) === before)
   })
 
-  it('get their original /etc/hosts back after a reset, with or without a daemon', async () => {
+  it('get their original /etc/hosts back from `muster reset`, whether or not the daemon is running', async () => {
     const [one, two] = [cluster.host(1), cluster.host(2)]
     await two.stop()
     expect(await hostsOf(two)).toContain('.lab.muster # muster0\n')

@@ -3,7 +3,7 @@ import { createSites } from '../../lab/machines/sites.ts'
 import { isFormed } from '../../lab/machines/view.ts'
 import { createCluster, genesisOf, startAll, untilReady, untilView } from './cluster.ts'
 
-it('one public site and two sites behind NAT form a cluster from one configured address', async (test) => {
+it('a machine with a public IP address and two machines behind separate NATs form a cluster if only the public address is configured as a peer', async (test) => {
   const sites = await createSites([
     { nat: null, machines: [1] },
     // Only the first machine can observe the public WireGuard ports of the others.

@@ -46,7 +46,7 @@ afterAll(async () => {
   await cluster?.lab.destroy()
 })
 
-it('offline machines form their datastore with an etcd that one of them imports from a bundle', async () => {
+it('machines without internet access start their datastore after `muster bundle load` supplies the etcd binary to one of them', async () => {
   const { lab } = cluster
   const made = await office.muster(['bundle', 'make', CONFIG_PATH, '--output', `${DISK_PATH}/site.tar`])
   expect(made.exitCode, made.stderr).toBe(0)

@@ -70,7 +70,7 @@ describe('machines behind NAT routers', () => {
     await relay.startDaemon()
   })
 
-  it('fall back to TCP while no member can relay UDP, then return to UDP', async () => {
+  it('send relayed mesh traffic over TCP while UDP to the relays is blocked, and over UDP again afterwards', async () => {
     const { host, lab } = cluster
     const relayed = await startEchoSession(host(SYMMETRIC), host(DOUBLE))
     const isByUdp = (view: LabView): boolean | undefined => pathBetween(view, DOUBLE, SYMMETRIC)?.relay?.udp

@@ -3,7 +3,7 @@ import { createSites } from '../../lab/machines/sites.ts'
 import { pathBetween } from '../../lab/machines/view.ts'
 import { createCluster, startAll, untilReady, untilView } from './cluster.ts'
 
-it('two nearby sites report their direct latency, not the latency through a distant relay', async (test) => {
+it('the status shows the latency of the direct path between two nearby machines, not the latency through a distant relay', async (test) => {
   const delayMs = 60
   const sites = await createSites([
     { nat: null, delayMs, machines: [1] },
@@ -22,7 +22,7 @@ it('two nearby sites report their direct latency, not the latency through a dist
   expect(pathBetween(view, 2, 1)?.rttMs).toBeGreaterThan(2 * delayMs - 20)
 })
 
-it('if one of four machines has high latency to the others, that machine stays an agent and the status reports its latency', async (test) => {
+it('a machine with high latency to the other three machines stays an agent, and is named in the problem spares.far', async (test) => {
   const sites = await createSites([
     { nat: null, machines: [1, 2, 3] },
     { nat: null, delayMs: 75, machines: [4] },

@@ -137,7 +137,7 @@ describe('a real Prometheus', () => {
     ])
   })
 
-  it('alerts on one cluster’s problems even if another cluster is healthy', async () => {
+  it('fires muster’s alerts for an unhealthy cluster even if a second monitored cluster is healthy', async () => {
     const series = (figure: string, job: string, value: number) => ({
       series: `${figure}{job="${job}", instance="${job}-1"}`,
       values: `${value}x30`,

@@ -4,7 +4,7 @@ import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { outputOf } from '../../lab/machines/remote-site.ts'
 import { createCluster, TIMEOUT_MS, untilReady, untilSeen } from './cluster.ts'
 
-it('machines that can connect only to an HTTP proxy form a cluster through a rendezvous, and an operator reaches it the same way', async ({
+it('machines form a cluster through a rendezvous, and the remote CLI reaches that cluster, even if all connections must go through an HTTP proxy', async ({
   onTestFinished,
 }) => {
   const cluster = await createCluster({ name: 'proxy', hosts: 4, expect: 2 })

@@ -24,7 +24,7 @@ beforeAll(async () => {
 })
 afterAll(() => cluster.lab.destroy())
 
-it('two machines with public addresses agree on a leader after their only configured peer, a third machine, loses power', async () => {
+it('two machines with public IP addresses still agree on a leader if the third machine, through which they discovered each other, loses power', async () => {
   const written = cluster.host(1)
   const { name } = (await statusOf(written)).self
   await cluster.lab.powerOff(written)

@@ -12,7 +12,7 @@ import { cachedProgram } from './cluster.ts'
 
 const ROUNDS = TEST_LONG ? 3 : 1
 
-it('random operator commands crash no daemon and cause no internal error, and the cluster becomes ready', {
+it('a random sequence of operator commands causes no daemon crash or internal error, and the cluster is ready at the end', {
   timeout: ROUNDS * 3_600_000,
 }, async ({ onTestFinished }) => {
   const steps = await drawSteps(TEST_SEED, ROUNDS)

@@ -102,7 +102,7 @@ it('running `snapshot recover` again after a finished recovery does not restore 
   expect((await historyOf(cluster.host(3))).filter(({ cause }) => cause === 'restore')).toHaveLength(1)
 })
 
-it('`snapshot recover --dry-run` with another backup does not change the saved report of a finished recovery', async () => {
+it('`snapshot recover` still prints the result of a finished recovery after a later --dry-run with a different backup', async () => {
   const host = cluster.host(3)
   expect(await muster(host, 'snapshot recover empty --keep-settings --dry-run --json')).toContain(
     '--keep-settings was given',

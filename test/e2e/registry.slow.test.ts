@@ -116,7 +116,7 @@ it('muster converts a multi-architecture container image from a real registry in
   expect(await prepared(`oci:${host}/os/test:v1`)).toMatchObject({ version: 'v1.2-container' })
 })
 
-it('an interrupted layer download from a real registry resumes at its last byte', async () => {
+it('an interrupted download of an image layer from a real container registry resumes with a range request instead of starting over', async () => {
   const whole = blobsIn('whole')
   const index = parseDocument(await whole.root(), 'the index')
   if (index.kind !== 'index' || index.manifests[0] === undefined) throw new Error('no index')

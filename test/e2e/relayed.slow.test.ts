@@ -4,7 +4,7 @@ import { createCluster, startAll, untilReady, untilView } from './cluster.ts'
 
 const MESH_PORT = 51_871
 
-it('a cluster forms its datastore over a relayed path, and switches to a direct path when possible', async ({
+it('a cluster forms by relaying mesh traffic over TCP if a firewall blocks UDP between two servers, and switches to a direct path once UDP is allowed', async ({
   onTestFinished,
 }) => {
   const { lab, host } = await createCluster({ name: 'relayed', hosts: 3, distribution: 'etcd' })

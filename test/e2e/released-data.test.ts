@@ -24,7 +24,7 @@ afterEach(() => {
   vi.restoreAllMocks()
 })
 
-it('every volume backup of release 0.3.0 can be listed, verified and restored', async () => {
+it('the current release can list, verify and restore volume backups made by muster 0.3.0', async () => {
   cpSync(join(FIXTURE, 'node-2'), root, { recursive: true })
   const pace = { signal, isUrgent: true }
   const key = readFileSync(join(root, 'volumes/key'), 'utf8')
@@ -53,7 +53,7 @@ it('every volume backup of release 0.3.0 can be listed, verified and restored', 
   }
 })
 
-it('a volume backup of release 0.4.0 keeps its serial number and sizes, and can be restored', async () => {
+it('the current release can read the metadata and restore the files of a volume backup made by muster 0.4.0', async () => {
   cpSync(join(FIXTURE, '../067b2902/node-1'), root, { recursive: true })
   const pace = { signal, isUrgent: true }
   const key = readFileSync(join(root, 'volumes/key'), 'utf8')

@@ -35,7 +35,7 @@ async function prepareInOffice(lab: Lab) {
   return { built: built.contexts, served: served.contexts }
 }
 
-it('the remote CLI reaches a site behind NAT through a rendezvous, and its errors distinguish an offline site from an unauthorized key', async ({
+it('the remote CLI reaches a cluster behind NAT through a rendezvous, and prints different errors for an offline cluster and an unauthorized operator key', async ({
   onTestFinished,
   annotate,
 }) => {

@@ -107,7 +107,7 @@ describe('a rollout of the operating system', () => {
     expect(causes).not.toContain('fell-back')
   })
 
-  it('can be rolled back to the originally installed OS image, although muster does not know that image’s digest', {
+  it('can be rolled back to the OS image that the machines were installed with, even though that image’s digest is unknown', {
     timeout: ROLLOUT_MS,
   }, async () => {
     await untilReady(hosts)

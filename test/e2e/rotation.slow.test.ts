@@ -22,7 +22,7 @@ function becomeAnother(host: LabHost): void {
 }
 
 describe('the previous network token after a token rotation', () => {
-  it('does not let a new machine join, even after the server’s state directory has moved to other hardware', async () => {
+  it('does not let a new machine join, even if the cluster’s only server has since been moved to other hardware', async () => {
     cluster = await createCluster({ name: 'rotated', hosts: 2, expect: 1 })
     const [server, stranger] = [cluster.host(1), cluster.host(2)]
     await server.startDaemon()

@@ -94,14 +94,14 @@ function expectNothingIn(where: string, text: string): void {
   }
 }
 
-describe('a running cluster’s secrets', () => {
-  it('that this suite searches for include the network token from the configuration file', () => {
+describe('in a running cluster,', () => {
+  it('the list of secrets that the leak tests search for includes the configured network token', () => {
     const config = readFileSync(join(lab.directory, 'shared/muster.yaml'), 'utf8')
     expect(config).toContain(forbidden.get('the token'))
     expect(forbidden.size).toBe(1 + 2 * 5 + 3 * (4 * 5 + 3))
   })
 
-  it('do not appear in the arguments or environment of any process', () => {
+  it('no secret appears in the arguments or environment of any process', () => {
     for (const host of lab.hosts) {
       const shown = processesOf(host).map((pid) =>
         ['cmdline', 'environ'].map((file) => readFileSync(`/proc/${pid}/${file}`, 'utf8')).join('\n'),
@@ -112,7 +112,7 @@ describe('a running cluster’s secrets', () => {
     }
   })
 
-  it('do not appear in any log', () => {
+  it('no secret appears in any log', () => {
     for (const host of lab.hosts) {
       expectNothingIn(`the log of ${host.name}`, host.log())
       const etcd = readFileSync(join(host.place.stateDirectory, 'etcd/etcd.log'), 'utf8')
@@ -121,7 +121,7 @@ describe('a running cluster’s secrets', () => {
   })
 
   it.each(['/v1/status', '/v1/history', '/v1/traffic', '/metrics'])(
-    'do not appear in the daemon’s response to GET %s',
+    'no secret appears in the daemon’s response to GET %s',
     async (path) => {
       for (const host of lab.hosts) {
         expectNothingIn(`${path} of ${host.name}`, await askText(host.place.socket(), path))
@@ -129,7 +129,7 @@ describe('a running cluster’s secrets', () => {
     },
   )
 
-  it('are not printed by CLI commands', async () => {
+  it('no secret appears in the output of CLI commands', async () => {
     const [host] = lab.hosts
     if (host === undefined) throw new Error('the lab has three hosts')
     const config = '/run/lab/shared/muster.yaml'
@@ -144,7 +144,7 @@ describe('a running cluster’s secrets', () => {
     }
   })
 
-  it('are stored only in files that root alone can read', async () => {
+  it('secrets are stored only in files that no user but root can read', async () => {
     for (const host of lab.hosts) {
       expect(statSync(host.place.stateDirectory).mode & 0o777).toBe(0o700)
       for (const directory of [RUN_DIRECTORY, '/run/lab/disk/state']) {

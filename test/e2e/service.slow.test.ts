@@ -52,7 +52,7 @@ console.log(JSON.stringify({ before, after: isReadOnly(), text: readFileSync(mou
 `
 
 describe.each([
-  ['in the packages', shipped],
+  ['that muster’s packages install', shipped],
   ['that the Kairos provider writes', written],
 ])('the systemd unit %s', (_, unit) => {
   it('gives muster enough privileges to remount the read-only file system of the OS slots and write to it', async () => {

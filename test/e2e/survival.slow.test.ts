@@ -16,7 +16,7 @@ describe('a formed cluster', () => {
   const cluster = formedCluster()
 
   it.for(['SIGTERM', 'SIGKILL'] as const)(
-    'keeps serving while its muster daemons are stopped with %s, and the restarted daemons reuse the running etcd processes',
+    'keeps serving datastore requests after all muster daemons are stopped with %s, and restarting the daemons does not restart etcd',
     async (signal) => {
       const { hosts, formed, expectSame } = cluster()
       const pids = (): Promise<number[][]> => Promise.all(hosts.map((host) => host.processes('etcd')))

@@ -7,10 +7,10 @@ import { formedCluster } from './formed.ts'
 describe('a formed cluster', () => {
   const cluster = formedCluster()
 
-  it('was bootstrapped only once, so all machines share one genesis and one datastore', () =>
+  it('has gone through bootstrap exactly once, and has one genesis and one datastore on all machines', () =>
     expectBootstrappedOnce(cluster().hosts, cluster().formed))
 
-  it('elects a new leader when the leader loses power, keeps serving, and readmits that machine', async () => {
+  it('elects a new leader if the leader loses power, and lets the former leader rejoin after booting', async () => {
     const { lab, hosts, formed, expectSame } = cluster()
     const before = await untilView(hosts, 'a leader', (view) => leaderHost(view) !== null)
     const dead = hosts.find((host) => host.index === leaderHost(before))

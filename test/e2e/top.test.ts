@@ -84,7 +84,7 @@ describe('`muster top` in a terminal', () => {
     await restored()
   })
 
-  it('suspends with Ctrl-Z and resumes with fg', async () => {
+  it('is suspended by Ctrl-Z, and redraws the screen after the shell’s `fg` command', async () => {
     await begin()
     await keys('C-z')
     await see(/before\n[\s\S]*Stopped[\s\S]*shell> *$/)
@@ -94,7 +94,7 @@ describe('`muster top` in a terminal', () => {
     await restored()
   })
 
-  it('keeps running after Ctrl-Z if it was started without a job-control shell', async () => {
+  it('ignores Ctrl-Z when not running under a shell with job control', async () => {
     const line = `${process.execPath} ${PROGRAM} top --socket ${directory}/api`
     await tmux('respawn-pane', '-k', `exec ${line}`)
     await see(/q quit/)
@@ -126,7 +126,7 @@ describe('`muster top` in a terminal', () => {
     await restored()
   })
 
-  it('respects NO_COLOR and TERM=dumb', async () => {
+  it('prints no colours if NO_COLOR is set, and does not switch to full-screen mode if TERM=dumb', async () => {
     await begin('NO_COLOR=1')
     expect(await screen('-e')).not.toContain('\x1b[')
     await keys('q')

@@ -13,7 +13,7 @@ import { startAll } from './cluster.ts'
 
 const LENGTH = TEST_LONG ? 3 : 1
 
-it('if two users run commands on two clusters concurrently, no update is lost and each command changes only what it targets', {
+it('concurrent commands from two operators to two clusters neither lose an update nor change anything unrelated', {
   timeout: LENGTH * 900_000,
 }, async () => {
   await using opened = new AsyncDisposableStack()

@@ -157,7 +157,7 @@ it('`muster volume` backs up and restores a volume, and can still extract files 
   ).toBe('monday\nbooks\npics')
 })
 
-it('`muster volume list` explains that a cluster without Kubernetes has no volumes', async () => {
+it('`muster volume list` prints "does not run Kubernetes" on a cluster that runs only etcd', async () => {
   await startServers(new FakeKubernetes(), 'etcd')
   const { stderr } = await muster('list')
   expect(stderr).toContain('does not run Kubernetes')

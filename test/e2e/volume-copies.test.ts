@@ -48,7 +48,7 @@ describe('a volume backup', () => {
     },
   )
 
-  it('of a busy SQLite database passes the integrity check', async () => {
+  it('captures a SQLite database during writes so that the restored copy passes SQLite’s integrity check', async () => {
     await using rig = await createRig()
     await rig.sh(sqliteOf(8), rig.path)
     rig.pod(sqliteWriter('wal'))
@@ -76,7 +76,7 @@ while True: memory[:] = open('../run/input', 'rb').read() or memory[:]"`)
     expect(await rig.sh('cat mapped', await rig.restore((await rig.save()).snapshot))).toBe('2')
   })
 
-  it('is marked as inconsistent if the app’s maximum pause is too short or the disk is too full for a local copy', async () => {
+  it('is marked as inconsistent if copying takes longer than the app may be paused, or if the disk has no room for a local copy', async () => {
     await using rig = await createRig({ size: '64M' })
     rig.pod('sleep infinity')
     await started(rig)
@@ -106,7 +106,7 @@ const unified = parseMountInfo(readFileSync('/proc/self/mountinfo', 'utf8')).fil
   ({ type, point }) => type === 'cgroup2' && point.startsWith('/sys/'),
 )
 it.each([...new Set([cgroupRoot('freezer'), ...unified.map(({ point }) => point)])])(
-  'pods that a volume backup froze through the cgroup hierarchy %s are thawed if muster hangs or is killed',
+  'pods that muster froze for a volume backup resume if muster hangs or is killed, using the cgroup freezer mounted at %s',
   async (hierarchy) => {
     await using rig = await createRig({ size: '64M', hierarchy })
     const pod = rig.pod('while sleep 0.1; do touch alive; done')

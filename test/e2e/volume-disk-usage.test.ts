@@ -6,7 +6,7 @@ import { SYSTEM_CLOCK } from '../../src/host/base/clock.ts'
 import { startPeers } from '../../src/host/net/rpc/peers.ts'
 import { testDirectory } from '../directories.ts'
 
-it('if one volume takes up most of a nearly full disk, a status problem names that volume until space is freed', async ({
+it('the problem volume.fills-disk names the volume that takes up most of a nearly full disk, and clears once space is freed', async ({
   signal,
 }) => {
   const disk = testDirectory()

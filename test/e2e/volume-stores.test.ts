@@ -19,9 +19,12 @@ import { testDirectory } from '../directories.ts'
 import { bucketAt } from '../features/backups/served-bucket.ts'
 import { behindFirewall, startTinyproxy } from '../host/base/outbound/tinyproxy.ts'
 
-it.each(['folder', 'record'])(
-  'a volume’s new backup server reads the restic parameters from the existing backup %s, so that unchanged data is not stored twice',
-  async (source) => {
+it.each([
+  ['the off-site backup folder', 'folder'],
+  ['the cluster’s backup record for the volume', 'record'],
+])(
+  'a server that takes over a volume’s backups reuses the restic repository parameters from %s, so that unchanged data is not stored twice',
+  async (_, source) => {
     const [volume, usb] = [testDirectory(), testDirectory()]
     await execa('sh', ['-c', 'head -c 12000000 /dev/urandom > photos'], { cwd: volume })
     const folder = directoryStore('folder', usb, () => 'usb')
@@ -58,7 +61,7 @@ it.each(['folder', 'record'])(
   },
 )
 
-it('before running `restic init` in an S3 bucket, muster deletes a key file left by an interrupted init, but keeps the key file of a repository that has data', async () => {
+it('creating a restic repository in an S3 bucket first deletes a leftover key file, unless the repository already has data', async () => {
   const { bucket, keys, port } = await bucketAt()
   const address = `http://127.0.0.1:${port}/backups`
   const store = bucketStore({
@@ -96,7 +99,7 @@ it('the S3 client and restic both use the proxy in ALL_PROXY', async () => {
   await expect(refused).rejects.toThrow('Access violation')
 })
 
-it('a disaster recovery dry run finds a lost cluster’s volume backups using that cluster’s restic key', async () => {
+it('a dry run of disaster recovery finds the volume backups of the destroyed cluster, and does not select another cluster’s newer backup', async () => {
   const [volume, folder] = [testDirectory(), directoryStore('folder', testDirectory(), () => 'usb')]
   await execa('touch', ['books'], { cwd: volume })
   const repository = await folder.findOrCreate('lost key', 'shop/till', PACE)

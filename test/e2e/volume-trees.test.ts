@@ -107,7 +107,7 @@ it.each(SEEDS.flatMap((seed) => Object.entries(CP).map(([name, cp]) => [seed, na
 )
 
 it.each(SEEDS)(
-  'moving a volume in several copy passes, while its files change between passes, leaves identical files at the destination (seed %i)',
+  'moving a volume leaves identical files at the destination even if the files change randomly between copy passes (random seed %i)',
   async (seed) => {
     await using rig = await createRig({ clock: { ...SYSTEM_CLOCK, now: () => Date.now() + 60_000 } })
     const { receive, send, seal, swap } = rig.machine.handlers

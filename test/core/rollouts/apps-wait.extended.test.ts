@@ -27,7 +27,7 @@ async function rolling(shortBefore: readonly string[] = []): Promise<TestWorld> 
 }
 
 describe('a rollout', () => {
-  test('waits between machines until apps have all their replicas, and shows that in the status', async () => {
+  test('does not go on to the next machine while an app lacks replicas, and the status names that app', async () => {
     const world = await rolling()
     world.shortApps = ['default/shop']
     workFor(world, 60_000)
@@ -66,7 +66,7 @@ describe('a rollout', () => {
     expect(world.now - repairedAt).toBeLessThan(60_000)
   })
 
-  test('reports a problem if an app lacks replicas for over five minutes, and stops waiting for the app if the operator pauses and resumes the rollout', async () => {
+  test('reports rollout.apps after waiting five minutes for an app’s missing replicas, and stops waiting once an operator pauses and resumes the rollout', async () => {
     const world = await rolling()
     world.shortApps = ['default/shop']
     workFor(world, 400_000)
@@ -98,10 +98,13 @@ describe('a rollout', () => {
   test.each([
     ['fails', null],
     ['gets no response', 'silent'],
-  ] as const)('continues if its query to Kubernetes for the apps’ replica counts %s', async (_, answer) => {
-    const world = await rolling()
-    world.shortApps = answer
-    workUntil(world, isDone(world))
-    expect(rolloutIn(world)?.state).toBe('done')
-  })
+  ] as const)(
+    'still completes if the Kubernetes API request for the apps’ replica counts %s',
+    async (_, answer) => {
+      const world = await rolling()
+      world.shortApps = answer
+      workUntil(world, isDone(world))
+      expect(rolloutIn(world)?.state).toBe('done')
+    },
+  )
 })

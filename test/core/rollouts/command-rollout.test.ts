@@ -136,7 +136,7 @@ describe('a command rollout (`muster run --all`)', () => {
     expect(events.map(({ event }) => event)).toEqual(['rollout.done'])
   })
 
-  test('is shown as "done" in the status when it finishes, without hiding an OS upgrade that was aborted earlier', async () => {
+  test('is shown as "done" in the status after finishing, while an earlier, aborted OS upgrade is still shown as "aborted"', async () => {
     const world = await slotted({ count: 3 })
     const leader = leaderOf(world)
     upgrade(world, leader, 'good-1')
@@ -149,7 +149,7 @@ describe('a command rollout (`muster run --all`)', () => {
     })
   })
 
-  test('is shown as "done" in the status next to a halted OS upgrade, and disappears once an operator resumes that upgrade', async () => {
+  test('can finish while an OS upgrade is halted, and then stays in the status as "done" until the upgrade is resumed', async () => {
     const world = await slotted({ count: 3 })
     const shown = () => statusIn(world, leaderOf(world))
     world.bad.set('panics-1', 'it died')
@@ -265,7 +265,7 @@ describe('a command rollout (`muster run --all`)', () => {
     world.until(() => planIn(leaderOf(world)).plan.act === null)
   })
 
-  test('is shown as "aborted" in the status if an operator aborts it after the command has failed on a machine', async () => {
+  test('is shown as "aborted" in the status if the command fails on a machine and an operator then aborts the rollout', async () => {
     const world = await ready()
     const abort = { verb: 'rollout', to: 'abort' } as const
     let fault: string | null = null
@@ -308,7 +308,7 @@ describe('a command rollout (`muster run --all`)', () => {
     expectHidden()
   })
 
-  test('does not start the command, and releases the disruption lock, if the rollout is aborted just before the lock holder would start the command', async () => {
+  test('releases the disruption lock without running the command if an operator aborts the rollout just before the command would start', async () => {
     const world = await ready()
     give(world, leaderOf(world), RUN_ALL)
     world.until(() => world.actors.some((actor) => orderOf(actor) !== null))

@@ -6,7 +6,7 @@ import { defined } from '../../defined.ts'
 import { type Actor, amend, leaderOf, planIn } from '../harness.ts'
 import { OLD, osOrderOf, reportSlots, slotted, upgrade, upgrading } from '../os-harness.ts'
 
-test('a server that times out waiting for permission to reboot in an OS rollout does not release the disruption lock while its own health check fails', async () => {
+test('a server keeps the disruption lock in an OS rollout while the server’s health check fails, even after the wait for permission to reboot has timed out', async () => {
   const world = await slotted({ count: 3 })
   world.drop = (_from, _to, { kind }) => kind === 'permit'
   upgrade(world, leaderOf(world), 'good-1')
@@ -20,7 +20,7 @@ test('a server that times out waiting for permission to reboot in an OS rollout 
   world.until(() => holder.disk?.declined !== null)
 })
 
-test('an agent does not drain its pods after postponing its OS upgrade, unless the postponement dates from another cluster generation', async () => {
+test('an agent that has postponed its OS upgrade skips draining its pods only if the postponement was recorded in the current cluster generation', async () => {
   const world = await slotted({ count: 5 })
   const { voters } = planIn(leaderOf(world)).plan
   upgrade(world, leaderOf(world), 'good-1')
@@ -46,7 +46,7 @@ test('an agent does not drain its pods after postponing its OS upgrade, unless t
   expect(stepAfter(base)).toBeUndefined()
 })
 
-test('a server that is unhealthy in a trial boot falls back to its previous OS image, even if it had asked to postpone its upgrade', async () => {
+test('a server falls back to the previous OS image after an unhealthy trial boot, even if the server had earlier asked to postpone the upgrade', async () => {
   const world = await slotted({ count: 3 })
   const healthDeadlineMs = 600_000
   upgrade(world, leaderOf(world), 'good-1', { healthDeadlineMs })
@@ -71,7 +71,7 @@ test('a machine that fails its health check in a trial boot falls back to the pr
   expect(osOrderOf(server)?.step.kind).toBe('rollback')
 })
 
-test('a machine does not mark an OS image as good in a trial boot if the plan says that the machine was already rolled back from that image', async () => {
+test('a machine does not mark its trial boot as successful if the plan records that the machine was already rolled back from the booted OS image', async () => {
   const world = await upgrading({ count: 3 })
   world.workUntil(() => planIn(leaderOf(world)).plan.os?.moved.length === 3)
   const server = world.actor(0)

@@ -32,10 +32,13 @@ async function cluster(k3s: Partial<KubernetesSettings>): Promise<TestWorld> {
 
 describe('the k3s downgrade check', () => {
   test.each([
-    ['an older release', { version: OLD }],
-    ['settings that drop both the k3s version and its download URL', UNNAMED],
-    ['a different k3s binary of unstated version', { version: null, artefacts: binary('b') }],
-  ])('accepts %s only with --allow-downgrade', async (_, k3s) => {
+    ['a change to an older k3s patch release', { version: OLD }],
+    ['a change that removes both the k3s version and the download URL from the settings', UNNAMED],
+    [
+      'a change to another k3s binary whose version the settings do not specify',
+      { version: null, artefacts: binary('b') },
+    ],
+  ])('requires --allow-downgrade for %s', async (_, k3s) => {
     const world = await cluster(UPGRADED)
     expect(ask(world, k3s)).toMatchObject(ASKS)
     expect(planIn(leaderOf(world)).plan.settings.k3s).toMatchObject(UPGRADED)
@@ -49,7 +52,7 @@ describe('the k3s downgrade check', () => {
     expect(ask(world, { version: OLD })).toMatchObject(ASKS)
   })
 
-  test('allows lowering the target version if no machine has started to use the higher version', async () => {
+  test('lets an operator replace a requested k3s version with a lower one if no machine has begun the upgrade yet', async () => {
     const world = await cluster({ version: OLD })
     expect(ask(world, { version: 'v1.30.44+k3s1' })).toMatchObject({ ok: true })
     expect(ask(world, { version: NEW })).toMatchObject({ ok: true })
@@ -79,12 +82,12 @@ test.each([
   expect(downgradeIn({ ...UNNAMED, version: before }, { ...UNNAMED, version }, [before]) !== null).toBe(isOne)
 })
 
-test('omitting only the k3s version or only its download URL from the settings does not count as a downgrade', () => {
+test('removing either the k3s version or the k3s download URL from the settings, but not both, does not count as a downgrade', () => {
   for (const half of [{ version: null }, { artefacts: [] }])
     expect(downgradeIn(UPGRADED, { ...UPGRADED, ...half }, [NEW])).toBeNull()
 })
 
-test('the reply to a k3s upgrade command and its entry in the cluster history both name the new version', async () => {
+test('the new k3s version appears both in the reply to an upgrade request and in the cluster history', async () => {
   const world = await cluster({ version: OLD })
   expect(ask(world, { version: NEW })).toMatchObject({
     message: `k3s ${NEW} goes to every machine, one after another`,

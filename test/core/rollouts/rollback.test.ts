@@ -34,7 +34,7 @@ describe('an OS rollback', () => {
     expect(statusIn(world, world.actor(0)).problems).toEqual([])
   })
 
-  test('reboots only the machines that run the new image if the upgrade had halted partway', async () => {
+  test('undoes a half-finished upgrade by rebooting only the machines that run the new OS image', async () => {
     const world = await slotted({ count: 5 }, null)
     upgrade(world, leaderOf(world), 'good-1')
     world.workUntil(() => osIn(world)?.moved.length === 1)
@@ -47,7 +47,7 @@ describe('an OS rollback', () => {
     expect(statusIn(world, fallen).problems).toEqual([])
   })
 
-  test('halts if one machine has no previous image, but only after all other machines are rolled back', async () => {
+  test('rolls back all other machines and then halts if one machine has no previous OS image', async () => {
     const world = await slotted({ count: 5 }, null)
     upgrade(world, leaderOf(world), 'good-1')
     world.workUntil(() => isOver(world))

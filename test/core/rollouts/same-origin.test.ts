@@ -47,16 +47,16 @@ test('a rollout of an OS image that each machine builds itself halts before the 
 })
 
 test.each<[string, (turn: number) => ImageOrigin | null]>([
-  ['from the same state of the same package repositories', () => on('monday')],
+  ['the package repositories do not change between the builds', () => on('monday')],
   [
-    'from separate package repositories, such as for another architecture',
+    'one machine uses the package repositories of another CPU architecture',
     (turn) => (turn === 1 ? on('theirs', 'arm64') : on('monday')),
   ],
-  ['without reporting which package repositories they used', (turn) => (turn === 1 ? on('monday') : null)],
-])(
-  'an OS rollout in which each machine builds the image itself completes if the machines build %s',
-  async (_, originOf) => {
-    const world = await rolled(originOf)
-    expect(osOf(world)?.moved).toHaveLength(3)
-  },
-)
+  [
+    'some machines do not report which package repositories they used',
+    (turn) => (turn === 1 ? on('monday') : null),
+  ],
+])('a rollout of an OS image that each machine builds locally completes if %s', async (_, originOf) => {
+  const world = await rolled(originOf)
+  expect(osOf(world)?.moved).toHaveLength(3)
+})

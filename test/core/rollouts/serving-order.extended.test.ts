@@ -37,7 +37,7 @@ test.each([
   ['server', serversOf],
   ['agent', agentsOf],
 ])(
-  'a k3s upgrade halts at the first %s that fails a health check, every machine’s status gives the reason, and a rollback then completes',
+  'a k3s upgrade halts at the first %s that fails the serving checks, and can then be rolled back',
   async (_, machinesOf) => {
     const world = await running({ count: 5, hasServingChecks: true })
     const broken = machinesOf(world)
@@ -61,7 +61,7 @@ test.each([
 )
 
 test.each([1, 3])(
-  'in a %i-machine cluster, the first machine to upgrade falls back and the rollout goes no further if no pod can start on the new OS image',
+  'an OS rollout in a %i-machine cluster stops after the first machine, which returns to the previous image, if no pod can start on the new image',
   async (count) => {
     const policy = { ...DEFAULT_POLICY, healthDeadlineMs: 60_000, acceptDowntime: count === 1 }
     const faults = [{ kind: 'upgrade', at: 120_000, machine: 0, image: 'podless-1', policy } as const]

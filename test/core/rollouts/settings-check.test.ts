@@ -57,23 +57,26 @@ describe('an upgrade to a k3s release with etcd 3.6', () => {
   })
 })
 
-describe('a k3s flag that is fixed at cluster creation', () => {
+describe('changing the k3s flags of an existing cluster', () => {
   test.each([
     ['--cluster-cidr=10.52.0.0/16', '--cluster-cidr'],
     ['--service-cidr=10.53.0.0/16', '--service-cidr'],
     ['--secrets-encryption', '--secrets-encryption'],
-  ])('cannot be changed later: a settings change that adds %s is refused', async (argument, flag) => {
-    const world = await running({ count: 3 })
-    const reply = ask(world, withArgs(argument))
-    expect(reply).toMatchObject({
-      ok: false,
-      message: expect.stringContaining(`k3s accepts ${flag} only when`),
-    })
-    expect(reply?.hint).toContain('create a new cluster')
-    expect(planIn(world.actor(0)).plan.rollout).toBeNull()
-  })
+  ])(
+    'is refused if the change adds %s, which k3s accepts only at cluster creation',
+    async (argument, flag) => {
+      const world = await running({ count: 3 })
+      const reply = ask(world, withArgs(argument))
+      expect(reply).toMatchObject({
+        ok: false,
+        message: expect.stringContaining(`k3s accepts ${flag} only when`),
+      })
+      expect(reply?.hint).toContain('create a new cluster')
+      expect(planIn(world.actor(0)).plan.rollout).toBeNull()
+    },
+  )
 
-  test('may be rewritten in another notation with the same value, such as `--flag value` for `--flag=value`', async () => {
+  test('is allowed if an immutable flag only changes notation, such as from `--cluster-cidr=X` to `--cluster-cidr X`', async () => {
     const world = await running({ count: 3 }, withArgs('--cluster-cidr=10.52.0.0/16', '--secrets-encryption'))
     const same = [
       '--secrets-encryption=true',
@@ -84,7 +87,7 @@ describe('a k3s flag that is fixed at cluster creation', () => {
     expect(ask(world, withArgs(...same, '--disable=traefik'))).toMatchObject({ ok: true })
   })
 
-  test('may be reset to its default if an earlier change of that flag has left the servers not ready', async () => {
+  test('may reset --cluster-cidr to the default only if an earlier change of --cluster-cidr has left the servers not ready', async () => {
     const world = await running({ count: 5 })
     const changed = withArgs('--cluster-cidr=10.52.0.0/16')
     // An earlier release accepted this change, and it reached all nodes.

@@ -23,7 +23,7 @@ test('a rollout counts an agent as updated only when its k3s is ready and runs t
   workUntil(world, () => rollout()?.state === 'done')
 })
 
-test('a k3s problem on a machine counts as a reason to halt a rollout if its severity is "error", but not if it is "warning"', async () => {
+test('a machine reports k3s problems of severity "error" as a reason to halt a rollout, but not those of severity "warning"', async () => {
   const world = await running({ count: 1 })
   const server = world.actor(0)
   const reasonFor = (severity: 'warning' | 'error'): string | null => {
@@ -34,7 +34,7 @@ test('a k3s problem on a machine counts as a reason to halt a rollout if its sev
   expect([reasonFor('warning'), reasonFor('error')]).toEqual([null, 'something is odd'])
 })
 
-test('a full datastore is shown as unhealthy on every machine, but does not halt the rollout that raises its quota', async () => {
+test('a k3s rollout completes even though every machine reports the datastore as unhealthy for lack of space', async () => {
   const world = await running({ count: 4, cluster: { servers: 3 } })
   const agents = agentsOf(world)
   const isSlow = (actor: Actor): boolean =>

@@ -90,7 +90,7 @@ describe('the shared address', () => {
     expect(holders(world)).not.toContain(holder)
   })
 
-  it('is not handed over to a healthier server if that server and the current holder disagree about which servers are voters', async () => {
+  it('stays with its holder if a healthier server requests the address but has a different list of voters', async () => {
     const { world, holder } = await held()
     const other = defined(world.actors.find((actor) => actor !== holder))
     const request = {
@@ -106,7 +106,7 @@ describe('the shared address', () => {
     expect(holders(world)).toEqual([holder])
   })
 
-  it('is reacquired by a server that released the address while briefly unhealthy, but only after a delay that lets other servers claim the address first', async () => {
+  it('returns to a briefly unhealthy server only after a delay in which the other servers could have claimed the address', async () => {
     const { world, holder } = await held()
     world.pass(3_000)
     const isDropped = () => orderOf(holder)?.hold === 'no'
@@ -143,7 +143,7 @@ describe('the shared address', () => {
     }
   })
 
-  it('is requested at most once a second by a server that tries to take it over from an unhealthy server', async () => {
+  it('is requested at most once a second by a healthy server while the current holder is unhealthy and does not answer', async () => {
     const { world, holder } = await held()
     world.pass(3_000)
     const other = world.actors.find((actor) => actor !== holder)
@@ -159,7 +159,7 @@ describe('the shared address', () => {
     expect(asked.length).toBeLessThanOrEqual(3 * (world.actors.length - 1))
   })
 
-  it('is removed from its holder as soon as that server detects that it has been suspended', async () => {
+  it('is released immediately if the holder detects a clock jump, such as after a system suspend', async () => {
     const { world, holder } = await held()
     holder.state.wallOffsetMs += 60_000
     world.drop = () => true
@@ -178,7 +178,7 @@ describe('the shared address', () => {
     expect(orders).not.toContain('no')
   })
 
-  it('does not move to another server after the holder’s daemon restarts, for as long as the address may still be on the holder’s network interface', async () => {
+  it('does not move to another server while a holder whose daemon has restarted may still have the address on its network interface', async () => {
     const { world, holder } = await held()
     world.pass(3_000)
     const hold = orderOf(holder)?.hold
@@ -195,7 +195,7 @@ describe('the shared address', () => {
     world.until(() => others().length > 0)
   })
 
-  it('causes a warning about a possible DHCP conflict if the address is between the machines’ lowest and highest LAN addresses', async () => {
+  it('is reported as a possible DHCP conflict (address.dhcp) if the address lies within the range of the machines’ own LAN addresses', async () => {
     const problems = async (address: string) => {
       const world = await formed({
         count: 3,

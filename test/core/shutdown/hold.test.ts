@@ -35,7 +35,7 @@ describe('during a cluster shutdown or restart', () => {
     world.until(() => probes() > before)
   })
 
-  test('a rollout does not begin to update any machine until the shutdown or restart ends, and then continues automatically', async () => {
+  test('a new rollout updates no machine, and proceeds automatically once the shutdown or restart is over', async () => {
     const world = await running({ count: 3 })
     const { acts } = planOf(world)
     hold(world, 'going')

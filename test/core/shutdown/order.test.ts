@@ -21,28 +21,32 @@ describe('a cluster shutdown request to a machine', () => {
     expect(take(null, {}, at(0, 'boot 2'))).toBeNull()
   })
 
-  test('cannot move a shutdown in progress back to an earlier phase, or skip straight to powering off', () => {
+  test('can neither return an ongoing shutdown to an earlier phase nor skip from the backup phase to powering off', () => {
     const backingUp = { ...GOING, stage: 'backup' } as const
     expect(take(backingUp, { stage: 'apps' })?.stage).toBe('backup')
     expect(take(backingUp, { stage: 'off' })?.stage).toBe('servers')
   })
 
-  test('can bring forward the deadline of a shutdown in progress, but never postpone it', () => {
+  test('can make the deadline of an ongoing shutdown earlier, but never later', () => {
     expect(take(GOING, { until: 50_000 })).toEqual(GOING)
     expect(take(GOING, { ids: ['new'], until: 50_000 })).toMatchObject({ ids: ['old', 'new'], until: 50_000 })
     expect(take(GOING, { ids: ['new'], until: 500_000 })?.until).toBe(TIMEOUT_MS)
   })
 
   test.each([
-    ['causes no second shutdown if the machine has powered off and booted', 'off', 'returning'],
-    ['resumes the shutdown if a reboot interrupts the shutdown', 'servers', 'going'],
-  ] as const)('%s and the request is then repeated', (_, stage, phase) => {
+    [
+      'causes no second shutdown if sent again after the machine has powered off and booted',
+      'off',
+      'returning',
+    ],
+    ['resumes the shutdown if sent again after the machine has rebooted midway', 'servers', 'going'],
+  ] as const)('%s', (_, stage, phase) => {
     const again = at(0, 'boot 2')
     expect(take(recordAt({ ...GOING, stage }, again), { boot: 'boot 2' }, again)?.phase).toBe(phase)
   })
 })
 
-test('after a cluster shutdown, failover stays suspended for the first ten minutes of the next boot, but not after later boots', () => {
+test('failover is suspended for ten minutes after the first boot that follows a cluster shutdown, but not after later boots', () => {
   const back = recordAt(GOING, at(0, 'boot 2'))
   const over = recordAt(back, at(RETURN_MS, 'boot 2'))
   const records = [
@@ -59,7 +63,7 @@ test.each([
   ['trying to power off', 'off', 'kept running'],
   ['stopping its apps', 'apps', 'was frozen'],
 ] as const)(
-  'a machine that is still %s after the deadline of a cluster shutdown stays on, and reports why',
+  'a machine abandons a cluster shutdown and records the reason if the machine is still %s well after the shutdown’s deadline',
   (_, stage, why) => {
     const record = { ...GOING, stage }
     expect(recordAt(record, at(TIMEOUT_MS + OVERDUE_MS - 1))).toEqual(record)

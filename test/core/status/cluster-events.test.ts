@@ -135,7 +135,7 @@ describe('cluster events', () => {
     expect(watcher.events(1_000)).toEqual([])
   })
 
-  it('about a quorum loss are retracted if the cluster kept working and only the reporting machine was cut off', () => {
+  it('that report a quorum loss are marked as false alarms if only the reporting machine was cut off and the cluster kept working', () => {
     for (const term of [2, 3]) {
       const watcher = new Watcher()
       watcher.enter('lead', 'rack-2 leads')
@@ -220,7 +220,7 @@ describe('cluster events', () => {
     expect(watcher.look(PROBLEM_PATIENCE_MS)).toMatchObject([{ event: 'problem.appeared' }])
   })
 
-  it('combine many unreachable agents into one event, without hiding other events', () => {
+  it('include a single combined event, not one per agent, if 200 agents become unreachable together', () => {
     const watcher = watching()
     const agents = Array.from({ length: 200 }, (_, n) => node(n + 3, { role: 'agent', alive: false }))
     const problems = agents.map(({ name }) => problem({ code: `node.silent.${name}`, severity: 'warning' }))
@@ -259,7 +259,7 @@ describe('cluster events', () => {
     expect(watcher.look()).toMatchObject([{ event: 'problem.gone', message: 'rack-2 has left the cluster' }])
   })
 
-  it('include problem.gone when an operator removes an unreachable server, and server.replaced when an agent is promoted in its place', () => {
+  it('include problem.gone when an operator removes an unreachable server, and then server.replaced when an agent is promoted to server', () => {
     const watcher = watching()
     watcher.enter('promote', 'rack-3 is a server now')
     expect(watcher.events()).toEqual([])
@@ -292,7 +292,7 @@ describe('cluster events', () => {
     ])
   })
 
-  it('do not report a problem as resolved if it is missing from the status only because a status check has crashed', () => {
+  it('do not include problem.gone if a problem disappears from the status only because a status check has crashed', () => {
     const watcher = watching()
     watcher.change({ problems: [problem({ code: 'datastore.no-space' })] })
     expect(watcher.events(PROBLEM_PATIENCE_MS)).toEqual(['problem.appeared'])
@@ -302,7 +302,7 @@ describe('cluster events', () => {
     expect(watcher.events()).toEqual(['problem.gone'])
   })
 
-  it('about a fatal problem on one machine are emitted only by that machine', () => {
+  it('include a problem.appeared event that is marked as local, not cluster-wide, if this machine has the problem node.cloned', () => {
     const watcher = watching()
     const cloned = problem({
       code: 'node.cloned',
@@ -340,7 +340,7 @@ it('a status problem still produces a cluster event if its message and hint are 
   expect(watcher.events(QUORUM_PATIENCE_MS)).toEqual(['quorum.lost'])
 })
 
-it('cluster events are still emitted after a quorum recovery has rewound the cluster history', () => {
+it('a new entry in the cluster history still produces an event after a recovery from quorum loss has truncated the history', () => {
   const watcher = new Watcher()
   for (let n = 0; n < 5; n++) watcher.enter('lead', 'rack-1 leads')
   watcher.look()
@@ -352,7 +352,7 @@ it('cluster events are still emitted after a quorum recovery has rewound the clu
   expect(watcher.events()).toEqual([])
 })
 
-it('every member gives a cluster-wide event the same ID', () => {
+it('two members that observe the same cluster-wide event compute the same event ID', () => {
   const [one, two] = [new Watcher(), new Watcher()]
   two.change({ self: { ...two.status.self, id: 'other', name: 'rack-2' } })
   for (const watcher of [one, two]) {
@@ -389,7 +389,7 @@ it('two members’ events for the same cluster-wide problem are recognised as du
   expect(idsOfSame(over[0]?.id ?? '')).toContain(`${second[0]?.id}:over`)
 })
 
-it('each volume.set-aside problem, which reports an outdated copy of a volume, produces exactly one cluster event', () => {
+it('each volume.set-aside problem (an outdated copy of a volume was kept) produces exactly one problem.appeared event', () => {
   const watcher = watching()
   watcher.change({
     problems: ['1', '2'].map((time) => problem({ code: `volume.set-aside.${time}`, severity: 'info' })),

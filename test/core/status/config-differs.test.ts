@@ -27,11 +27,11 @@ const LATER = `address: 192.0.2.10, admission: approve, replace_after: never, di
   version: v1.36.4+k3s1, download: {amd64: {checksum: ${SUM}}}, args: [--disable=traefik], env: {A: b},
   agent: {args: [--debug]}, registry: true, manifests: [{name: shop, checksum: ${SUM}}]}`
 
-test('a setting that the configuration file omits is not reported as differing from the cluster', () => {
+test('no configuration mismatch is reported for a setting that the cluster has but a machine’s configuration file omits', () => {
   expect(told('', configOf(LATER).settings.cluster)).toEqual([])
 })
 
-test('differences between the configuration file and the cluster are reported by configuration key', () => {
+test('the report of a mismatch between a machine’s configuration file and the cluster’s settings names each key that differs', () => {
   const keys = 'replace_after: 10m, distribution: {version: v1.36.3+k3s1, args: [], env: {A: b}}'
   expect(told(keys, configOf(LATER).settings.cluster)).toEqual([
     'replace_after is 600s here, never in the cluster',
@@ -40,7 +40,7 @@ test('differences between the configuration file and the cluster are reported by
   ])
 })
 
-test('an optional setting that is in a machine’s configuration file but unset in the cluster is reported as differing from the cluster', () => {
+test('a configuration mismatch is reported if a machine’s configuration file sets an optional key, such as `address`, that is unset in the cluster', () => {
   expect(told(LATER, configOf('').settings.cluster)).toEqual(
     expect.arrayContaining([
       'address is 192.0.2.10 here, none in the cluster',
@@ -49,6 +49,6 @@ test('an optional setting that is in a machine’s configuration file but unset 
   )
 })
 
-test('a member still loads its configuration if a manifest file listed there is missing, and does not report that its configuration differs from the cluster’s', () => {
+test('a missing file in a member’s `distribution.manifests` causes neither an error nor a report of a configuration mismatch', () => {
   expect(told('distribution: {manifests: [gone.yaml]}', configOf(LATER).settings.cluster)).toEqual([])
 })

@@ -37,7 +37,7 @@ test('if formatting one entry of the cluster history throws, that entry shows on
   expect(entries).toEqual([...before, expect.objectContaining({ index: 99, text: 'lead' })])
 })
 
-test('an exception during the status checks propagates to the caller if no error handler is installed', async () => {
+test('building the status rethrows an exception from a problem check if no error handler is installed', async () => {
   const world = await formed({ count: 3 })
   const leader = leaderOf(world)
   Object.defineProperty(leader.state.settings.cluster, 'operators', { get: planted })

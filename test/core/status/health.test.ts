@@ -31,7 +31,7 @@ describe('the one-line health summary', () => {
     expect(summary(readyStatus(), { ...WELL, apps: [app({ ready: 0, wanted: 0 })] })).toContain('good')
   })
 
-  it('says "All apps are up, but …" and names the failure if the apps run while a machine, the leader or CoreDNS is down', () => {
+  it('says "All apps are up, but …" and names the failure if all apps are running but a machine is unreachable, quorum is lost or CoreDNS is down', () => {
     expect(summary(unreachableStatus())).toBe('bad: All apps are up, but rack-3 does not answer.')
     expect(summary(unreachableStatus(), null)).toBe('bad: rack-3 does not answer.')
     const leaderless = {

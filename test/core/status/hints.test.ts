@@ -67,7 +67,7 @@ describe('the hint in the status', () => {
     world.until(() => hint() === undefined)
   })
 
-  test('gives a command that lowers the problem secrets.exposed from warning to info after a server is revoked', async () => {
+  test('gives a command that lowers the severity of secrets.exposed, the warning about a revoked server, to "info"', async () => {
     const world = await formed({ count: 4, cluster: NONE })
     const server = world.actors.find(
       (actor) => actor !== leaderOf(world) && planIn(actor).plan.voters.includes(actor.id),

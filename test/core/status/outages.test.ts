@@ -47,7 +47,7 @@ it('an app that is down for over a minute causes one app.down event with the rea
   expect(leader.notices.map(({ event }) => event).slice(0, 2)).toEqual(['app.down', 'app.up'])
 })
 
-it('an app causes an app.down event if it is still starting after ten minutes, but not for a rolling update, a 30-second outage or a nine-minute start', () => {
+it('app.down is emitted for an app that takes over ten minutes to start, but not for a nine-minute start, a rolling update or a 30-second outage', () => {
   const leader = new Leader()
   const starting = { ...TILL_DOWN, isStarting: true }
   leader.sees(900, { ...TILL, wanted: 3, ready: 2 })
@@ -71,7 +71,7 @@ it('an app that is down causes no app.down event during a machine’s planned re
   expect(leader.sees(30, TILL_DOWN)).toHaveLength(1)
 })
 
-it('an app that crashes ten times, and is up for only 20 seconds between crashes, causes a single outage event', () => {
+it('ten crashes of an app cause only one app.down event if the app is up for just 20 seconds between crashes', () => {
   const leader = new Leader()
   for (let crashes = 0; crashes < 10; crashes++) {
     leader.sees(120, TILL_DOWN)
@@ -100,7 +100,7 @@ it('six apps that go down at the same time cause a single app.down event, which 
   expect(leader.sees(300, ...apps)).toEqual([expect.stringMatching(/^app.up: .* are up again$/)])
 })
 
-it('a new leader counts an app’s downtime from before the election when it decides whether to emit app.down', () => {
+it('a newly elected leader emits app.down sooner for an app that was already down before the election', () => {
   expect(new Leader().sees(30, { ...TILL_DOWN, downMs: 40_000 })).toHaveLength(1)
   expect(new Leader().sees(10, { ...TILL_DOWN, downMs: 3_600_000 })).toEqual([])
 })

@@ -24,7 +24,7 @@ const problem = (world: TestWorld, actor: Actor, code: string) => {
 }
 const waits = (world: TestWorld, actor: Actor): string => statusIn(world, actor).waitingFor.join('; ')
 
-describe('the status field that says what a node is waiting for', () => {
+describe('the `waitingFor` field of a node’s status', () => {
   test.each([
     [1, 3, '2 more machines: 1 of 3 are here'],
     [2, 3, '1 more machine: 2 of 3 are here'],
@@ -39,7 +39,7 @@ describe('the status field that says what a node is waiting for', () => {
     },
   )
 
-  test('includes the time at which the wait began, which does not change during the wait', async () => {
+  test('shows when the wait began, and still shows the same time an hour later', async () => {
     const world = await createWorld({ count: 1, expect: 3 })
     world.pass(2_000)
     const before = waits(world, world.actor(0))
@@ -48,7 +48,7 @@ describe('the status field that says what a node is waiting for', () => {
     expect(waits(world, world.actor(0))).toBe(before)
   })
 
-  test('names the holder of the disruption lock, and is empty once the node is ready', async () => {
+  test('names the server that is initialising the datastore during bootstrap, and is empty on a ready node', async () => {
     const world = await formed({ count: 3, cluster: { distribution: 'etcd' } })
     world.until(() => planIn(world.actor(0)).plan.act !== null)
     const { plan } = planIn(world.actor(0))
@@ -84,7 +84,7 @@ describe('the problem list in the status', () => {
     expect(statusIn(world, leader).cluster.state).toBe('formed')
   })
 
-  test('names no unreachable nodes immediately after start-up', async () => {
+  test('does not report powered-off peers as unreachable immediately after this node starts', async () => {
     const world = await formed({ count: 3 })
     const [restarted] = atLeast(1, followersOf(world))
     for (const actor of world.actors) world.switchOff(actor)

@@ -18,7 +18,7 @@ it('a problem in the status keeps its start time as long as at least one daemon 
   expect(sinceOf(clock, CODE, LATER)).toBe(1)
 })
 
-it('a problem that disappears and returns gets a new start time', () => {
+it('a status problem gets a new `since` timestamp if the problem is resolved and later reappears', () => {
   const clock: SinceClock = new Map()
   see(clock, 'core', 1, CODE)
   expect(see(clock, 'core', 2)).toEqual({ appeared: [], gone: [CODE] })

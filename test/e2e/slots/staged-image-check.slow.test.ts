@@ -155,7 +155,7 @@ it('an OS image is rejected if it lacks the OS update tool that muster needs to 
   expect(await check(root, { tool: 'cat' })).toBeNull()
 })
 
-it('the pre-upgrade inspection accepts an OS image in which a test run of muster fails, if the same test also fails on the running OS', async () => {
+it('the pre-upgrade inspection does not reject an OS image for failing to start muster if the same check also fails on the running OS', async () => {
   const root = rootWith('exit 1', false)
   expect(await check(root, { here: 'idle\n' })).toMatch(/does not start/)
   expect(await check(root, { here: 'idle\nends\n' })).toBeNull()

@@ -38,7 +38,7 @@ it.each([
   ['operator', 'cluster-admin'],
   ['reader', 'muster:view-without-logs'],
 ] as const)(
-  'the %s key gets a one-hour Kubernetes client certificate for the ClusterRole %s',
+  'a user with a key of the role "%s" gets a one-hour Kubernetes client certificate that grants the ClusterRole %s',
   async (role, clusterRole) => {
     const site = await startSite()
     const before = Date.now() - 1_000
@@ -78,7 +78,7 @@ it('a reader key gets access to pod logs outside kube-system, unless the muster:
   })
 })
 
-it('muster’s kubectl credential plugin issues a certificate while the API server is down, but not for a reader key that was removed', async () => {
+it('`muster exec-credential` issues a Kubernetes client certificate even while the API server is down, unless the caller’s key was removed from the cluster', async () => {
   const site = await startSite()
   site.objects.set(`${BINDINGS}/muster:readers`, { subjects: [] })
   await credentialOf(site, 'reader')
@@ -97,7 +97,7 @@ it('muster’s kubectl credential plugin issues a certificate while the API serv
   })
 })
 
-it('a user name that a client requests for its Kubernetes certificate is sanitised, so that it cannot claim a group or another operator key’s ID', () => {
+it('the user name in a Kubernetes client certificate is sanitised, so that a client cannot inject a group or another operator key’s ID', () => {
   expect(nameFor('anna@laptop.example')).toBe('anna@laptop.example')
   expect(nameFor('x,O=system:masters\n')).toBe('x_O_system_masters_')
   expect(nameFor(`12D3KooW${'a'.repeat(44)}`)).toHaveLength(40)
@@ -174,7 +174,7 @@ it('the kubeconfig from `muster kubeconfig --exec` reaches the API server throug
   await expect(whoami()).rejects.toMatchObject({ code: 'ECONNRESET' })
 })
 
-it('`kubeconfig --exec --address` points directly at the API server instead of a local proxy', async () => {
+it('`muster kubeconfig --exec --address lan` prints a kubeconfig with the API server’s own URL instead of a local proxy’s URL', async () => {
   const site = await startSite()
   expect(parse((await site.muster('reader kubeconfig --exec --address lan')).stdout)).toMatchObject({
     clusters: [{ cluster: { server: site.server } }],

@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { proxyHost, registerWithProxy, runProxy } from '../../../src/features/access/cli/proxy.ts'
 
-it('the CLI’s local proxy to the Kubernetes API keeps running until 20 seconds after its client process has exited', async () => {
+it('the CLI’s local proxy to the Kubernetes API exits 20 seconds after the last client process has exited', async () => {
   vi.useFakeTimers({ fakeNodeBuiltins: true })
   const tool = spawn('cat')
   onTestFinished(() => {

@@ -73,9 +73,12 @@ it('`muster events --all` deduplicates events across machines, and names unreach
   expect(stderr).toContain('does not answer')
 })
 
-it.each([[[]], [['--follow']]])(
-  '`muster events --all` collects the events of 100 machines over a high-latency connection (extra arguments: %j)',
-  async (follow) => {
+it.each<[string, string[]]>([
+  ['--all', []],
+  ['--all --follow', ['--follow']],
+])(
+  '`muster events %s` collects the events of 100 machines over a high-latency connection',
+  async (_, follow) => {
     const { type, newKey } = laptop(lab().directory)
     const [key, member] = [await newKey('me.pem'), await startMember()]
     const { daemon, address } = member

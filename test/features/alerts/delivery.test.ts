@@ -140,7 +140,7 @@ describe('the alert webhook', () => {
     await eventually(() => expect(messages()).toContain('rack-1 failed with the new settings'))
   })
 
-  it('receives an event with a placeholder message after repeatedly rejecting the original message with HTTP 400', async () => {
+  it('receives a generic text in place of an event’s message after rejecting that message three times with HTTP 400', async () => {
     const cluster = new Cluster()
     const delivery = start(cluster)
     await hasLooked(delivery, cluster, 'rack-1')
@@ -202,7 +202,7 @@ describe('the alert webhook', () => {
     expect(new Set(messages()).size).toBe(new Set(first.recent().map(({ message }) => message)).size + 2)
   })
 
-  it('receives an event from a machine other than the leader only if no other member has delivered that event', async () => {
+  it('receives an event from a non-leader machine only if no other member has already delivered that event', async () => {
     const cluster = new Cluster()
     cluster.status = { ...cluster.status, cluster: { ...cluster.status.cluster, leader: 'another' } }
     const others = new Set<string>()
@@ -234,7 +234,7 @@ describe('the alert webhook', () => {
     await eventually(() => expect(messages()).toEqual(['rack-2 failed with the new settings']))
   })
 
-  it('receives neither the start nor the end of a problem if the problem was resolved before the first alert could be delivered', async () => {
+  it('receives neither quorum.lost nor quorum.regained if quorum returns before the first of the two alerts can be delivered', async () => {
     const cluster = new Cluster()
     const { status } = cluster
     const since = new Date(Date.now() - 600_000).toISOString()
@@ -256,7 +256,7 @@ describe('the alert webhook', () => {
     await eventually(() => expect(messages()).toEqual(['rack-2 failed with the new settings']))
   })
 
-  it('does not make a non-leader machine poll its peers while the leader still has time to deliver an alert', async () => {
+  it('causes no repeated "was this alert delivered?" requests between machines while the leader still has time to send the alert', async () => {
     const cluster = new Cluster()
     cluster.status = { ...cluster.status, cluster: { ...cluster.status.cluster, leader: 'another' } }
     const delivery = start(cluster, { leaderMs: 60 * 60_000, othersMs: 60 * 60_000 })
@@ -266,7 +266,7 @@ describe('the alert webhook', () => {
     expect(cluster.asked).toBeLessThan(2)
   })
 
-  it('is reported as the problem events.untold if it refuses connections, with its URL shortened to host and port', async () => {
+  it('is named only by host and port, not by its full URL, in the problem events.untold that a refused connection causes', async () => {
     const cluster = new Cluster()
     const to = url()
     receiver.close()

@@ -109,7 +109,7 @@ it('each server records one app.down and one app.up event for an app outage, eve
   await servers.allHave('app.down', 'app.up')
 })
 
-it('an ongoing app outage is neither reported as over nor reported again after a daemon restart or while Kubernetes is unresponsive', async () => {
+it('an app that stays down causes no app.up event and no second app.down event if the daemon restarts and Kubernetes is briefly unresponsive', async () => {
   servers.start(0)
   await servers.allHave('app.down')
   await servers.stop(0)
@@ -121,7 +121,7 @@ it('an ongoing app outage is neither reported as over nor reported again after a
   await servers.allHave('app.down')
 })
 
-it('an app outage is still reported as an event if some Kubernetes API requests fail', async () => {
+it('app.down is still emitted for an app outage if three out of four Kubernetes API requests fail', async () => {
   // A check fails only after the leader has tried all three servers.
   servers.answersEvery = 4
   servers.start(0)

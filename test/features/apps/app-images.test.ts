@@ -110,7 +110,7 @@ beforeEach(async () => {
   await lab().start()
 })
 
-it('`app apply --image` distributes the new container image before the manifest, and does not delete the previous image', async () => {
+it('`app apply --image` uploads the new container image before applying the manifest, and does not delete the previous image', async () => {
   const { commands, stderr } = await apply('shop:2', await saved(['shop:2']))
   expect(commands, stderr).toMatchObject([{ add: { images: [SHOP] } }, { verb: 'manifest' }])
 })
@@ -142,7 +142,7 @@ it.each([
     () => saved(['shop:latest']),
   ],
   [
-    'names its image without a registry',
+    'is in OCI format and omits the registry from the image name',
     'names its image shop:2, but',
     'shop:2',
     () => ociOf({ [REF]: 'shop:2' }),
@@ -163,7 +163,12 @@ it.each([
         ],
       }),
   ],
-  ['is tagged latest, which Kubernetes would pull', 'would still pull', 'shop', () => saved(['shop:latest'])],
+  [
+    'has an image tagged `latest`, a tag that makes Kubernetes pull from a registry instead',
+    'would still pull',
+    'shop',
+    () => saved(['shop:latest']),
+  ],
   [
     'is for the wrong architecture',
     'is built for arm64, but the cluster’s machines are amd64',
@@ -171,7 +176,12 @@ it.each([
     () => saved(['shop:2'], 'arm64'),
   ],
   ['has an untagged image', 'has an image without a name', 'shop:2', () => saved(null)],
-  ['is a plain file system', 'has no image for Linux', 'shop:2', () => tarOf({ 'etc/hostname': 'exported' })],
+  [
+    'is an ordinary tar file without a container image',
+    'has no image for Linux',
+    'shop:2',
+    () => tarOf({ 'etc/hostname': 'exported' }),
+  ],
   [
     'is truncated',
     'is not an image archive',
@@ -192,7 +202,7 @@ it.each([
   },
 )
 
-it('`app apply --image` fails or warns if a container’s imagePullPolicy would make Kubernetes pull the uploaded image from a registry', async () => {
+it('`app apply --image` fails if a container’s default imagePullPolicy would bypass the uploaded image, and only warns about an explicit `Always`', async () => {
   const given = await openArchive(fileWith('shop.tar', await saved(['shop:latest', 'shop:2'])))
   const check = (container: object, otherPolicy: string, architectures = ['amd64']) => {
     const spec = {
@@ -237,12 +247,16 @@ it('a newly uploaded archive of a container image supersedes an older archive of
 
 it.for([
   [
-    'runs pods reports an error for an uploaded container image',
+    'an error for an uploaded container image if the machine is meant to run pods',
     true,
     { ready: [], faults: { [FORMER.sha256]: expect.stringContaining('containerd') } },
   ],
-  ['runs no pods still reports an uploaded image as ready', false, { ready: [FORMER.sha256] }],
-] as const)('if containerd is unavailable, a machine that %s', async ([, runsPods, report]) => {
+  [
+    'an uploaded container image as ready if the machine is not meant to run pods',
+    false,
+    { ready: [FORMER.sha256] },
+  ],
+] as const)('a machine without access to containerd reports %s', async ([, runsPods, report]) => {
   const images = new AppImages({
     architecture: 'amd64',
     clock: SYSTEM_CLOCK,
@@ -281,7 +295,7 @@ it.for([
   },
 )
 
-it('`app apply --image --dry-run` asks the leader whether the container image upload would be accepted', async () => {
+it('`app apply --image --dry-run` sends the request to add the container image to the daemon, marked as a dry run', async () => {
   await apply('shop:2', await saved(['shop:2']), { flags: ['--dry-run'] })
   expect(lab().daemon.orders.at(-1)?.command).toMatchObject({ verb: 'archives', dryRun: true })
   expect((await apply('shop:2', await saved(['shop:2']))).stderr).toContain('earlier uploads of shop stay')
