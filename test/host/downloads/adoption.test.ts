@@ -5,7 +5,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { startContent } from '../../../src/host/downloads/content.ts'
 
 it.for(['file', 'text'])(
-  'the download cache does not garbage-collect a manifest that is still being imported (source: %s)',
+  'garbage collection of the download cache keeps a Kubernetes manifest that is still being imported from %s input',
   async (form) => {
     const directory = await mkdtemp(join(tmpdir(), 'muster-adoption-'))
     const content = await startContent({

@@ -18,7 +18,7 @@ async function exchange(index: BlockIndex, bytes: Uint8Array): Promise<number> {
 }
 
 describe('a delta transfer of part of an OS image', () => {
-  it('sends only the blocks that none of the receiver’s installed images contains at any position', async () => {
+  it('sends only the blocks that the receiver does not already have in an installed OS image', async () => {
     const nodes = testNodes()
     const old = Array.from({ length: 6 }, () => noise(BLOCK_BYTES))
     const slots = [old.slice(0, 4), old.slice(3)].map((blocks) => nodes.file(Buffer.concat(blocks)))
@@ -36,7 +36,7 @@ describe('a delta transfer of part of an OS image', () => {
     )
   })
 
-  it('yields the correct data even if the installed image whose blocks it reuses was corrupted, truncated or deleted after indexing', async () => {
+  it('downloads blocks instead of reusing them if the receiver’s installed image has been corrupted, truncated or deleted', async () => {
     const bytes = noise(4 * BLOCK_BYTES)
     const slot = await testNodes().file(bytes)
     const index = await BlockIndex.of([join(slot, 'missing'), slot])
@@ -67,7 +67,7 @@ describe('downloading an OS image from a peer', () => {
   ])
 
   it.each([0, 10_001])(
-    'skips the blocks that a similar local image contains (download starts at byte %d)',
+    'reuses blocks from a similar local image if the download starts at byte offset %d',
     async (had) => {
       const nodes = testNodes()
       const artefact = await (await nodes.start()).content.adoptLocal(await nodes.file(image))

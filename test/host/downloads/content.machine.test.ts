@@ -30,10 +30,10 @@ const allConnected = async (all: readonly ContentNode[]): Promise<void> => {
 const fetched = (all: readonly ContentNode[]): Record<string, unknown>[] =>
   all.flatMap(({ log }) => log.filter(({ event }) => event === 'content.fetched').map(({ fields }) => fields))
 
-describe('in peer-to-peer downloads, a file', {
+describe('peer-to-peer file distribution', {
   timeout: 120_000,
 }, () => {
-  it('is fetched from its origin URL only once if several machines request it at the same time', async () => {
+  it('downloads a file from its URL only once if several machines need the file at the same time', async () => {
     disableOriginFallback()
     const nodes = testNodes()
     const bytes = noise(8 * MEBIBYTE)
@@ -48,7 +48,7 @@ describe('in peer-to-peer downloads, a file', {
     expect(fetched(all).map(({ fromPeers }) => fromPeers === 0)).toContain(false)
   })
 
-  it('is served to servers but not to agents if it is a Kubernetes manifest', async () => {
+  it('serves Kubernetes manifests to servers, but not to agents', async () => {
     const nodes = testNodes()
     const text = 'kind: Secret'
     const origin = await nodes.origin(Buffer.from(text))
@@ -61,7 +61,7 @@ describe('in peer-to-peer downloads, a file', {
     expect(fetched([second, agent]).map(({ fromPeers }) => fromPeers)).toEqual([text.length, 0])
   })
 
-  it('is downloaded from the saved offset if the daemon restarts during the download', async () => {
+  it('resumes a download from the saved offset after a daemon restart', async () => {
     const nodes = testNodes()
     const bytes = noise(12 * MEBIBYTE)
     const origin = await nodes.origin(bytes)
@@ -81,7 +81,7 @@ describe('in peer-to-peer downloads, a file', {
     expect(fetched([second])[0]?.fromOrigin).toBeLessThan(bytes.length)
   })
 
-  it('is requested again from the last received byte if the connection to the origin breaks', async () => {
+  it('resumes a download from the last received byte if the connection to the web server breaks', async () => {
     const nodes = testNodes()
     const bytes = noise(12 * MEBIBYTE)
     const origin = await nodes.origin(bytes)
@@ -98,7 +98,7 @@ describe('in peer-to-peer downloads, a file', {
     expect(origin.requests[1]?.range).toMatch(/^bytes=[1-9]\d*-$/)
   })
 
-  it('is downloaded correctly even if a peer sends wrong data', async () => {
+  it('obtains the correct file even if a peer sends corrupt data', async () => {
     const nodes = testNodes()
     const bytes = noise(6 * MEBIBYTE)
     const origin = await nodes.origin(bytes)
@@ -110,7 +110,7 @@ describe('in peer-to-peer downloads, a file', {
     expect(honest.count('content.liar')).toBeGreaterThan(0)
   })
 
-  it('is transferred within the configured download and upload rate limits', async () => {
+  it('stays within the configured download and upload rate limits', async () => {
     const bytes = noise(2 * MEBIBYTE)
     for (const side of ['giver', 'taker'] as const) {
       const nodes = testNodes()
@@ -125,7 +125,7 @@ describe('in peer-to-peer downloads, a file', {
     }
   })
 
-  it('is served to members only', async () => {
+  it('serves files only to cluster members', async () => {
     disableOriginFallback()
     const nodes = testNodes()
     const bytes = noise(3 * MEBIBYTE)
@@ -145,7 +145,7 @@ describe('in peer-to-peer downloads, a file', {
     expect(fetched([member, outsider]).map(({ fromPeers }) => fromPeers)).toEqual([bytes.length, 0])
   })
 
-  it('is stored only if its checksum matches, and a mismatch at the origin is reported', async () => {
+  it('reports content.checksum and stores no file if the URL serves data with the wrong checksum', async () => {
     const nodes = testNodes()
     const origin = await nodes.origin(noise(MEBIBYTE))
     const { content, directory } = await nodes.start()
@@ -158,7 +158,7 @@ describe('in peer-to-peer downloads, a file', {
     expect(await given).toContain('nobody wants it any more')
   })
 
-  it('is fetched from its origin URL by only one machine, even if its checksum turns out to be wrong', async () => {
+  it('lets only one machine download from a URL, even if the URL serves data with the wrong checksum', async () => {
     disableOriginFallback()
     const nodes = testNodes()
     const wrong = noise(6 * MEBIBYTE)
@@ -196,7 +196,7 @@ describe('in peer-to-peer downloads, a file', {
     await Promise.all(given)
   })
 
-  it('is downloaded again if the disk corrupted it', async () => {
+  it('downloads a file again if the stored copy is corrupt', async () => {
     const nodes = testNodes()
     const bytes = noise(MEBIBYTE)
     const origin = await nodes.origin(bytes)
@@ -211,7 +211,7 @@ describe('in peer-to-peer downloads, a file', {
     expect(sha256(await readFile(await content.ensure(artefact)))).toBe(artefact.sha256)
   })
 
-  it('is stored as an executable, and is deleted once it is no longer in use', async () => {
+  it('stores a downloaded file as executable, and deletes the file once nothing needs it', async () => {
     const nodes = testNodes()
     const bytes = new TextEncoder().encode('#!/bin/sh\necho started\n')
     const origin = await nodes.origin(bytes)
@@ -228,7 +228,7 @@ describe('in peer-to-peer downloads, a file', {
     expect(await readdir(directory)).toEqual(['boot'])
   })
 
-  it('needs no origin URL if one machine offers a local copy to its peers', async () => {
+  it('fetches a file that has no URL from a peer that offers a local copy', async () => {
     const nodes = testNodes()
     const bytes = noise(3 * MEBIBYTE)
     const artefact = artefactOf(bytes, null)

@@ -32,15 +32,18 @@ function minuteOn({ bytesPerSecond, roundTripMs }: Line): {
 }
 
 it.each([
-  ['a slow link', { bytesPerSecond: 125_000, roundTripMs: 20 }],
-  ['a link between two offices', { bytesPerSecond: 1_250_000, roundTripMs: 30 }],
+  ['a 1 Mbit/s link', { bytesPerSecond: 125_000, roundTripMs: 20 }],
+  ['a 10 Mbit/s link', { bytesPerSecond: 1_250_000, roundTripMs: 30 }],
   ['a satellite link', { bytesPerSecond: 1_000_000, roundTripMs: 600 }],
   ['a LAN', { bytesPerSecond: 12_500_000, roundTripMs: 1 }],
-])('file transfer flow control uses most of the bandwidth of %s without building a long queue', (_, line) => {
-  const { queueMs, share } = minuteOn(line)
-  expect(share).toBeGreaterThan(0.75)
-  expect(queueMs).toBeLessThan(1_100)
-})
+])(
+  'a file transfer uses over 75 percent of the bandwidth of %s, with under 1.1 s of queueing delay',
+  (_, line) => {
+    const { queueMs, share } = minuteOn(line)
+    expect(share).toBeGreaterThan(0.75)
+    expect(queueMs).toBeLessThan(1_100)
+  },
+)
 
 it('a peer that sends more file data than the flow control window allows causes a protocol violation error', () => {
   const window = new FlowWindow(1)

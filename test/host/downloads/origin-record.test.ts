@@ -16,8 +16,8 @@ const setUp = (...reports: WrongFileReport[]): { record: OriginRecord; reports: 
   reports,
 })
 
-describe('a peer’s report that a download URL serves a file with the wrong checksum', () => {
-  it('stops the local machine from using that URL for one minute', () => {
+describe('when a peer reports that a download URL serves a corrupt file, the local machine', () => {
+  it('avoids the URL for one minute', () => {
     const { record } = setUp(ADA)
     expect(record.isReported).toBe(true)
     expect(record.hear(0)?.message).toContain(WRONG)
@@ -26,7 +26,7 @@ describe('a peer’s report that a download URL serves a file with the wrong che
     expect(record.wrong(0)).toBeNull()
   })
 
-  it('is ignored if that peer has reported a mismatch before and the local machine has not confirmed it', () => {
+  it('ignores further reports from that peer while the first report is unconfirmed', () => {
     const { record, reports } = setUp(ADA)
     record.hear(0)
     reports.splice(0, 1, { ...ADA, found: sha256(noise(16)) })
@@ -34,7 +34,7 @@ describe('a peer’s report that a download URL serves a file with the wrong che
     expect(record.hasFailed(MINUTE_MS)).toBe(false)
   })
 
-  it('pauses downloads from that URL for two minutes instead of one if a second peer reports the same', () => {
+  it('avoids the URL for two minutes if a second peer reports the same corruption', () => {
     const { record, reports } = setUp(ADA)
     record.hear(0)
     reports.push(BEA)
@@ -42,7 +42,7 @@ describe('a peer’s report that a download URL serves a file with the wrong che
     expect([record.hasFailed(2 * MINUTE_MS - 1), record.hasFailed(2 * MINUTE_MS)]).toEqual([true, false])
   })
 
-  it('counts a second time from the same peer once the local machine has confirmed the mismatch', () => {
+  it('accepts that peer’s reports again after confirming the corruption with a download of its own', () => {
     const { record } = setUp(ADA)
     record.hear(0)
     record.failed(checksumMismatch(ARTEFACT, 'there', WRONG), WRONG, true, 0)
@@ -52,11 +52,11 @@ describe('a peer’s report that a download URL serves a file with the wrong che
     expect([record.hasFailed(4 * MINUTE_MS - 1), record.hasFailed(4 * MINUTE_MS)]).toEqual([true, false])
   })
 
-  it('is ignored if the reported checksum equals the expected checksum', () => {
+  it('ignores the report if the checksum that the peer saw is in fact the expected checksum', () => {
     expect(setUp({ ...ADA, found: ARTEFACT.sha256 }).record.isReported).toBe(false)
   })
 
-  it('makes the local machine blame that URL for its own corrupt download, even if the report arrives just after that download', async () => {
+  it('blames the URL for a local download with the same wrong checksum, even if the report arrives just after that download', async () => {
     const { record, reports } = setUp()
     const { signal } = new AbortController()
     const asked = record.gave(WRONG, signal)

@@ -64,13 +64,13 @@ async function read(url: string, options: OriginOptions): Promise<string> {
 }
 
 describe('an HTTP(S) server from which muster downloads files', () => {
-  it('may use a certificate from a private CA only if that CA is configured', async () => {
+  it('is trusted with a certificate from a private CA only if origin.ca_file contains that CA', async () => {
     const url = `https://127.0.0.1:${portOf(origin)}/k3s`
     await expect(read(url, { caFile: null, env: {} })).rejects.toThrow(/certificate/)
     expect(await read(url, { caFile, env: {} })).toBe('k3s itself')
   })
 
-  it('is reached through the environment’s proxy, except for NO_PROXY', async () => {
+  it('is contacted through the proxy from the environment variables, unless NO_PROXY lists the server', async () => {
     const env = { HTTPS_PROXY: `http://127.0.0.1:${portOf(proxy)}`, NO_PROXY: '127.0.0.1' }
     expect(await read('https://files.shop.example/k3s', { caFile, env })).toBe('k3s itself')
     expect(tunnels).toEqual(['files.shop.example:443'])
@@ -88,7 +88,7 @@ describe('the checksums of a release of k3s', () => {
       new AbortController().signal,
     )
 
-  it('are downloaded through the proxy', async () => {
+  it('are downloaded through the proxy in HTTPS_PROXY', async () => {
     const env = { HTTPS_PROXY: `http://127.0.0.1:${portOf(proxy)}` }
     expect(await checksum('https://files.shop.example', env)).toBe(SUM)
   })

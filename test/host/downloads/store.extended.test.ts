@@ -25,7 +25,7 @@ async function fill(store: ContentStore, end = BYTES.length): Promise<number> {
 }
 
 describe('a partial download', () => {
-  it('is resumed at its last byte after a restart of the daemon', async () => {
+  it('continues after the last written byte if the daemon restarts', async () => {
     await fill(await ContentStore.open(root), 13 * MEBIBYTE + 5)
     const store = await ContentStore.open(root)
     expect(await fill(store)).toBe(13 * MEBIBYTE + 5)
@@ -33,7 +33,7 @@ describe('a partial download', () => {
     expect((await stat(store.path(SUM))).mode & 0o777).toBe(0o755)
   })
 
-  it('is resumed at the last synced offset after a power cut', async () => {
+  it('continues from the last offset that was flushed to disk if the machine loses power', async () => {
     await fill(await ContentStore.open(root), 13 * MEBIBYTE + 5)
     // Unsynced data reads as zeros.
     const part = join(root, `${SUM}.part`)
@@ -63,7 +63,7 @@ describe('the local cache of downloaded files', () => {
     expect(await store.names()).toEqual({ whole: [], partial: [] })
   })
 
-  it('imports a local file once, and only if its checksum matches', async () => {
+  it('stores one copy of a file that is imported twice, and does not store a file with the wrong checksum', async () => {
     const source = join(root, 'source')
     const directory = join(root, 'store')
     await writeFile(source, BYTES)

@@ -22,14 +22,14 @@ const RACKS = [
 const LINES = '10.86.0.1 rack-1.shop-12.muster # muster0\n10.86.0.2 rack-2.shop-12.muster # muster0\n'
 const USUAL = '127.0.0.1\tlocalhost\n::1 localhost ip6-localhost\n'
 
-describe('editing the contents of /etc/hosts', () => {
-  it('appends entries for the cluster’s machines, and a second edit changes nothing', () => {
+describe('muster’s editor for /etc/hosts', () => {
+  it('appends entries for the cluster’s machines, and changes nothing when run again', () => {
     const text = withNames(USUAL, 'muster0', RACKS)
     expect(text).toBe(USUAL + LINES)
     expect(withNames(text, 'muster0', RACKS)).toBe(text)
   })
 
-  it('removes a departed machine, and keeps user lines between muster’s lines', () => {
+  it('removes the entry of a machine that left the cluster, and keeps lines that a user added between muster’s entries', () => {
     const mixed = `${LINES}192.0.2.1 printer\n${LINES}`
     expect(withNames(mixed, 'muster0', RACKS.slice(1))).toBe(
       '192.0.2.1 printer\n10.86.0.2 rack-2.shop-12.muster # muster0\n',
@@ -51,7 +51,7 @@ describe('editing the contents of /etc/hosts', () => {
     expect(withNames(other + LINES, 'muster0', [])).toBe(other)
   })
 
-  it('restores any original text exactly when muster’s entries are removed', () => {
+  it('leaves exactly the original text after adding and then removing muster’s entries', () => {
     const line = fc.string({ unit: 'binary' }).filter((text) => !text.includes('.muster'))
     fc.assert(
       fc.property(fc.array(line), (lines) => {

@@ -85,7 +85,7 @@ beforeEach(() => {
 const unitPath = (role: NodeRole): string => join(root, `${role}.service`)
 
 describe('the k3s system service', () => {
-  it('gets --cluster-init from a temporary file for one start only, never from its unit file', async () => {
+  it('gets --cluster-init from a temporary file that applies to a single start, so the flag never appears in the unit file', async () => {
     await service.start(LAUNCH)
     expect(service.isRunning).toBe(true)
     expect(existsSync(permitPath(run))).toBe(true)
@@ -102,7 +102,7 @@ describe('the k3s system service', () => {
     expect([unitPath('server'), `${unitPath('server')}.env`].filter(existsSync)).toEqual([])
   })
 
-  it('switches from agent to server by stopping and disabling the agent unit', async () => {
+  it('has its agent unit stopped and disabled when the machine changes from agent to server', async () => {
     await service.start({ ...LAUNCH, role: 'agent', args: ['agent'] })
     expect(await service.adopt()).toBe(true)
     await service.start(LAUNCH)
@@ -121,7 +121,7 @@ describe('the k3s system service', () => {
     expect(asked).toEqual(['reload', 'enable server'])
   })
 
-  it('does not count as running after a boot while it still waits for muster to allow its start', async () => {
+  it('does not count as running if the unit is still waiting for muster’s permission to start k3s after a reboot', async () => {
     await service.start(LAUNCH)
     rmSync(permitPath(run))
     seen.set('server', { ...RUNS, pid: null })
@@ -131,7 +131,7 @@ describe('the k3s system service', () => {
     expect(await service.adopt()).toBe(true)
   })
 
-  it('has its log rotated even while it is unhealthy', async () => {
+  it('has its log file rotated even while k3s is unhealthy', async () => {
     await service.start(LAUNCH)
     expect(asked).not.toContain('rotate')
     await service.checkExit(0)
@@ -153,7 +153,7 @@ describe('the k3s system service', () => {
     expect(asked.filter((each) => each.endsWith('server'))).toEqual([])
   })
 
-  it('reports crashes after which the service manager restarted it', async () => {
+  it('is reported as having crashed if the service manager’s restart count has increased', async () => {
     await service.start(LAUNCH)
     expect(await service.checkExit(0)).toBe(false)
     seen.set('server', { ...RUNS, restarts: 2 })
@@ -175,7 +175,7 @@ describe('the k3s service definition', () => {
     log: '/var/log/k3s',
   }
 
-  it('for systemd delays the start of k3s until muster creates the file "may-run"', () => {
+  it('makes systemd wait to start k3s until muster creates the marker file "may-run"', () => {
     const text = systemdUnit(place)
     expect(text).toContain(
       'ExecStart="/opt/my k3s" server "--kubelet-arg=a=%%n$$HOME" "it\'s" $MUSTER_K3S_START',
@@ -184,13 +184,13 @@ describe('the k3s service definition', () => {
     expect(text).toContain('Conflicts=k3s-agent.service')
   })
 
-  it('for systemd sets MemoryMin=1280M, but at most two thirds of the machine’s RAM on the parent slice', () => {
+  it('reserves 1280 MiB with systemd’s MemoryMin, and caps the parent slice’s reservation at two thirds of the RAM', () => {
     expect(systemdUnit(place)).toContain('MemoryMin=1280M')
     expect(systemdSlice(place, 8 * 2 ** 30)).toContain('MemoryMin=1280M')
     expect(systemdSlice(place, 2 ** 30)).toContain('MemoryMin=682M')
   })
 
-  it('for OpenRC delays the start of k3s until muster creates the file "may-run"', () => {
+  it('makes OpenRC wait to start k3s until muster creates the marker file "may-run"', () => {
     const text = openrcScript(place)
     expect(text.startsWith('#!/sbin/openrc-run\n')).toBe(true)
     // OpenRC's helpers need their own PATH, which k3s' environment must not replace.

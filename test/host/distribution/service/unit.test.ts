@@ -44,7 +44,7 @@ beforeEach(() => {
 
 describe('the systemd unit of k3s', () => {
   it.each(['server', 'agent'] as const)(
-    'passes systemd-analyze verify for the role %s',
+    'passes `systemd-analyze verify` if the machine’s role is %s',
     { tags: ['systemd'] },
     async (role) => {
       const path = join(root, role === 'server' ? 'k3s.service' : 'k3s-agent.service')
@@ -81,14 +81,16 @@ describe('the systemd unit of k3s', () => {
     expect(commands.slice(-2)).toEqual(['ExecStart=', commands[0]])
   })
 
-  it('starts a downloaded binary through env, because SELinux forbids systemd to execute data files', () => {
+  it('runs a downloaded k3s binary through /usr/bin/env, because SELinux does not let systemd execute that binary directly', () => {
     const started = (binary: string) => /^ExecStart=(\S+)/m.exec(systemdUnit({ ...place, binary }))?.[1]
     expect(started('/var/lib/muster/k3s/bin/k3s')).toBe('/usr/bin/env')
     expect(started('/srv/muster/k3s/bin/k3s')).toBe('/usr/bin/env')
     expect(started('/usr/local/bin/k3s')).toBe('/usr/local/bin/k3s')
   })
 
-  it('fails systemd-analyze verify if a key is misspelled', { tags: ['systemd'] }, async () => {
+  it('causes a warning from `systemd-analyze verify` if the test deliberately misspells a key', {
+    tags: ['systemd'],
+  }, async () => {
     const path = join(root, 'k3s.service')
     writeFileSync(path, systemdUnit(place).replace('KillMode=process', 'KillMood=process'))
     const { stderr } = await run('systemd-analyze', ['verify', '--man=no', path])

@@ -5,7 +5,7 @@ import { expect, it } from 'vitest'
 
 const run = promisify(execFile)
 
-it('to discover its public UDP port, a machine sends WireGuard handshakes from the mesh interface’s listening port', async () => {
+it('a machine sends the handshakes that discover its public UDP port from WireGuard’s own listening port', async () => {
   const name = `mb${process.pid.toString(36)}`
   const program = [process.execPath, `${import.meta.dirname}/lone-mesh.ts`, name]
   const { stdout } = await run('unshare', ['--net', ...program])

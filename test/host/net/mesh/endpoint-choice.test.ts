@@ -68,7 +68,7 @@ describe('while the first WireGuard handshake with a peer is pending, muster', (
     ])
   })
 
-  it('restarts the handshake when it switches endpoints, unless packets from the peer have arrived', () => {
+  it('restarts the handshake when switching to the peer’s next endpoint, unless packets from the peer have already arrived', () => {
     const poll = watch()
     expect(poll(0, [A, B], null).isAnew).toBe(false)
     const received = { ...seen(A), receivedBytes: 148 }
@@ -94,7 +94,7 @@ describe('while the first WireGuard handshake with a peer is pending, muster', (
     for (let now = late + 250; now < 60_000; now += 250) expect(one(now, [A], received).isAnew).toBe(false)
   })
 
-  it('soon tries an endpoint that the peer has newly announced', () => {
+  it('switches from an unresponsive endpoint to an endpoint that the peer has newly announced', () => {
     const poll = watch()
     poll(0, [A], null)
     expect(poll(3 * CANDIDATE_UNHEARD_MS, [A], seen(A)).endpoint).toBeNull()
@@ -127,7 +127,7 @@ describe('while the first WireGuard handshake with a peer is pending, muster', (
   })
 })
 
-it('after the fallback TCP tunnel to a mesh peer breaks, the connection is reported as direct only once a packet arrives directly', () => {
+it('a mesh connection whose fallback TCP tunnel broke is not reported as direct until a packet arrives over the direct path', () => {
   const link = '127.0.0.1:40000'
   let state: EndpointSearch | null = null
   const poll = (
@@ -156,14 +156,14 @@ it('after the fallback TCP tunnel to a mesh peer breaks, the connection is repor
 })
 
 describe('a direct WireGuard connection to a peer', () => {
-  it('keeps the endpoint to which WireGuard roamed', () => {
+  it('keeps an endpoint that WireGuard learned from incoming packets, even if the peer never announced that endpoint', () => {
     const poll = watch()
     poll(0, [A], null)
     expect(poll(250, [A], seen(C, WALL_S))).toMatchObject({ path: 'direct', endpoint: null })
     expect(poll(30_000, [B], seen(C, WALL_S))).toMatchObject({ path: 'direct', endpoint: null })
   })
 
-  it('switches to another endpoint if the peer stops announcing the one in use', () => {
+  it('switches endpoints if the peer announces a new endpoint in place of the current endpoint', () => {
     const poll = watch()
     poll(0, [A], null)
     poll(250, [A], seen(A, WALL_S))
@@ -181,7 +181,7 @@ describe('a direct WireGuard connection to a peer', () => {
     expect(poll(100_000, [A, C], received)).toMatchObject({ path: 'direct', endpoint: null })
   })
 
-  it('switches to a newly announced endpoint if the one in use is idle and no longer announced', () => {
+  it('stays on an idle endpoint that the peer has withdrawn until the peer announces a new endpoint', () => {
     const poll = watch()
     poll(0, [A, B], null)
     poll(250, [A, B], seen(B, WALL_S))

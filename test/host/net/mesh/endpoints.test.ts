@@ -11,8 +11,8 @@ const event = (...addresses: string[]) => {
   return made
 }
 
-describe('the IP addresses that a machine announces to its peers', () => {
-  it('yield one WireGuard endpoint per IP address, with IPv6 in brackets', () => {
+describe('when announcing its addresses to peers, a machine', () => {
+  it('lists one WireGuard endpoint per IP address, and writes IPv6 addresses in brackets', () => {
     const { endpoints } = event(
       '/ip4/192.0.2.1/tcp/7946',
       '/ip4/192.0.2.1/tcp/7947',
@@ -21,13 +21,13 @@ describe('the IP addresses that a machine announces to its peers', () => {
     expect(endpoints).toEqual(['192.0.2.1:51871', '[2001:db8::1]:51871'])
   })
 
-  it('have an IPv4 address as the primary LAN address if the machine has both IPv4 and IPv6', () => {
+  it('prefers IPv4 to IPv6 for its primary LAN address', () => {
     expect(event('/ip6/2001:db8::1/tcp/1', '/ip4/192.0.2.1/tcp/1').lanAddress).toBe('192.0.2.1')
     expect(event('/ip6/2001:db8::1/tcp/1').lanAddress).toBe('2001:db8::1')
     expect(event().lanAddress).toBeNull()
   })
 
-  it('list the LAN address before that of a user’s VPN', () => {
+  it('lists its LAN address before its address on a third-party VPN', () => {
     const on = (address: string) => [
       { address, netmask: '', family: 'IPv4' as const, mac: '', internal: false, cidr: null },
     ]
@@ -45,7 +45,7 @@ describe('the IP addresses that a machine announces to its peers', () => {
     })
   })
 
-  it('list the public endpoint early enough for hole punching to try it, even if the machine has 20 addresses', () => {
+  it('puts its public endpoint among the first few, which hole punching tries, even if the machine has 20 other addresses', () => {
     const addresses = Array.from({ length: 20 }, (_, i) => multiaddr(`/ip6/2001:db8::${i + 1}/tcp/7946`))
     const made = addressesEvent(addresses, 51_871, ['203.0.113.9:40000'])
     const endpoints = made.kind === 'addresses' ? made.endpoints : []
@@ -54,12 +54,12 @@ describe('the IP addresses that a machine announces to its peers', () => {
     expect(new Set(endpoints).size).toBe(16)
   })
 
-  it('have VirtualBox’s NAT address 10.0.2.15 as the primary LAN address only if the machine has no other address', () => {
+  it('uses VirtualBox’s NAT address 10.0.2.15 as its primary LAN address only if there is no other address', () => {
     expect(event('/ip4/10.0.2.15/tcp/7946', '/ip4/192.168.56.11/tcp/7946').lanAddress).toBe('192.168.56.11')
     expect(event('/ip4/10.0.2.15/tcp/7946').lanAddress).toBe('10.0.2.15')
   })
 
-  it('are limited to 32 libp2p addresses and 16 WireGuard endpoints', () => {
+  it('lists at most 32 libp2p addresses and 16 WireGuard endpoints', () => {
     const { addresses, endpoints } = event(
       ...Array.from({ length: 100 }, (_, i) => `/ip4/192.0.2.${i}/tcp/7946`),
     )

@@ -24,7 +24,7 @@ it.for<[string, number, number]>([
     POLL_BUSY_MS / 1_000,
   ],
   [
-    'does not poll WireGuard just because packets were received',
+    'does not poll WireGuard’s peer statistics while the mesh interface only receives packets',
     secondsUntilDue(0, 5),
     Number.POSITIVE_INFINITY,
   ],

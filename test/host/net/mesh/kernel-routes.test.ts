@@ -4,10 +4,10 @@ import { toolFailed, toolMissing } from '../../../../src/host/net/mesh/mesh-prob
 import { permissionError } from '../../../../src/host/net/mesh/network-tools.ts'
 
 it.each([
-  ['[{"dev":"tailscale0"}]\n', 'the outgoing device tailscale0', 'tailscale0'],
-  ['[{"type":"local","dev":"lo"}]\n', 'no outgoing device', null],
-  ['', 'no outgoing device', null],
-])('parsing the `ip route get` output %j finds %s', async (stdout, _, device) => {
+  ['the name of the outgoing interface', '[{"dev":"tailscale0"}]\n', 'tailscale0'],
+  ['no interface for a local address', '[{"type":"local","dev":"lo"}]\n', null],
+  ['no interface if the output is empty', '', null],
+])('parsing the output of `ip route get` returns %s', async (_label, stdout, device) => {
   expect(await routedDevice(Promise.resolve({ stdout }))).toBe(device)
 })
 

@@ -22,7 +22,7 @@ import {
 
 describe.concurrent('in the WireGuard mesh,', () => {
   describe('machines', () => {
-    it('all reach each other if the mesh has three members', async ({ lab }) => {
+    it('all reach each other in a cluster of three', async ({ lab }) => {
       const hosts = await meshOf(lab, 3)
       for (const from of hosts) for (const to of hosts) await reaches(from, to.mesh)
     })
@@ -81,7 +81,9 @@ describe.concurrent('in the WireGuard mesh,', () => {
       await vi.waitFor(async () => expect(await full()).toBe(true), WAIT)
     })
 
-    it('ignore a peer’s endpoint if it is one of their own IP addresses', async ({ lab }) => {
+    it('do not configure a peer’s endpoint if that endpoint has the local machine’s own IP address', async ({
+      lab,
+    }) => {
       const [a, b, c] = [lab.host(1), lab.host(2), lab.host(3)]
       start(a, [b.peer([`${a.lan}:51871`]), c.peer()])
       start(c, [a.peer()])
@@ -92,7 +94,9 @@ describe.concurrent('in the WireGuard mesh,', () => {
   })
 
   describe('a machine that loses power', () => {
-    it('reconnects quickly even if its clock went backwards and the mesh is idle', async ({ lab }) => {
+    it('reconnects to an idle peer after restarting, even if the machine’s clock is now a day earlier', async ({
+      lab,
+    }) => {
       const [a, b] = await meshOf(lab, 2)
       await reaches(b, a.mesh)
       await a.kill()
@@ -143,14 +147,14 @@ describe.concurrent('in the WireGuard mesh,', () => {
   })
 
   describe('a machine’s WireGuard interface', () => {
-    it('is recreated if its wireguard-go dies', async ({ lab }) => {
+    it('is recreated if the wireguard-go process dies', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       endUserspace(a, 'SIGKILL')
       await vi.waitFor(() => expect(a.events()).toContain('mesh.interface.lost'), WAIT)
       await reaches(a, b.mesh)
     })
 
-    it('gets a peer back at the next reconfiguration after a user removes that peer with `wg set`', async ({
+    it('has a manually removed peer restored the next time that muster configures the interface', async ({
       lab,
     }) => {
       const [a, b] = await meshOf(lab, 2)
@@ -182,11 +186,11 @@ describe.concurrent('in the WireGuard mesh,', () => {
       await vi.waitFor(() => expect(a.facts()).toEqual({ up: true, peers: [], problems: [] }), WAIT)
     })
 
-    it.for<[string, string[]]>([
-      ['mesh.no-wg', ['ip', 'wireguard-go']],
-      ['mesh.no-ip', ['wg', 'wireguard-go']],
-      ['mesh.no-wireguard', ['ip', 'wg']],
-    ])('reports %s if the corresponding program is missing', async ([code, present], { lab, toolsOf }) => {
+    it.for<[string, string, string[]]>([
+      ['mesh.no-wg', 'wg', ['ip', 'wireguard-go']],
+      ['mesh.no-ip', 'ip', ['wg', 'wireguard-go']],
+      ['mesh.no-wireguard', 'wireguard-go', ['ip', 'wg']],
+    ])('reports %s if `%s` is not installed', async ([code, , present], { lab, toolsOf }) => {
       const a = lab.host(1)
       const tools = toolsOf(present)
       start(a, [], { path: tools.path })
@@ -211,7 +215,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
   })
 
   describe('the `wg` and `ip` commands that muster uses', () => {
-    it('are run once for ten peers, not once for each', async ({ lab, toolsOf }) => {
+    it('add ten peers with a single `wg set` call', async ({ lab, toolsOf }) => {
       const a = lab.host(1)
       const tools = toolsOf(['ip', 'wg', 'wireguard-go'])
       start(a, [], { path: tools.path })

@@ -19,7 +19,7 @@ import {
 
 describe.concurrent('in the WireGuard mesh,', () => {
   describe('machines', () => {
-    it('reach each other, with nothing but encrypted packets on the wire', async ({ lab }) => {
+    it('exchange traffic that appears only in encrypted form on the underlying network', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       await b.exec(`nft 'add table inet lan; add chain inet lan in { type filter hook input priority 0; }'
         nft add rule inet lan in iifname eth0 udp dport != 51871 drop
@@ -29,7 +29,9 @@ describe.concurrent('in the WireGuard mesh,', () => {
       expect(await a.exec('ip route')).toContain(`10.86.0.0/16 dev ${a.interfaceName} `)
     })
 
-    it('can no longer reach a machine that removes them from its peer list', async ({ lab }) => {
+    it('lose access to a peer once that peer removes them from its WireGuard configuration', async ({
+      lab,
+    }) => {
       const [a, b, c] = await meshOf(lab, 3)
       a.apply([b.peer()])
       await vi.waitFor(() => expect(a.facts().peers.map(({ id }) => id)).toEqual(['node-2']), WAIT)
@@ -45,7 +47,9 @@ describe.concurrent('in the WireGuard mesh,', () => {
       await reaches(a, b.mesh)
     })
 
-    it('are reached at their second endpoint if the first does not respond', async ({ lab }) => {
+    it('connect to a peer’s second endpoint if the peer’s first endpoint does not respond', async ({
+      lab,
+    }) => {
       const [a, b] = [lab.host(1), lab.host(2)]
       start(a, [b.peer([NOBODY, `${b.lan}:51871`])])
       // b knows no endpoint of a, and waits to be found.
@@ -142,7 +146,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
   })
 
   describe('the `wg` and `ip` commands that muster uses', () => {
-    it('do not reconfigure WireGuard if a peer or the network is merely renamed', async ({
+    it('include no `wg set` call if only the name of a peer or of the network changes', async ({
       lab,
       toolsOf,
     }) => {

@@ -21,7 +21,7 @@ const link = (ifname: string, mtu: number, ...addresses: [string, number][]): Ip
   addr_info: addresses.map(([local, prefixlen]) => ({ family: 'inet', local, prefixlen })),
 })
 
-describe('the check for routes that overlap the mesh CIDR 10.86.0.0/16', () => {
+describe('the check for routes that overlap the mesh CIDR (10.86.0.0/16 by default)', () => {
   it.each([['10.86.0.0/16'], ['10.86.3.0/24'], ['10.86.3.4'], ['10.0.0.0/8'], ['10.86.0.0/15']])(
     'finds a conflict with a route whose destination is %j',
     (dst) => {
@@ -55,7 +55,7 @@ describe('the check for routes that overlap the mesh CIDR 10.86.0.0/16', () => {
     expect(overlappingRoute(CIDR, [by('10.86.0.0/16')], 'muster0')).toEqual(by('10.86.0.0/16'))
   })
 
-  it('reports exactly the overlapping routes if the mesh CIDR is replaced with a random one', () => {
+  it('detects overlaps correctly for random pairs of mesh CIDR and route', () => {
     const prefix = fc.tuple(fc.integer({ min: 0, max: 255 }), fc.integer({ min: 9, max: 24 }))
     const bits = (second: number, length: number) =>
       [10, second, 0, 0]
@@ -82,7 +82,7 @@ describe('an existing cluster member', () => {
     expect(conflictingRoute(CIDR, lan('10.3.4.5'), 'muster0')).toBeNull()
   })
 
-  it('rejoins the mesh even if kube-ipvs0 holds mesh addresses', () => {
+  it('reports no route conflict if kube-proxy’s interface kube-ipvs0 has an address inside the mesh CIDR', () => {
     const links = [link('kube-ipvs0', 1_500, ['10.86.0.2', 32])]
     expect(conflictingRoute(CIDR, { links, routes: [] }, 'muster0')).toBeNull()
   })
@@ -99,7 +99,7 @@ describe('the mesh MTU', () => {
   const routes = [route('default', 'ppp0'), route('192.168.0.0/16', 'eth0'), route('10.9.0.0/16', 'jumbo')]
   const mtu = (...endpoints: string[]) => meshMtu(endpoints, { links, routes }, 'muster0')
 
-  it('is 1420 by default and on Ethernet, and never higher', () => {
+  it('defaults to 1420, which is also the value on Ethernet and the maximum', () => {
     expect(mtu()).toBe(1_420)
     expect(mtu('192.168.1.1:51871')).toBe(1_420)
     expect(mtu('10.9.1.1:51871')).toBe(1_420)
@@ -138,7 +138,7 @@ describe('the mesh interface', () => {
     expect(linkChange('muster0', right, '10.86.0.1', CIDR, 1_420)).toEqual([])
   })
 
-  it('loses every IP address other than the machine’s mesh address', () => {
+  it('has all IP addresses except the machine’s mesh address removed by muster', () => {
     const wrong = link('muster0', 1_420, ['10.86.0.1', 32], ['10.86.0.9', 16])
     expect(linkChange('muster0', wrong, '10.86.0.1', CIDR, 1_420)).toEqual([
       'address delete 10.86.0.1/32 dev muster0',

@@ -4,7 +4,7 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { runNetworkTool } from '../../../../src/host/net/mesh/network-tools.ts'
 import { testDirectory } from '../../../directories.ts'
 
-it('wg gets its key through a pipe, because AppArmor denies key files outside /etc/wireguard', async () => {
+it('muster passes the private key to `wg` through a pipe, because AppArmor stops `wg` from reading key files outside /etc/wireguard', async () => {
   const directory = testDirectory()
   onTestFinished(() => {
     vi.unstubAllEnvs()

@@ -67,7 +67,7 @@ describe('a direct WireGuard connection to a mesh peer', () => {
 })
 
 describe('a relayed WireGuard connection to a mesh peer', () => {
-  it('is flagged as unresponsive only once each time the peer stops responding', () => {
+  it('is flagged as unresponsive once per outage, not at every check during the outage', () => {
     const peer = watch('relayed')
     const doubted = [1, 0, 0, 0, 0, 1, 1, 0, 0, 0].map((received, i, all) => {
       const before = i === 0 ? null : peer.last()

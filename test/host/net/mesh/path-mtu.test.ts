@@ -8,7 +8,7 @@ const LAN = line('eth0', '0001A8C0', '00000000')
 const [CABLE, MOBILE] = [line('eth0', '00000000', '0101A8C0'), line('wwan0', '00000000', '0100000A')]
 const table = (...lines: readonly string[]): string => [HEAD, ...lines, ''].join('\n')
 
-it('path MTU probing treats a new default route as an uplink change, but not a new pod route', () => {
+it('muster detects an uplink change if the default route changes, but not if a pod route is added', () => {
   const uplinks = uplinksIn(table(CABLE, LAN))
   expect(uplinksIn(table(MOBILE, LAN))).not.toEqual(uplinks)
   expect(uplinksIn(table(CABLE, LAN, line('cni0', '00002A0A', '00000000')))).toEqual(uplinks)

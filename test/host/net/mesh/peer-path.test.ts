@@ -94,7 +94,7 @@ it('the connection history of a mesh peer gets no new entry if the same route is
   ])
 })
 
-it('the connection history of a mesh peer has a size limit if the connection flaps, and does not grow while the peer is offline', () => {
+it('the connection history of a mesh peer stays within a size limit even if the connection flaps, and does not grow while the peer is offline', () => {
   const path = make()
   path.recordRoute(DIRECT)
   for (let i = 0; i < 500; i++)

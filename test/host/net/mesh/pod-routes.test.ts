@@ -20,7 +20,7 @@ it('pod CIDRs and other routed networks become allowed IPs of the WireGuard peer
   })
 })
 
-it('a CIDR with several routes becomes an allowed IP range only of the WireGuard peer that is the first route’s gateway', () => {
+it('muster adds a CIDR only to the first gateway’s WireGuard AllowedIPs if the routing table routes that CIDR through several peers', () => {
   const ways = ['0300560A', '0200560A'].map((gateway) => route('00012A0A', gateway, '00FFFFFF'))
   expect(behind(ways.join(''))).toEqual({ '10.86.0.3': ['10.42.1.0/24'] })
 })

@@ -76,7 +76,10 @@ describe('two machines with UDP blocked between them', () => {
   })
 })
 
-describe.for(['lan', 'lan6'] as const)('two machines that use a relay on the test network %j', (by) => {
+describe.for([
+  ['IPv4', 'lan'],
+  ['IPv6', 'lan6'],
+] as const)('two machines that reach their mesh relay over %s', ([, by]) => {
   /** @param prepare changes the first host before its daemon starts */
   const meet = async (
     lab: MeshLab,

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { Roaming } from '../../../../src/host/net/mesh/roaming.ts'
 
-it('a machine reminds its WireGuard peers of its current address only when that address changes or a peer disconnects', () => {
+it('a machine sends its WireGuard peers a packet to refresh its endpoint only if its IP address changes or a peer disconnects', () => {
   let address = '192.168.1.10'
   let connected = ['a', 'b']
   let moves = 0

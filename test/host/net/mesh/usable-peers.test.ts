@@ -49,9 +49,12 @@ describe('a mesh peer', () => {
     ['another peer’s address', { address: '10.86.0.2' }],
     ['an address outside the mesh CIDR', { address: '10.87.0.3' }],
     ['an invalid address', { address: '10.86.0.3/8' }],
-  ])('is rejected, and the other peers are kept, if it has %s', (_, changes) => {
-    const { peers, refused } = usable(peer(2), peer(3, changes), peer(4))
-    expect(peers.map(({ id }) => id)).toEqual(['n2', 'n4'])
-    expect(refused.map(({ id }) => id)).toEqual(['n3'])
-  })
+  ])(
+    'is left out of the WireGuard configuration, without affecting valid peers, if the peer has %s',
+    (_, changes) => {
+      const { peers, refused } = usable(peer(2), peer(3, changes), peer(4))
+      expect(peers.map(({ id }) => id)).toEqual(['n2', 'n4'])
+      expect(refused.map(({ id }) => id)).toEqual(['n3'])
+    },
+  )
 })

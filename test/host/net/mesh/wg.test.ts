@@ -113,7 +113,7 @@ describe('the generated `wg set` command', () => {
     )
   })
 
-  it('keeps a temporary peer that is still needed to discover the machine’s public port, and removes an unneeded one', () => {
+  it('removes a temporary peer for public port discovery only once that peer is no longer needed', () => {
     const beacon = { ...UNKNOWN, endpoint: '192.0.2.7:4001', keepaliveS: KEEPALIVE_S }
     const peers = new Map([
       ['B', beacon],
@@ -144,7 +144,7 @@ describe('the WireGuard endpoint parser', () => {
     ['192.0.2.1:51871', '192.0.2.1:51871'],
     ['[2001:DB8:0::1]:51871', '[2001:db8::1]:51871'],
     ['[::ffff:192.0.2.1]:7', '192.0.2.1:7'],
-  ])('normalises %s to the form that wg prints', (text, printed) => {
+  ])('accepts %s, and returns the endpoint in the format that `wg show` prints', (text, printed) => {
     expect(parseEndpoint(text, CIDR)).toBe(printed)
   })
 

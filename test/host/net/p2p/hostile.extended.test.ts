@@ -60,20 +60,23 @@ describe.concurrent('a client without the network token', { timeout: 120_000 }, 
   scene.for<[string, Uint8Array]>([
     ['sends nothing', new Uint8Array(0)],
     ['speaks HTTP', bytes('GET / HTTP/1.1\r\nHost: x\r\n\r\n')],
-    ['sends noise', crypto.getRandomValues(new Uint8Array(50_000))],
-    ['sends half a nonce', new Uint8Array(12)],
-  ])('that %s is disconnected, counted and logged once', async ([, words], { scene }) => {
-    const { victim } = scene
-    const sockets = [await openSocket(victim), await openSocket(victim)]
-    const closed = sockets.map(closing)
-    for (const socket of sockets) socket.write(words)
-    await Promise.all(closed)
-    await vi.waitFor(() => expect(victim.count('network.stranger')).toBe(2), SOON)
-    expect(logCount(victim, 'network.stranger')).toBe(1)
-    await expectUnaffected(scene)
-  })
+    ['sends random bytes', crypto.getRandomValues(new Uint8Array(50_000))],
+    ['sends only half of the handshake nonce', new Uint8Array(12)],
+  ])(
+    'is disconnected, with one log entry for repeated attempts, if the client %s',
+    async ([, words], { scene }) => {
+      const { victim } = scene
+      const sockets = [await openSocket(victim), await openSocket(victim)]
+      const closed = sockets.map(closing)
+      for (const socket of sockets) socket.write(words)
+      await Promise.all(closed)
+      await vi.waitFor(() => expect(victim.count('network.stranger')).toBe(2), SOON)
+      expect(logCount(victim, 'network.stranger')).toBe(1)
+      await expectUnaffected(scene)
+    },
+  )
 
-  scene('that sends endless data is disconnected before it uses much memory', async ({ scene }) => {
+  scene('is disconnected within the first 32 MiB if the client sends data without end', async ({ scene }) => {
     const { victim } = scene
     const socket = await openSocket(victim)
     const closed = closing(socket)
@@ -91,7 +94,7 @@ describe.concurrent('a client without the network token', { timeout: 120_000 }, 
 })
 
 describe.concurrent('a peer with the network token', { timeout: 120_000 }, () => {
-  scene('can open only a limited number of streams', async ({ scene }) => {
+  scene('can keep at most four message streams open on one connection', async ({ scene }) => {
     const { peers, victim } = scene
     const attacker = await peers.stranger()
     const connection = await attacker.connect(victim)
@@ -105,7 +108,7 @@ describe.concurrent('a peer with the network token', { timeout: 120_000 }, () =>
     await expectUnaffected(scene)
   })
 
-  scene('that repeatedly sends malformed frames is logged only once', async ({ scene }) => {
+  scene('causes only one log entry by sending several malformed frames', async ({ scene }) => {
     const { peers, victim } = scene
     const attacker = await peers.stranger()
     const connection = await attacker.connect(victim)
@@ -120,7 +123,7 @@ describe.concurrent('a peer with the network token', { timeout: 120_000 }, () =>
   })
 
   scene(
-    'that uses many peer IDs affects no other peer, and is forgotten after it disconnects',
+    'does not disrupt other peers by connecting under 20 different peer IDs and disconnecting again',
     async ({ scene }) => {
       const { peers, victim } = scene
       const attackers = await Promise.all(Array.from({ length: 20 }, () => peers.stranger()))

@@ -16,22 +16,22 @@ const problemsOf = (
     NOW,
   )
 
-it('an unreachable configured peer address causes a warning after 30 s if some expected machines are not connected', () => {
+it('a machine warns about an address in discovery.peers that has been unreachable for 30 s, if some expected machines are not connected', () => {
   expect(problemsOf({}, { forMs: 29_000 })).toEqual([])
   expect(problemsOf()).toMatchObject([{ code: 'network.peer-unreachable', severity: 'warning' }])
 })
 
-it('an unreachable configured peer address is reported with severity "info" if all machines of the cluster are connected', () => {
+it('a machine reports an unreachable address in discovery.peers only at severity "info" if all members are connected anyway', () => {
   expect(problemsOf({ isWhole: () => true })).toMatchObject([
     { severity: 'info', message: expect.stringContaining('all machines of the cluster are connected') },
   ])
 })
 
-it('an unreachable configured peer address causes no problem report if it is the local router’s public IP', () => {
+it('a machine does not report an unreachable address in discovery.peers if the address is the public IP of the machine’s own router', () => {
   expect(problemsOf({ isOutside: (ip) => ip === '192.0.2.1' })).toEqual([])
 })
 
-it('an unreachable configured peer address is not reported as a network problem if it belongs to a known member', () => {
+it('a machine reports no network problem for an unreachable address in discovery.peers if the address belongs to a known member', () => {
   expect(problemsOf({ isMember: (peer) => peer === 'b' }, { peer: 'b' })).toEqual([])
   expect(problemsOf({}, { peer: 'b' })).toHaveLength(1)
 })

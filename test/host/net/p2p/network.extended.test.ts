@@ -124,9 +124,9 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
 
   it.each([
     ['an unterminated length prefix', new Uint8Array(32).fill(0xff)],
-    ['text', bytes('GET / HTTP/1.1\r\n\r\n')],
+    ['HTTP text instead of a frame', bytes('GET / HTTP/1.1\r\n\r\n')],
     ['half a frame', new Uint8Array([100, 1, 2, 3])],
-  ])('a malformed frame (%s) is counted and logged as a warning', async (_what, garbage) => {
+  ])('a node logs a warning and increments a counter if a peer sends %s', async (_what, garbage) => {
     const a = await peers.start()
     const attacker = await peers.stranger()
     const stream = await attacker.stream(a)
@@ -155,7 +155,7 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
     expect(connectedTo(a)).toEqual(ids(b))
   })
 
-  it('a message flood is rate limited and counted', async () => {
+  it('a node drops and counts the messages from a peer that exceed the rate limit', async () => {
     const a = await peers.start()
     const attacker = await peers.stranger()
     const stream = await attacker.stream(a)
@@ -197,7 +197,7 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
     await expect(peers.start({ peers: ['10.0.0'] })).rejects.toMatchObject({ code: 'MUSTER_E_ADDRESS' })
   })
 
-  it('only peers that were successfully connected are saved for the next start', async () => {
+  it('a node remembers a peer across restarts only after a successful connection to that peer', async () => {
     const b = await peers.start()
     const a = await peers.start({ peers: [b.address] })
     await vi.waitFor(() => expect(connectedTo(a)).toEqual(ids(b)), SOON)
@@ -210,7 +210,7 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
     expect(again.network.known()).toEqual(known)
   })
 
-  it('the IP of a configured host name is remembered, for a start without DNS', async () => {
+  it('a node remembers the resolved IP address of a peer that is configured by host name, so that the node can reconnect without DNS', async () => {
     const b = await peers.start({ listen: ['0.0.0.0:0'] })
     const port = b.network.addresses()[0]?.getComponents()[1]?.value
     const a = await peers.start({ peers: [`localhost:${port}`] })

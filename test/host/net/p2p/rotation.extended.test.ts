@@ -27,7 +27,7 @@ describe('after a rotation of the network token, the p2p network', () => {
     await vi.waitFor(() => expect(a.received.map((each) => text(each.bytes))).toEqual(['I slept']), SOON)
   })
 
-  it('uses the old token to dial a member that lacks the new token', async () => {
+  it('falls back to the old token when dialling a member that has not received the new token', async () => {
     const sleeper = await peers.start({ token: OLD })
     const a = await peers.start({ token: OLD })
     await a.network.renew(pskOf(NEW), '_renewed._udp.local')
@@ -50,7 +50,7 @@ describe('after a rotation of the network token, the p2p network', () => {
     await vi.waitFor(() => expect(a.received).toHaveLength(1), SOON)
   })
 
-  it('rejects non-members on a machine that has not received the new token yet', async () => {
+  it('accepts only members on a machine that knows of the rotation but has not received the new token', async () => {
     const known = new Set<string>()
     const a = await peers.start({ token: OLD, isOutdated: true, isMember: (peer) => known.has(peer) })
     const stranger = await peers.stranger({ token: OLD })

@@ -66,7 +66,9 @@ describe.concurrent('in the p2p network,', () => {
     await vi.waitFor(() => expect(a.network.connected()).toHaveLength(2), SOON)
   })
 
-  it('a revoked peer at a configured address is rejected in the handshake', async ({ onTestFinished }) => {
+  it('a machine does not connect to a revoked peer, even if discovery.peers lists the peer’s address', async ({
+    onTestFinished,
+  }) => {
     const peers = makePeers()
     onTestFinished(() => peers.end())
     const opened: string[] = []
@@ -141,7 +143,7 @@ describe.concurrent('in the p2p network,', () => {
   })
 
   it.each(['in the middle of an exchange', 'before any message'])(
-    'a connection that hangs (%s) is replaced',
+    'a machine reconnects to a peer if their connection hangs %s',
     async (when) => {
       const agents = makeAgents()
       onTestFinished(() => agents.end())

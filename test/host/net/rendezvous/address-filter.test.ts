@@ -65,7 +65,7 @@ it('an address from a DHT record is dialled only if it is an IP with a TCP port,
   expect(usefulAddresses(many, '10.0.0.1', isInside)).toHaveLength(8)
 })
 
-it('a machine publishes no LAN address in a DHT before it knows from which IP address the DHT nodes see it', () => {
+it('a machine publishes no LAN address in a DHT until the DHT nodes have reported the machine’s external IP address', () => {
   expect(advertised(null)).toEqual([])
   expect(useful(null)).toEqual([])
 })

@@ -108,7 +108,7 @@ async function ask(observer: PortObserver, key: Uint8Array, source = HOME) {
   return { near: near as Stream, frames, served, word: await frames.receive(textSchema, signal) }
 }
 
-it('a rendezvous takes a client’s public UDP port from the WireGuard handshake that uses the key in the client’s request, and ignores other packets', async () => {
+it('a rendezvous reports the source port of a client’s WireGuard handshake as the client’s public UDP port, and ignores handshakes for other keys', async () => {
   const observer = new PortObserver()
   const [one, other] = [await ask(observer, RECEIVER), await ask(observer, randomBytes(32))]
   expect([one.word, other.word]).toEqual(['yes', 'yes'])

@@ -5,7 +5,7 @@ import { testRendezvous } from '../../../../src/host/net/rendezvous/dht-visit.ts
 import { behindFirewall, startTinyproxy } from '../../base/outbound/tinyproxy.ts'
 import { addressOf, makeRendezvousServers, PROTOCOL } from './rendezvous-lab.ts'
 
-it('a machine uses HTTPS_PROXY only for a rendezvous that it cannot reach directly, and the error names the proxy if the proxy is down', async () => {
+it('a machine connects to a rendezvous through HTTPS_PROXY only if the direct connection fails', async () => {
   const lab = makeRendezvousServers()
   onTestFinished(lab.end)
   const port = await freePort()

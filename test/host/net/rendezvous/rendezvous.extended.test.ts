@@ -77,7 +77,7 @@ it('the rendezvous check of `muster doctor` fails if the rendezvous does not ser
   expect(door?.failure).toBe('it does not serve the DHT /other/kad/1.0.0')
 })
 
-it('machines that find each other through a DHT server do not reveal their listening addresses to it through libp2p identify', async () => {
+it('a DHT server does not learn the machines’ listening addresses through the libp2p identify protocol', async () => {
   const server = await startPublicNode({
     privateKey: await generateKeyPair('Ed25519'),
     addresses: { listen: ['/ip4/127.0.0.1/tcp/0'] },

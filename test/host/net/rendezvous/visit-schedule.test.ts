@@ -9,8 +9,8 @@ import {
   VisitSchedule,
 } from '../../../../src/host/net/rendezvous/visit-schedule.ts'
 
-describe('the interval at which a machine looks up its cluster’s peers at a rendezvous', () => {
-  it('doubles up to a maximum after each lookup that does not find the cluster, and is one hour once the cluster is found', () => {
+describe('a machine that polls a rendezvous to find its peers', () => {
+  it('doubles the polling interval up to a limit while the cluster is not found, and polls hourly once the cluster is found', () => {
     const schedule = new VisitSchedule()
     const pauses = Array.from({ length: 12 }, () => {
       schedule.visited(true, true, 0)
@@ -22,13 +22,13 @@ describe('the interval at which a machine looks up its cluster’s peers at a re
     expect(schedule.pauseMs(1_000)).toBe(SETTLED_PAUSE_MS)
   })
 
-  it('stays short while no rendezvous answers', () => {
+  it('keeps the polling interval short while the rendezvous does not answer', () => {
     const schedule = new VisitSchedule()
     for (let i = 0; i < 12; i++) schedule.visited(false, false, 0)
     expect(schedule.pauseMs(0)).toBe(UNREACHED_MAX_MS)
   })
 
-  it('drops to the minimum when the machine loses contact with the cluster, but not during a brief leader election', () => {
+  it('returns to the shortest polling interval after losing contact with the cluster, but not during a brief leader election', () => {
     const schedule = new VisitSchedule()
     schedule.sees(true, 0)
     schedule.visited(true, true, 0)
@@ -53,7 +53,7 @@ describe('the interval at which a machine looks up its cluster’s peers at a re
     return minutes
   }
 
-  it('is cut short once if the machine’s IP address changes, or if a peer that had connected to the machine becomes unreachable', () => {
+  it('polls once ahead of schedule if the machine’s IP address changes, or if a peer that had dialled the machine becomes unreachable', () => {
     expect(visits(3, () => ({}))).toEqual([0, 60, 120])
     const isGone = (minute: number): Partial<Reachability> => ({
       callers: minute < 10 ? ['a', 'b'] : ['b'],
@@ -63,14 +63,14 @@ describe('the interval at which a machine looks up its cluster’s peers at a re
     expect(visits(2, (minute) => ({ hasMoved: minute === 20 }))).toEqual([0, 20, 80])
   })
 
-  it('drops to the minimum when a machine changes networks after a long back-off', () => {
+  it('returns to the shortest polling interval after moving to another network', () => {
     const schedule = new VisitSchedule()
     for (let i = 0; i < 12; i++) schedule.visited(false, true, 0)
     schedule.stands({ hasMoved: true, callers: [], isUnreachable: () => false }, 0)
     expect(schedule.pauseMs(0)).toBe(PAUSE_MIN_MS)
   })
 
-  it('averages about ten minutes or more even if a different peer becomes unreachable every minute', () => {
+  it('polls at most about six times per hour, even if a different peer becomes unreachable every minute', () => {
     const isGoing = (minute: number): Partial<Reachability> => ({
       callers: [`${minute}`],
       isUnreachable: (member) => member !== `${minute}`,
@@ -78,7 +78,7 @@ describe('the interval at which a machine looks up its cluster’s peers at a re
     expect(visits(10, isGoing).length).toBeLessThan(10 * 6 + 5)
   })
 
-  it('stays short while no rendezvous has stored the machine’s addresses', () => {
+  it('keeps the polling interval short until a rendezvous has stored the machine’s addresses', () => {
     const schedule = new VisitSchedule()
     schedule.sees(true, 0)
     schedule.visited(false, true, 0)

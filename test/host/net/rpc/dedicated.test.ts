@@ -116,7 +116,7 @@ it('a machine ignores shutdown and reset RPCs from a non-member', async () => {
 })
 
 describe.each([
-  ['sent over their own libp2p protocols', true],
+  ['sent over dedicated libp2p protocols', true],
   ['sent over the general-purpose RPC protocol', false],
 ])('shutdown and reset RPCs %s', (_, hasProtocols) => {
   it('are accepted from a server, but an agent’s request to reset a server is refused', async () => {

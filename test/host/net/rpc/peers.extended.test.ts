@@ -104,7 +104,7 @@ describe('a peer RPC', () => {
     })
   })
 
-  it('that only servers may call is denied to an agent, unless the agent calls itself', async () => {
+  it('fails with MUSTER_E_NOT_SERVER if an agent calls a server-only method on another machine', async () => {
     const [server, agent] = [await machine(words()), await machine(words())]
     const secret = call('secret')
     expect(await answered(server, 'rack-2', secret)).toEqual(['key'])
@@ -181,7 +181,7 @@ describe('a peer RPC', () => {
     expect(await answered(three, 'rack-2')).toEqual(['two'])
   })
 
-  it('that no user initiated is logged only if it fails', async () => {
+  it('is logged only on failure if the daemon, not a user, made the call', async () => {
     const one = await machine(words())
     await machine(words())
     await answered(one, 'rack-2', call('told'))

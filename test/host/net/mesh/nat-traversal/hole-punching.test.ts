@@ -94,25 +94,31 @@ it.for<[Router, Router]>([
   ['port-restricted', 'port-restricted'],
   ['none', 'symmetric'],
   ['symmetric', 'none'],
-])('hole punching connects two machines directly if their NAT types are "%s" and "%s"', async (routers) => {
-  const { found, ends } = await search(routers)
-  expect(found.map(({ direct }) => direct)).toEqual([true, true])
-  expect(ends.map((end) => end.split(':')[0])).toEqual(['b', 'a'])
-})
+])(
+  'hole punching directly connects a machine with NAT type "%s" to a peer with NAT type "%s"',
+  async (routers) => {
+    const { found, ends } = await search(routers)
+    expect(found.map(({ direct }) => direct)).toEqual([true, true])
+    expect(ends.map((end) => end.split(':')[0])).toEqual(['b', 'a'])
+  },
+)
 
 it.for<[Router, Router]>([
   ['port-restricted', 'symmetric'],
   ['symmetric', 'symmetric'],
   ['none', 'blocks UDP'],
   ['blocks UDP', 'port-restricted'],
-])('two machines fall back to a TCP tunnel if their NAT types are "%s" and "%s"', async (routers) => {
-  const { found, ends } = await search(routers)
-  expect(found.map(({ direct, heard }) => [direct, heard])).toEqual([
-    [false, false],
-    [false, false],
-  ])
-  expect(ends).toEqual([LINK, LINK])
-})
+])(
+  'mesh traffic falls back to a TCP tunnel between a machine with NAT type "%s" and a peer with NAT type "%s"',
+  async (routers) => {
+    const { found, ends } = await search(routers)
+    expect(found.map(({ direct, heard }) => [direct, heard])).toEqual([
+      [false, false],
+      [false, false],
+    ])
+    expect(ends).toEqual([LINK, LINK])
+  },
+)
 
 it('hole punching finds a direct path between overloaded machines that respond with a delay of 1.5 s', async () => {
   vi.useFakeTimers()
@@ -122,7 +128,7 @@ it('hole punching finds a direct path between overloaded machines that respond w
   expect((await searching).found.map(({ direct }) => direct)).toEqual([true, true])
 })
 
-it('during hole punching, a machine probes and replies only once if the peer repeats the same request 1,000 times', async () => {
+it('a machine sends only one probe and one reply if a peer repeats the same hole punching request 1,000 times', async () => {
   const sent: TunnelMessage[] = []
   const probe = vi.fn(async () => undefined)
   const search = new HolePunching(

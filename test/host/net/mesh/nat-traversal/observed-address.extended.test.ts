@@ -64,7 +64,7 @@ it('a machine behind NAT announces its public endpoint unless the NAT is symmetr
   await vi.waitFor(() => expect(a.watched.natOf(home.id)).toBe('steady'), SOON)
 })
 
-it('a machine does not announce a loopback WireGuard endpoint, even if a peer observes it there', async () => {
+it('a machine does not announce a loopback address as its WireGuard endpoint, even if a peer reports seeing that address', async () => {
   const first = await peers.start()
   const home = await peers.start({ listen: [], peers: [first.address] })
   const sees = new Map([[home.id, '127.0.0.1:51871']])

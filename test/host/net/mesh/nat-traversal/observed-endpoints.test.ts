@@ -13,23 +13,23 @@ const seenAt = (...endpoints: (string | null)[]): ObservedEndpoint[] =>
 const outside = (observations: readonly ObservedEndpoint[]) => publicEndpoints(observations, own, PORT)
 
 describe('in NAT traversal, a machine', () => {
-  it('on the same LAN as all peers announces no public endpoint', () => {
+  it('announces no public endpoint if all its peers are on the same LAN', () => {
     expect(outside(seenAt('192.168.1.10:51871', '192.168.1.10:51871'))).toEqual({ endpoints: [], nat: null })
   })
 
-  it('behind a NAT with a stable port announces its public endpoint', () => {
+  it('announces its public endpoint if the NAT uses the same public port for every peer', () => {
     const seen = ['203.0.113.7:51871', '203.0.113.7:51871', '192.168.1.10:51871', null]
     expect(outside(seenAt(...seen))).toEqual({ endpoints: ['203.0.113.7:51871'], nat: 'steady' })
   })
 
-  it('announces its public endpoint, but no NAT type, if only one member has observed that endpoint', () => {
+  it('announces its public endpoint, but leaves its NAT type unknown, if only one member has observed the endpoint', () => {
     expect(outside(seenAt('203.0.113.7:40001', null))).toEqual({
       endpoints: ['203.0.113.7:40001'],
       nat: null,
     })
   })
 
-  it('behind a symmetric NAT announces no public endpoint', () => {
+  it('announces no public endpoint from behind a symmetric NAT', () => {
     expect(outside(seenAt('203.0.113.7:40001', '203.0.113.7:40002'))).toEqual({
       endpoints: [],
       nat: 'symmetric',
@@ -41,7 +41,7 @@ describe('in NAT traversal, a machine', () => {
     expect(outside(seenAt(honest, lie, honest))).toEqual({ endpoints: [honest], nat: 'steady' })
   })
 
-  it('announces its public IP with its local WireGuard port if a peer has reached it at that IP over TCP', () => {
+  it('announces a public IP as a WireGuard endpoint if a peer has connected to the machine at that IP over TCP', () => {
     const observations = [
       { endpoint: null, dialled: '203.0.113.7' },
       { endpoint: null, dialled: '192.168.1.10' },
@@ -50,7 +50,7 @@ describe('in NAT traversal, a machine', () => {
   })
 })
 
-it('a machine adds an IPv6 address to its announced WireGuard endpoints if a peer has reached it at that address', () => {
+it('a machine announces an IPv6 address as a WireGuard endpoint if a peer has connected to the machine at that address', () => {
   const seen = [{ endpoint: null, dialled: 'fd00::2' }]
   expect(publicEndpoints(seen, new Set(), PORT).endpoints).toEqual([`[fd00::2]:${PORT}`])
   expect(publicEndpoints(seen, new Set([`[fd00::2]:${PORT}`]), PORT).endpoints).toEqual([])
@@ -96,7 +96,7 @@ describe('a machine that learns its public IP and port from its peers', () => {
     expect(outside(observations.all(60_000)).endpoints).toEqual(['203.0.113.7:40002'])
   })
 
-  it('keeps its announced endpoint until the peers report a new port, even if they stop answering for a while', () => {
+  it('keeps announcing the last reported endpoint while no peer answers, and switches once the peers report a new port', () => {
     const observations = new ObservedEndpoints()
     const steady = (endpoint: string) => ({ endpoints: [endpoint], nat: 'steady' })
     expect(rounds(observations, () => '203.0.113.7:40001', 0).at(-1)).toEqual(steady('203.0.113.7:40001'))

@@ -23,19 +23,19 @@ function asked(
 }
 const sum = (counts: readonly number[]): number => counts.reduce((a, b) => a + b, 0)
 
-it('to learn its public IP and port, a machine on a LAN asks each peer once, then one peer every five minutes', () => {
+it('a machine that is not behind NAT asks each peer once for the machine’s public endpoint, and then asks one peer every five minutes', () => {
   const counts = asked(new Observers(), false)
   expect(counts.slice(0, 4)).toEqual([4, 4, 1, 0])
   expect(sum(counts.slice(4))).toBe(4)
 })
 
-it('to learn its public IP and port, a machine behind a NAT keeps asking several peers', () => {
+it('a machine behind NAT repeatedly asks four peers at a time which public IP and port they see for the machine', () => {
   const counts = asked(new Observers(), true)
   expect(counts.slice(0, 20)).toEqual(Array(20).fill(4))
   expect(sum(counts.slice(20))).toBe(4 * 4)
 })
 
-it('to learn its public IP and port, a machine eventually asks every peer, even if most peers do not know them', () => {
+it('a machine eventually asks every peer for the machine’s public endpoint if most peers cannot report that endpoint', () => {
   const observers = new Observers()
   const seen = new Set<string>()
   asked(observers, false, (peer) => {
@@ -45,7 +45,7 @@ it('to learn its public IP and port, a machine eventually asks every peer, even 
   expect(seen.size).toBe(PEERS.length)
 })
 
-it('to learn its public IP and port, a machine asks all peers again after it moves to another network', () => {
+it('a machine that moves to another network asks all peers again which public IP and port they see for the machine', () => {
   const observers = new Observers()
   const before = asked(observers, false)
   observers.restart()
@@ -53,9 +53,9 @@ it('to learn its public IP and port, a machine asks all peers again after it mov
 })
 
 it.each([
-  ['only once if that peer knows the answer', true, 1],
-  ['ten times if that peer never knows the answer', false, 10],
-])('to learn its public IP and port, a machine asks a newly connected peer %s', (_, sees, times) => {
+  ['only once if the peer reports an endpoint', true, 1],
+  ['ten times if the peer never reports an endpoint', false, 10],
+])('a machine asks a new peer for the machine’s public endpoint %s', (_, sees, times) => {
   const observers = new Observers()
   for (let round = 0; round < 30; round++) observers.next(PEERS, false, new Set())
   const counts = asked(observers, false, () => sees, PEERS.slice(4, 5))

@@ -36,7 +36,7 @@ function received(stream: Stream): number[][] {
   return frames
 }
 
-it('the WireGuard-over-TCP tunnel works on a new stream after a message was sent while the old stream was closing', async ({
+it('the WireGuard-over-TCP tunnel delivers messages on a replacement stream, even after a write to the previous stream while that stream was closing', async ({
   tunnel,
 }) => {
   const [first] = await streamPair()

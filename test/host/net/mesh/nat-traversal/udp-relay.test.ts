@@ -27,7 +27,7 @@ function join(relay: UdpRelay, now = 0): string {
   return ofA
 }
 
-it('the UDP relay forwards only between its two registered clients', () => {
+it('the UDP relay forwards datagrams between a registered pair of clients, and drops datagrams from any other address', () => {
   const relay = make()
   join(relay)
   expect(relay.onward(A, BYTES, 0)).toEqual(B)
@@ -35,7 +35,7 @@ it('the UDP relay forwards only between its two registered clients', () => {
   expect(relay.onward({ ...A, port: 40_003 }, BYTES, 0)).toBeNull()
 })
 
-it('the UDP relay forwards nothing until both clients have presented the access tickets that it issued to them', () => {
+it('the UDP relay forwards no datagram between two clients until both have authenticated with their access tickets', () => {
   const relay = make()
   relay.locate(relay.issue('a', 'b', 0) ?? '', A, 0)
   expect(relay.onward(A, BYTES, 0)).toBeNull()

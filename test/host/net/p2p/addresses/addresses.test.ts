@@ -26,7 +26,7 @@ const codeOf = (text: string): string => {
 }
 
 describe('peer addresses', () => {
-  it('parsing accepts IP addresses, host names and multiaddrs', () => {
+  it('can be written as IP addresses, host names or libp2p multiaddrs', () => {
     expect(codeOf('10.0.0.9')).toBe('/ip4/10.0.0.9/tcp/7946')
     expect(codeOf('10.0.0.9:80')).toBe('/ip4/10.0.0.9/tcp/80')
     expect(codeOf('fd00::9')).toBe('/ip6/fd00::9/tcp/7946')
@@ -38,7 +38,7 @@ describe('peer addresses', () => {
   })
 
   it.each([
-    ['no characters', ''],
+    ['zero length', ''],
     ['only three octets', '10.0.0'],
     ['an octet above 255', '10.0.0.256'],
     ['a port out of range', '10.0.0.9:70000'],
@@ -53,11 +53,11 @@ describe('peer addresses', () => {
     ['an unsupported transport', '/ip4/10.0.0.9/udp/80/quic-v1'],
     ['an invalid peer ID', '/ip4/10.0.0.9/tcp/80/p2p/nobody'],
     ['too many characters for a host name', 'x'.repeat(300)],
-  ])('parsing rejects an address with %s', (_, words) => {
+  ])('are rejected as invalid if the text has %s', (_, words) => {
     expect(codeOf(words)).toBe('MUSTER_E_ADDRESS')
   })
 
-  it('any IP address and port round-trips through formatting and parsing', () => {
+  it('keep their IP address and port after being formatted and parsed again', () => {
     const ip = fc.oneof(
       fc.ipV4(),
       fc.ipV6().filter((words) => !words.includes('.')),
@@ -72,7 +72,7 @@ describe('peer addresses', () => {
     )
   })
 
-  it('any text either parses or fails with MUSTER_E_ADDRESS', () => {
+  it('either parse or fail with MUSTER_E_ADDRESS if the input is random text', () => {
     const words = fc.oneof(
       fc.string({ maxLength: 80 }),
       fc.string({ maxLength: 80, unit: fc.constantFrom(...'0189.:[]/abz-_%ip4tcp6') }),
@@ -85,7 +85,7 @@ describe('peer addresses', () => {
     )
   })
 
-  it('removing the peer ID from a multiaddr leaves its IP and port unchanged', () => {
+  it('keep their IP address and port when the peer ID is removed from the multiaddr', () => {
     fc.assert(
       fc.property(fc.ipV4(), port, (ip, number) => {
         const plain = multiaddr(`/ip4/${ip}/tcp/${number}`)
@@ -97,7 +97,7 @@ describe('peer addresses', () => {
     )
   })
 
-  it('a machine never announces its mesh address, and announces a link-local or loopback address only if it has no LAN address', () => {
+  it('are never announced if they are mesh addresses, and link-local or loopback addresses are announced only by a machine without a LAN address', () => {
     const addresses = ['127.0.0.1', '10.86.0.4', 'fe80::5', '169.254.3.3', '192.168.1.5'].map((ip) =>
       parseAddress(ip),
     )

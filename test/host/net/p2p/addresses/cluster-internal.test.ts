@@ -67,7 +67,7 @@ describe('the cluster-internal IP ranges that peer discovery ignores', () => {
     expect(inside(changes)(ip)).toBe(true)
   })
 
-  it('use custom IPv4 and IPv6 CIDRs instead of the defaults', () => {
+  it('follow --cluster-cidr and --service-cidr instead of the default ranges if those flags are set', () => {
     const args = ['--cluster-cidr=10.20.0.0/16,fd20::/56', '--service-cidr', '10.21.0.0/16']
     const chosen = inside({ k3s: { ...plainKubernetes(), server: { ...plainKubernetes().server, args } } })
     expect(['10.20.3.0', 'fd20::7', '10.21.0.1'].map(chosen)).toEqual([true, true, true])

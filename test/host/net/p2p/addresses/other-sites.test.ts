@@ -38,37 +38,37 @@ function judged(...polls: readonly Ways[]): boolean {
 
 it.each<[string, Ways, boolean]>([
   [
-    'concludes that all servers are at other sites if it reaches them only via public addresses or relays',
+    'considers itself remote from the servers if every server is reached through a public address or a relay',
     [{ dialledAt: '198.51.100.7' }, { via: 'x' }],
     true,
   ],
   [
-    'does not conclude that all servers are at other sites if a server is in its subnet',
+    'does not consider itself remote from the servers if a server is in the machine’s subnet',
     [{ dialledAt: '192.168.1.11' }],
     false,
   ],
   [
-    'does not conclude that all servers are at other sites if it reaches a server in another private subnet',
+    'does not consider itself remote from the servers if a server is reachable in another private subnet',
     [{ dialledAt: '10.2.0.1' }, { dialledAt: '198.51.100.7' }],
     false,
   ],
   [
-    'does not conclude that all servers are at other sites if a server has connected to it directly',
+    'does not consider itself remote from the servers if a server has dialled the machine directly',
     [{ dialledAt: null }],
     false,
   ],
-  ['does not conclude that all servers are at other sites while none is connected', [null, null], false],
+  ['does not consider itself remote from the servers while no server is connected', [null, null], false],
   [
-    'does not conclude that all servers are at other sites if one is relayed and another is not connected',
+    'does not yet consider itself remote from the servers if one server is reached through a relay and the other has not connected',
     [{ via: 'x' }, null],
     false,
   ],
-  ['does not conclude that all servers are at other sites if it knows no other server', [], false],
+  ['does not consider itself remote from the servers if the list of other servers is empty', [], false],
 ])('a machine %s', (_, ways, areElsewhere) => {
   expect(judged(ways)).toBe(areElsewhere)
 })
 
-it('a disconnected server does not change whether a machine considers itself at a different site from the servers', () => {
+it('a machine keeps its conclusion about whether it shares a site with any server when one server disconnects', () => {
   const far = { via: 'x' }
   expect(judged([far, far], [far, null])).toBe(true)
   expect(judged([far, { dialledAt: null }], [far, null])).toBe(false)

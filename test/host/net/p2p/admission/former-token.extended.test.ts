@@ -7,9 +7,9 @@ afterEach(() => peers.end())
 const [OLD, NEW] = [1, 2]
 const SOON = { timeout: 120_000, interval: 50 }
 
-describe('a machine whose network token has been replaced by a rotation', () => {
+describe('a non-member that still uses the old network token after a rotation', () => {
   it.each(['dials', 'is dialled'])(
-    'reports token.refused when it %s, and its peer, which has the new token, reports token.former-there',
+    'reports token.refused when it %s, and the member at the other end reports token.former-there',
     async (how) => {
       const former = [{ psk: pskOf(OLD), mdnsTag: '_old._udp.local' }]
       const member = await peers.start({ token: NEW, former, isMember: () => false })

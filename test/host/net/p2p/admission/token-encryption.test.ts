@@ -32,7 +32,7 @@ describe('libp2p private network encryption', () => {
     expect(ours.count('network.stranger')).toBe(0)
   })
 
-  it('keeps all connections alive under a mix of maximum-size and small messages', async () => {
+  it('delivers a mix of maximum-size and small messages without dropping a connection', async () => {
     const a = await peers.start()
     const others = await Promise.all([1, 2, 3].map(() => peers.start({ peers: [a.address] })))
     await vi.waitFor(() => expect(a.network.connected()).toHaveLength(3), 120_000)

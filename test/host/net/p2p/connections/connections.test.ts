@@ -5,7 +5,7 @@ import { preferredConnection } from '../../../../../src/host/net/p2p/connections
 describe('with duplicate connections between two peers,', () => {
   const connection = fc.record({ byA: fc.boolean(), at: fc.nat(2_000) })
 
-  it('both peers choose the same connection to keep after dialling each other simultaneously', () => {
+  it('both peers keep the same connection if they dialled each other simultaneously', () => {
     fc.assert(
       fc.property(fc.array(connection, { minLength: 1, maxLength: 2 }), fc.nat(200), (dials, skew) => {
         const [first, second] = dials

@@ -12,7 +12,7 @@ afterEach(async () => {
 /** Twice the number of connections that each machine opens by default. */
 const KEPT_CONNECTIONS = 16
 
-it('a machine closes idle relayed connections that exceed its connection limit, but keeps the connection to the leader', async () => {
+it('a machine with too many relayed connections closes idle ones, but keeps its connection to the leader', async () => {
   const relay = await peers.start()
   const behind = (leader: string | null = null): Promise<TestPeer> =>
     peers.start({ listen: [], peers: [relay.address], leader: () => leader })

@@ -82,7 +82,7 @@ describe('the check for dead peer connections', () => {
     return { agent, leader }
   }
 
-  it('declares a peer dead if the peer sends nothing for 12 s after its heartbeat was answered', () => {
+  it('makes the leader declare an agent dead if the agent sends nothing for 12 s after a heartbeat exchange', () => {
     const { agent, leader } = afterHeartbeat()
     expect([agent.owed(LATER_ANSWER_MS - 1), leader.dead(LATER_DEAD_MS - 1)]).toEqual([[], []])
     expect([agent.owed(LATER_ANSWER_MS), leader.dead(LATER_DEAD_MS)]).toEqual([['leader'], ['agent']])
@@ -96,7 +96,7 @@ describe('the check for dead peer connections', () => {
     expect(agent.dead(4_000 + DEAD_MS)).toEqual(['leader'])
   })
 
-  it('declares a peer dead after 5 s without a reply, or 150 s without any traffic', () => {
+  it('declares a peer dead if a message gets no reply for 5 s, or if an idle connection carries no traffic for 150 s', () => {
     const liveness = new Liveness()
     liveness.begin('b', 0)
     expect(liveness.dead(IDLE_DEAD_MS - 1)).toEqual([])

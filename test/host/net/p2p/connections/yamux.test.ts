@@ -65,7 +65,7 @@ describe('the yamux multiplexer', () => {
     expect(other.readBufferLength).toBeLessThan(2 * 1024 * 1024)
   })
 
-  it('keeps the receive window at zero if a resumed reader pauses again while buffered data is being delivered', async () => {
+  it('does not let the sender send more data if the reader resumes and immediately pauses again', async () => {
     const { stream, received, far } = await connect()
     stream.send(new Uint8Array(1))
     const other = await until('the other end', () => far(), { everyMs: 1 })

@@ -50,7 +50,7 @@ it('the peer store keeps a peer’s last working address, however many new addre
   expect(target && dialOrder(target).map(String)[0]).toBe(router)
 })
 
-it('a host listed in discovery.peers with two ports counts as connected if either port leads to a connected peer', () => {
+it('a host that discovery.peers lists with two ports counts as connected if a peer is connected on either port', () => {
   const targets = new PeerStore(
     'self',
     (peer) => peer === 'other',

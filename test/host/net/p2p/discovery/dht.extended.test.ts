@@ -50,7 +50,7 @@ describe('the distributed hash table (DHT) for peer discovery', { timeout: 300_0
     await vi.waitFor(async () => expect(new Set(await found(b))).toEqual(new Set(['term 2'])), SOON)
   })
 
-  it('returns a value from at least two peers if several peers store that value', async () => {
+  it('returns at least two copies of a published value in a network of four nodes', async () => {
     const a = await start()
     const others = await Promise.all([1, 2, 3].map(() => start([a])))
     a.network.publish(KEY, bytes('term 4'))
@@ -84,7 +84,7 @@ describe('the distributed hash table (DHT) for peer discovery', { timeout: 300_0
     expect(await found(a)).toEqual([])
   })
 
-  it('ends an unanswered lookup when it is aborted', async () => {
+  it('stops waiting for an answer when the caller aborts a lookup', async () => {
     const a = await start()
     const controller = new AbortController()
     const notAborted = a.network.lookup(KEY).then(() => 'the one that nobody ended')
@@ -109,7 +109,7 @@ describe('a machine’s local store of DHT records', () => {
     expect(theirs.filter((key) => store.has(key))).toEqual(theirs.slice(1 - RECORDS_MAX))
   })
 
-  it('keeps no records that are not muster’s', () => {
+  it('discards the records of applications other than muster', () => {
     const store = new DhtStore()
     for (const name of ['/pk/x', '/other/leader/x', 'x']) {
       store.put(recordKey(name), bytes('x'))

@@ -23,15 +23,17 @@ describe('the peer addresses that the daemon caches on disk', () => {
     expect(readRememberedPeers(directory)).toEqual(known)
   })
 
-  it.each(['', '{', '[{"id":1}]', '[{"id":"a","addresses":["b"],"more":1}]'])(
-    'are empty if the file contains the invalid text %j',
-    async (text) => {
-      writeFileSync(join(directory, 'peers.json'), text)
-      expect(readRememberedPeers(directory)).toEqual([])
-    },
-  )
+  it.each([
+    ['is empty', ''],
+    ['is invalid JSON', '{'],
+    ['has a malformed entry', '[{"id":1}]'],
+    ['has an entry with an unknown field', '[{"id":"a","addresses":["b"],"more":1}]'],
+  ])('are read as an empty list if peers.json %s', async (_label, text) => {
+    writeFileSync(join(directory, 'peers.json'), text)
+    expect(readRememberedPeers(directory)).toEqual([])
+  })
 
-  it('cause no error if the file cannot be written', async () => {
+  it('stay unsaved, without an error, if the daemon cannot write peers.json', async () => {
     const gone = join(directory, 'gone')
     await keepPeersFile(gone, () => [{ id: 'peer', addresses: [] }]).stop()
     expect(() => readFileSync(join(gone, 'peers.json'))).toThrow(/ENOENT/)

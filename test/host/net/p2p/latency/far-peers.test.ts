@@ -52,19 +52,19 @@ function measured(connection: Connection, pingMs: () => number, meshMs: number |
 }
 const being = [{ id: 'peer', ms: null }]
 
-describe('in latency measurement, a peer', () => {
-  it('is reported as not yet measured until a low round-trip time is observed', async () => {
+describe('peer latency measurement', () => {
+  it('lists a newly connected peer as not yet measured until a ping shows a low round-trip time', async () => {
     const { told } = measured(await besides(), () => 3)
     expect(told).toEqual([being])
     await eventually(() => expect(told).toEqual([being, []]))
   })
 
-  it('on a fast link counts as low-latency even if its daemon takes 300 ms to answer pings', async () => {
+  it('classifies a peer on a fast link as low-latency even if the peer’s daemon takes 300 ms to answer pings', async () => {
     const { told } = measured(await besides(), () => 300)
     await eventually(() => expect(told).toEqual([being, []]))
   })
 
-  it('behind a relay counts as high-latency only after all pings have been slow for about ten minutes', async () => {
+  it('classifies a relayed peer as high-latency only after every ping has been slow for about ten minutes', async () => {
     vi.useFakeTimers()
     let pingMs = 180
     const { told, distances } = measured(RELAYED, () => pingMs)

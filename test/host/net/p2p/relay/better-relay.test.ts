@@ -59,7 +59,7 @@ it('a relayed connection switches to a relay with higher latency if its current 
   ).toEqual(['first', 'far'])
 })
 
-it('a relayed connection tries only three other relays per hour if none of them can forward UDP', () => {
+it('a machine tries at most three alternative relays per hour for a connection if none of the relays can forward UDP', () => {
   const all = ['first', 'b', 'c', 'd', 'e'].map((relay) => ({ relay, ms: 50 }))
   const polls = HOUR_MS / POLL_MS
   expect(

@@ -47,7 +47,7 @@ describe('a p2p frame', () => {
     await expect(new Frames(other, LIMITS).read()).rejects.toEqual(new FrameError(kind))
   })
 
-  it('that is truncated counts as a connection error, not a protocol violation', async () => {
+  it('causes a connection error, not a protocol violation, if the frame is truncated', async () => {
     const [one, other] = await streamPair()
     const conversation = new TypedStream(other, jsonCodec(LIMITS))
     one.send(Buffer.from([5, 1]))
