@@ -70,7 +70,7 @@ it('a server acquires the shared address even if each ip(8) call takes 0.3 s', a
   await expect(server.until(({ isSet }) => isSet)).resolves.toBe(true)
 }, 40_000)
 
-it('a server can no longer hold the shared address if the server’s regular IP is removed from the network interface', async () => {
+it('a server becomes ineligible for the shared address when its own IP address is removed from the network interface', async () => {
   const server = startServer()
   await server.until(({ isSet }) => isSet)
   await server.ip('address', 'delete', '192.0.2.1/24', 'dev', 'eth0')
@@ -103,7 +103,7 @@ it.each([
   ['192.0.2.9', '192.0.2.7', '10.42.0.5'],
   ['2001:db8::9', '2001:db8::7', 'fd00::5'],
 ])(
-  'a server that acquires the shared address %s deletes its conntrack entries, except for established TCP connections and flows to pods',
+  'acquiring the shared address %s deletes the conntrack entries for that address, except for established TCP connections and flows to pods',
   async (address, client, pod) => {
     const entry = (port: number, replyFrom: string, protocol: string) =>
       `conntrack -I -t 300 -s ${client} -d ${address} -r ${replyFrom} -q ${client} -p ${protocol} ` +

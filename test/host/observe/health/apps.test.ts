@@ -69,7 +69,7 @@ describe('the reported health of an app', () => {
     ])
   })
 
-  it('is "starting" while the app’s only pod is terminating, but not once the termination has taken more than ten minutes', async () => {
+  it('is "starting" if the app’s only pod has been terminating for seconds, but not after more than ten minutes', async () => {
     for (const seconds of [5, 700]) {
       const pods = [pod('till', 'rack-1', { metadata: { deletionTimestamp: ago(seconds) } })]
       const why = expect.stringContaining('on rack-1 is terminating')
@@ -116,11 +116,11 @@ describe('a pod on an unreachable machine', () => {
     })
   })
 
-  it('counts as up if only muster is stopped and the kubelet still renews its lease', async () => {
+  it('counts as up if the kubelet still renews its Node lease, which shows that only muster has stopped', async () => {
     expect(await till({ pods, leases: lease(8) }, 'rack-1')).toMatchObject({ ready: 1, why: null })
   })
 
-  it('is shown with the time until Kubernetes reschedules it, but only if its toleration has a time limit', async () => {
+  it('is shown with the time left until rescheduling, but only if the pod’s toleration has a time limit', async () => {
     const why = async (options = {}) =>
       (await till({ nodes: tainted, pods: [pod('till', 'rack-1', options)] }, 'rack-1'))?.why
     expect(await why()).toBe('on rack-1, which is unreachable; Kubernetes starts it elsewhere in 4 min')
@@ -146,11 +146,11 @@ describe('a pod on an unreachable machine', () => {
   })
 })
 
-describe('the health of an app with a local volume', () => {
+describe('the health check for apps with volumes', () => {
   const spec = claiming('data')
   const unplaced = { conditions: [{ type: 'PodScheduled', status: 'False', message: '0/3 nodes' }] }
 
-  it('names the volume’s machine as the cause of the outage if that machine is unreachable or no longer in the cluster', async () => {
+  it('explains that an app is down because its local volume is on an unreachable or removed machine', async () => {
     const why = async (own: object, home: string) =>
       (await till({ pods: [own], persistentvolumes: [localVolume('data', home)] }, 'rack-2'))?.why
     const evicted = pod('till', null, { spec, status: unplaced })
@@ -165,7 +165,7 @@ describe('the health of an app with a local volume', () => {
     )
   })
 
-  it('names the volume’s directory as the cause of the outage if the mount fails because that directory is missing', async () => {
+  it('explains that an app is down because the directory of its local volume is missing', async () => {
     const failed = (message: string, age: number) => ({
       involvedObject: { uid: 'till-rack-1' },
       reason: 'FailedMount',
@@ -188,7 +188,7 @@ describe('the health of an app with a local volume', () => {
     })
   })
 
-  it('is based on a volume list in which an NFS volume has no machine and a Released volume has no claim', async () => {
+  it('associates an NFS volume with no machine, and a Released volume with no PersistentVolumeClaim', async () => {
     const own = localVolume('data', 'rack-1')
     const shared = { ...own, spec: { claimRef: own.spec.claimRef, nfs: {} } }
     const volumes = await readVolumes(
@@ -215,15 +215,15 @@ describe('an app behind an Ingress', () => {
     })
   })
 
-  it('counts as up while its Ingress controller has another ready pod, or if another Ingress controller serves it', async () => {
+  it('counts as up despite a failed Ingress controller pod if another replica or another controller serves the app', async () => {
     expect(await down({ ...SHOP, pods: [...SHOP.pods, pod('traefik', 'rack-3', SYSTEM)] })).toEqual([])
     const other = { ingresses: [ingress('till', 'own')], ingressclasses: [classOf('own', 'example.org/own')] }
     expect(await down({ ...SHOP, ...other })).toEqual(['traefik'])
   })
 })
 
-describe('apps whose pods all run on one machine', () => {
-  it('are reported as a risk, grouped by machine', async () => {
+describe('the check for single points of failure', () => {
+  it('lists, for each machine, the apps that run only on that machine', async () => {
     const index = await indexOf({
       ...SHOP,
       deployments: [
@@ -249,7 +249,7 @@ describe('apps whose pods all run on one machine', () => {
     ])
   })
 
-  it('are not reported as a risk if the cluster’s only other machine has a NoSchedule taint', async () => {
+  it('reports nothing if one of a cluster’s two machines has a NoSchedule taint, so that apps cannot be spread', async () => {
     const nodes = [
       kubernetesNode('rack-2'),
       kubernetesNode('rack-3', 'True', [{ key: 'witness', effect: 'NoSchedule' }]),
@@ -258,12 +258,12 @@ describe('apps whose pods all run on one machine', () => {
     expect(risksOf(await indexOf({ ...SHOP, nodes: [...nodes, kubernetesNode('rack-1')] }))).not.toEqual([])
   })
 
-  it('are not reported as a risk if the cluster has only one machine', async () => {
+  it('reports nothing in a single-machine cluster', async () => {
     expect(risksOf(await indexOf({ ...SHOP, nodes: [kubernetesNode('rack-2')] }))).toEqual([])
   })
 })
 
-describe('the check for apps that are unreachable from outside', () => {
+describe('the check that apps are reachable from outside the cluster', () => {
   const findings = async (lists: Lists, args: string[] = [], address = '192.0.2.10', holder = 'rack-1') => {
     const { cluster, ...status } = readyStatus()
     const server = { ...plainKubernetes().server, args }
@@ -277,13 +277,13 @@ describe('the check for apps that are unreachable from outside', () => {
     expect(await findings(PORT)).toEqual([])
   })
 
-  it('warns that the shared address serves only the Kubernetes API if that address is IPv6', async () => {
+  it('warns that an IPv6 shared address serves only the Kubernetes API', async () => {
     expect(await findings(SHOP, [], '2001:db8::10')).toEqual(
       one('an IPv6 address serves only Kubernetes’ API'),
     )
   })
 
-  it('reports a NodePort Service if kube-proxy is disabled, or if kube-proxy’s nftables mode does not serve NodePorts on the shared address', async () => {
+  it('warns about a NodePort Service if kube-proxy is disabled or, in nftables mode, ignores the shared address', async () => {
     const nftables = ['--kube-proxy-arg', 'proxy-mode=nftables']
     const [hint = ''] = await findings(PORT, nftables)
     const [cure = ''] = /--kube-proxy-arg=[^`]+/.exec(hint) ?? []
@@ -293,7 +293,7 @@ describe('the check for apps that are unreachable from outside', () => {
     expect(await findings(PORT, ['--disable-kube-proxy'])).toEqual(one('Cilium'))
   })
 
-  it('reports a Service with externalTrafficPolicy Local unless every server runs one of the Service’s pods', async () => {
+  it('warns about a Service with `externalTrafficPolicy: Local` unless every server runs one of the Service’s pods', async () => {
     const local = {
       ...SHOP,
       services: [service('till', { type: 'NodePort', externalTrafficPolicy: 'Local' })],
@@ -303,7 +303,7 @@ describe('the check for apps that are unreachable from outside', () => {
     expect(await findings({ ...local, pods: members().map(({ name }) => pod('till', name)) })).toEqual([])
   })
 
-  it('reports an Ingress that no Ingress controller serves, unless the Ingress was only just created', async () => {
+  it('warns about an Ingress that has no controller, unless the Ingress was only just created', async () => {
     const bare = { ...SHOP, deployments: [workload('till')] }
     expect(await findings(bare)).toEqual(
       one('shop/till: the cluster has no controller for the class traefik'),
@@ -319,7 +319,7 @@ describe('the check for apps that are unreachable from outside', () => {
     ).toEqual([])
   })
 
-  it('reports a Service of type LoadBalancer that has no external address', async () => {
+  it('warns about a LoadBalancer Service that has no external address', async () => {
     const type = { type: 'LoadBalancer' }
     const served = service('stock', type, { loadBalancer: { ingress: [{ ip: '192.0.2.11' }] } })
     expect(await findings({ ...SHOP, services: [service('till', type), served] })).toEqual(
@@ -344,7 +344,7 @@ describe('the app health check', () => {
     expect(risksOf(index)).toHaveLength(4)
   })
 
-  it('skips listing pods when asked for a brief result, unless an app has no ready replica', async () => {
+  it('in brief mode, fetches the pod list from Kubernetes only if an app has no ready replica', async () => {
     const healthy = apiOf(SHOP)
     await readWorkloads(healthy, true)
     expect(healthy.asked).not.toContain('pods')
@@ -357,9 +357,9 @@ describe('the app health check', () => {
 it.each([
   ['is still reported as crashing 10 s after the restart', 10, 'Error', false],
   ['is reported as up 60 s after the restart', 60, 'Error', true],
-  ['is reported as up if a reboot caused the exit', 10, 'Unknown', true],
+  ['is reported as up 10 s after a restart that a reboot caused', 10, 'Unknown', true],
 ])(
-  'even if its machine’s clock is behind, an app whose container exited and was restarted %s',
+  'an app with a restarted container %s, even if the machine’s clock is two hours behind',
   async (_, age, reason, expected) => {
     const at = (seconds: number) => ago(7_200 + seconds)
     const terminated = { reason, exitCode: 3, startedAt: at(age + 35), finishedAt: at(age + 10) }
@@ -380,7 +380,7 @@ it.each([
   },
 )
 
-it('the cluster status gives disk pressure as the cause if an app is down after eviction from the machine that has its volume', async () => {
+it('the cluster status blames disk pressure for an app outage if the app’s pod was evicted from the machine with the app’s volume', async () => {
   const full = kubernetesNode('rack-1')
   full.status.conditions.push({ type: 'DiskPressure', status: 'True' })
   const lists = {
@@ -397,7 +397,7 @@ it('the cluster status gives disk pressure as the cause if an app is down after 
   expect((await till(lists))?.why).toContain('rack-1, which is under disk pressure')
 })
 
-it('the status reports an evicted pod even after its deletion, but not a pod that the kubelet merely refused to admit', async () => {
+it('the status lists an evicted pod even after the pod is deleted, but does not list a pod that the kubelet refused to start', async () => {
   const full = kubernetesNode('rack-1')
   full.status.conditions.push({ type: 'MemoryPressure', status: 'True' })
   const events = [

@@ -38,7 +38,7 @@ it.each([
   ['the shared address if it is IPv4', SHARED, SHARED],
   ['a machine’s address if there is no shared address', undefined, '192.0.2.11'],
   ['a machine’s address if the shared address is IPv6', '2001:db8::10', '192.0.2.11'],
-])('with ServiceLB, app URLs use %s', async (_, shared, host) => {
+])('the reported URLs of an app behind k3s’s ServiceLB use %s', async (_, shared, host) => {
   const labels = {
     'svccontroller.k3s.cattle.io/svcnamespace': 'shop',
     'svccontroller.k3s.cattle.io/svcname': 'till',
@@ -51,7 +51,7 @@ it.each([
   expect(await endpoints(lists, shared)).toEqual([`http://${host}/`, `http://${host}:8080/`])
 })
 
-it('the endpoints of an app behind a third-party load balancer use the balancer’s IP, as a URL for HTTP(S) ports and as IP:port for other ports', async () => {
+it('an app behind a third-party load balancer is listed at the balancer’s IP address: as a URL for HTTP(S) ports, otherwise as IP:port', async () => {
   const ports = [{ port: 443 }, { port: 8123, name: 'http' }, { port: 5432 }, { port: 443, protocol: 'UDP' }]
   expect(await endpoints({ services: [balancer('2001:db8::5', ...ports)] }, SHARED)).toEqual([
     'https://[2001:db8::5]/',
@@ -61,7 +61,7 @@ it('the endpoints of an app behind a third-party load balancer use the balancer�
   ])
 })
 
-it('an app’s reported endpoints are limited in length and number, so that other machines accept the health report', async () => {
+it('a health report lists at most eight URLs for an app, and omits overlong URLs', async () => {
   const paths = ['x'.repeat(600), ...'abcdefghij']
   const rules = paths.map((path) => rule('a.example', `/${path}`))
   expect(await endpoints({ ingresses: ingresses({ rules }) })).toEqual(

@@ -53,7 +53,7 @@ it('the health poller returns the reports of the machines that answer, even if o
   })
 })
 
-it('the health poller fetches app health again instead of using its cache if a machine has become unreachable', async () => {
+it('the health poller bypasses its cache of app health once a machine becomes unreachable', async () => {
   const apps = [STOCK]
   const remarks = { unanswered: [], risks: ['rack-3 alone runs shop/stock'], volumes: 1 }
   const { health, status } = cluster({ [node(0).id]: { apps, 'app-remarks': [remarks] } })

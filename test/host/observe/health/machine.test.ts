@@ -14,7 +14,7 @@ it('disk monitoring lists each disk once, and skips loop images, pod mounts and 
   expect(disksOf(mounts, '/var/lib/muster')).toEqual(['/', '/boot/efi', '/mnt/with blank'])
 })
 
-it('disk monitoring selects the writable partition on an immutable OS, and the root file system inside a container', () => {
+it('disk monitoring watches the writable partition if the OS is immutable, and watches / if muster runs in a container', () => {
   const kairos = parseMountInfo(`22 1 7:0 / / ro,relatime - ext2 /dev/loop0 ro
 23 22 8:5 / /usr/local rw - ext4 /dev/sda5 rw
 24 22 8:5 /.state/var-lib.bind /var/lib rw - ext4 /dev/sda5 rw`)

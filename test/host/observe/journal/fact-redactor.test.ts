@@ -52,7 +52,7 @@ it('secrets are redacted from health check output and rollback reasons', () => {
   })
 })
 
-it('a secret in a problem report is redacted even if only a truncated part of it appears', () => {
+it('a secret in a problem’s message is redacted even if the start or end of the secret was cut off', () => {
   const cut = (message: string): string | undefined =>
     redactor.problems([{ code: 'k3s.hook-failed', severity: 'error', message, hint: '' }])[0]?.message
   expect(cut('failed: curl -u admin:correct-hor')).toMatch(/^failed: curl -u admin:\[secret\]/)
@@ -67,7 +67,7 @@ it.each([
   'once all servers have the new token: see `muster rollout status`',
   'make a new token: `muster token new`',
 ])(
-  'the word after "token:" in %j is redacted if that text is a problem’s message, but kept if it is a hint',
+  'secret redaction does not mistake the ordinary word after "token:" for a secret in the hint %j',
   (text) => {
     expect(shown(text)).toMatchObject({ hint: text, message: expect.stringContaining('token: [secret] ') })
   },
@@ -80,6 +80,6 @@ it.each([
   ['use the token: hunter', 'use the token: [secret]'],
   ['run it with --password=hunter again', 'run it with --password=[secret] again'],
   ['check https://me:hunter@example.org/k3s', 'check https://me:[secret]@example.org/k3s'],
-])('the secret in a problem’s hint is replaced with "[secret]" if the hint is `%s`', (text, hint) => {
+])('secret redaction replaces the token or password with "[secret]" in the hint `%s`', (text, hint) => {
   expect(shown(text)?.hint).toBe(hint)
 })

@@ -80,7 +80,7 @@ describe('the log reader', () => {
     expect(await texts({ lines: 0 })).toEqual([])
   })
 
-  it('truncates a line to the length limit even if redacting secrets has made the line longer', async () => {
+  it('keeps a line within the length limit even if the "[secret]" placeholders make the line longer', async () => {
     writeFileSync(file, `${'password=a '.repeat(1_000)}\n`)
     const [line] = await read({ of: 'program' })
     expect(logLineSchema.parse(line).text).toMatch(/^(?:password=\[secret\] ){200}/)
@@ -116,7 +116,7 @@ describe('the log reader', () => {
     expect(shown.match(/\[secret\]/g)).toHaveLength(2)
   })
 
-  it('follows the logs without losing lines, even if the file is truncated', async () => {
+  it('streams new lines without losing any, even if log rotation truncates the file', async () => {
     writeFileSync(file, 'zero\n')
     log.write('info', 'event.zero')
     const leaving = new AbortController()

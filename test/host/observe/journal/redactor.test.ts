@@ -23,16 +23,20 @@ describe('the redaction of secret-looking text in logs', () => {
   it.for([
     ['a network token', 'joining with muster1EbQp7QFLnTdx3nKb3RtXq8Uz', 'EbQp7'],
     ['a k3s token', `level=info msg="token K10${CA}::server:0123456789abcdef"`, '0123456789abcdef'],
-    ['a bootstrap token', 'kubeadm join --token abcdef.0123456789abcdef', '0123456789abcdef'],
+    ['a kubeadm bootstrap token', 'kubeadm join --token abcdef.0123456789abcdef', '0123456789abcdef'],
     ['a private key', KEY.join('\n'), 'MHcCAQEE'],
     ['a private key in base64', `it is ${Buffer.from(KEY.join('\n')).toString('base64')}, they say`, 'LS0t'],
     ['a private key in JSON', JSON.stringify({ msg: KEY.join('\n') }), 'MHcCAQEE'],
     ['a password in a URL', 'cannot reach postgres://k3s:s3cr3t/9@db.example:5432/k3s', 's3cr3t'],
-    ['a password for MySQL', 'dsn is k3s:s3cr3t@tcp(db.example:3306)/k3s', 's3cr3t'],
+    ['the password in a MySQL connection string', 'dsn is k3s:s3cr3t@tcp(db.example:3306)/k3s', 's3cr3t'],
     ['HTTP credentials', 'Authorization: Basic bm9kZTpwYXNzd29yZA==', 'bm9k'],
     ['a service account token', 'Bearer eyJhbGciOiJSUzI1NiJ9.eyJpc3MiOiJr.c2lnbmF0dXJl', 'eyJ'],
-    ['a value with a secret-like name', 'starting with --etcd-s3-secret-key=wJalrXUtnFEMI and more', 'wJalr'],
-    ['a quoted value with a secret-like name', '{"password":"correct horse battery"}', 'horse'],
+    [
+      'the value of a flag such as --etcd-s3-secret-key',
+      'starting with --etcd-s3-secret-key=wJalrXUtnFEMI and more',
+      'wJalr',
+    ],
+    ['the quoted value of a "password" field', '{"password":"correct horse battery"}', 'horse'],
     ['a quoted secret inside JSON', JSON.stringify({ msg: '{"token":"correct horse"}' }), 'horse'],
   ] as const)('removes %s', ([, text, secret]) => {
     const shown = new Redactor([]).redact(text)
@@ -40,7 +44,7 @@ describe('the redaction of secret-looking text in logs', () => {
     expect(shown).toContain('[secret]')
   })
 
-  it('removes all lines of a multi-line key, and no others', () => {
+  it('removes every line of a multi-line private key, and keeps the surrounding lines', () => {
     const redactor = new Redactor([])
     const shown = ['before', ...KEY, 'after'].map((line) => redactor.redactLine('k3s', line))
     expect(shown).toEqual(['before', '[secret]', '[secret]', '[secret]', '[secret]', 'after'])
@@ -57,7 +61,7 @@ describe('the redaction of secret-looking text in logs', () => {
 })
 
 describe('redaction of known secrets', () => {
-  it('covers every common encoding of a binary secret', () => {
+  it('removes a binary secret that appears in hex, base64 or base64url', () => {
     fc.assert(
       fc.property(fc.uint8Array({ minLength: 32, maxLength: 32 }), (bytes) => {
         const redactor = new Redactor(encodingsOfBytes(bytes))

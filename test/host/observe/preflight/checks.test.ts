@@ -66,7 +66,7 @@ describe('a machine’s preflight checks report', () => {
     expect(await codesOf('ports', prospect({ vpnMode: 'none' }, { meshPort }))).toEqual([])
   })
 
-  it('a pod CIDR that overlaps a local network, and suggest another', async () => {
+  it('a pod CIDR that overlaps a local network, with a hint to set --cluster-cidr', async () => {
     const own = Object.values(networkInterfaces())
       .flat()
       .find((info) => info?.family === 'IPv4' && !info.internal)
@@ -91,7 +91,7 @@ describe('a machine’s preflight checks report', () => {
 })
 
 describe('the firewall probe', () => {
-  it('detects that a UDP packet was refused if the target port is closed, but not if the port is open', async () => {
+  it('reports a UDP packet as refused if the target port is closed, but not if the port is open', async () => {
     const port = await takenUdpPort()
     expect(await isUdpRefused('127.0.0.1', port)).toBe(false)
     for (const close of closing.splice(0)) close()

@@ -42,7 +42,7 @@ it('the preflight environment check reports no problem if a configured peer’s 
   expect(await codes(TODAY, [`127.0.0.1:${await freePort()}`])).toEqual([])
 })
 
-it('the preflight environment check reports a problem unless the machine has an active hardware watchdog', async () => {
+it('the preflight check reports a problem if the machine’s hardware watchdog is missing or inactive', async () => {
   const watchdog = (number: number, identity: string, state: string): void => {
     write(`sys/class/watchdog/watchdog${number}/identity`, `${identity}\n`)
     write(`sys/class/watchdog/watchdog${number}/state`, `${state}\n`)

@@ -16,7 +16,7 @@ const kernelWith = (builtIn: string, loadable: string): void => {
   writeFileSync(join(modules, 'modules.dep'), loadable)
 }
 
-it('the preflight check reports a kernel module as missing only if the kernel’s module lists exist and omit it', async () => {
+it('the preflight check reports a kernel module as missing if it is not loaded, built in or loadable, but not if the kernel’s module lists are absent', async () => {
   expect(await lacksKernelModule('vxlan', root)).toBe(false)
   kernelWith('kernel/drivers/net/dummy.ko\n', 'kernel/drivers/net/veth.ko.xz:\n')
   expect(await lacksKernelModule('vxlan', root)).toBe(true)
@@ -36,7 +36,7 @@ it.each([
   ['ID="rocky"\nID_LIKE="rhel centos fedora"', 'kernel-modules-extra'],
   ['ID=ubuntu\nID_LIKE=debian', 'linux-modules-extra'],
 ])(
-  'the preflight check names the missing kernel modules for Kubernetes, and the package that provides them, if os-release contains %j',
+  'the preflight check lists the missing kernel modules that Kubernetes needs, and names the package to install on the OS with the os-release %j',
   async (system, name) => {
     kernelWith('kernel/fs/overlay.ko\nkernel/net/bridge.ko\n', 'kernel/drivers/net/veth.ko.xz:\n')
     putFile(join(root, 'etc/os-release'), system)

@@ -11,7 +11,7 @@ const withReport = (word: Partial<NeighbourReport>, wallMs = 1_000_000): Neighbo
 const problemsOf = (neighbours: Neighbours, now = 0) => neighbours.problems(now, 51_871, 'muster0')
 
 describe('the firewall and clock checks between machines', () => {
-  it('report nothing if all probes arrive and the clocks agree', () => {
+  it('report no problem if all probe packets arrive and the clocks agree', () => {
     expect(problemsOf(withReport({}))).toEqual([])
   })
 
@@ -34,7 +34,7 @@ describe('the firewall and clock checks between machines', () => {
     expect(problemsOf(sender, 30_000)).toEqual([])
   })
 
-  it('ignore probe packets that were lost before the peer changed its address or reconnected', () => {
+  it('ignore probe packets that were lost before the peer reconnected or changed its IP address', () => {
     const neighbours = withReport({ lost: ['udp'] })
     for (const now of [0, 10_000, 20_000]) neighbours.tried('peer', 'mesh', false, now)
     neighbours.changed('peer')
@@ -50,7 +50,7 @@ describe('the firewall and clock checks between machines', () => {
     expect(neighbours.lostTo('peer', FORGET_MS + 1)).toEqual([])
   })
 
-  it('report how far a peer’s clock is ahead only if the skew persists in a later measurement', () => {
+  it('report a peer’s clock skew only after a second measurement confirms the skew', () => {
     const neighbours = withReport({ now: 1_300_000 })
     expect(problemsOf(neighbours)).toEqual([])
     expect(neighbours.isDoubted('peer')).toBe(true)
@@ -63,7 +63,7 @@ describe('the firewall and clock checks between machines', () => {
     expect(neighbours.isDoubted('peer')).toBe(false)
   })
 
-  it('show a peer’s preflight problem as a local warning, which expires if the peer sends no further reports', () => {
+  it('show a peer’s preflight problem as a warning on this machine, until the peer’s last report expires', () => {
     const problem = { code: 'mesh.no-wg', message: 'no wg', hint: 'install wireguard-tools' }
     const neighbours = withReport({ problems: [problem] })
     expect(problemsOf(neighbours)).toEqual([

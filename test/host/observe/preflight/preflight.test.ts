@@ -59,7 +59,7 @@ const ownRange = (): string =>
     .flat()
     .find((info) => info?.family === 'IPv4' && !info.internal)?.cidr ?? ''
 
-it('a machine reports a problem and does not bootstrap if its LAN comes up after muster has started and overlaps the pod CIDR', {
+it('a machine reports k3s.range-overlap and does not bootstrap if a LAN that overlaps the pod CIDR comes up after muster has started', {
   tags: ['network'],
 }, async () => {
   const { preflight, told, holds, getNetwork } = lateMachine(ownRange())
@@ -70,7 +70,7 @@ it('a machine reports a problem and does not bootstrap if its LAN comes up after
   expect(preflight.problems()).toMatchObject([{ code: 'k3s.range-overlap' }])
 })
 
-it('a machine whose LAN comes up after muster has started bootstraps only after the preflight checks have examined that LAN', async () => {
+it('bootstrap waits for the preflight checks to examine a LAN that came up after muster had started', async () => {
   const { preflight, told, holds, getNetwork } = lateMachine('198.18.0.0/24')
   preflight.connected(PEER, [])
   expect(told).toEqual([])

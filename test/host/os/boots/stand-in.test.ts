@@ -23,7 +23,7 @@ const noted = (env: Record<string, string>) => ({
   [`${STATE}/boot_assessment`]: formatEnvBlock(new Map(Object.entries(env))),
 })
 
-it('a boot from the passive slot is reported as a problem if GRUB could not load the active slot, unless that happened in a trial boot', () => {
+it('a machine reports a problem if GRUB booted the passive slot because the active slot was unreadable, except during a trial boot', () => {
   expect([standIn('active'), standIn('passive'), standIn('passive', 'upgrade_failure')]).toEqual([
     null,
     null,
@@ -48,7 +48,7 @@ it.each([
   ['COS_PERSISTENT is locked', 'COS_PERSISTENT shut /dev/sda6', '`muster disk open`'],
   ['COS_OEM was repaired', 'COS_OEM repaired /dev/sda3', '`muster boot restore`'],
 ])(
-  'a machine that fell back to its recovery system reports that the partition %s, and suggests a fix',
+  'after a fallback to the recovery system, the problem boot.recovery says that the partition %s, and gives the next step',
   (what, line, hint) => {
     const found = standIn('recovery', 'muster.fell=boots', {
       'run/slots/partitions': `COS_STATE sound /dev/sda5\n${line}\n`,
@@ -61,13 +61,13 @@ it.each([
   },
 )
 
-it('a boot of Kairos’ own recovery system, as opposed to muster’s, is not reported as a problem', () => {
+it('a machine reports no problem if it booted a stock Kairos recovery system instead of muster’s', () => {
   expect(standIn('recovery')).toBeNull()
 })
 
 const SOUND = { 'run/slots/partitions': 'COS_STATE sound /dev/sda5\n' }
 
-it('a machine that runs its recovery system although its file systems are intact reports a problem with a hint to reboot', () => {
+it('a machine in its recovery system advises the operator to reboot if all file systems are intact', () => {
   expect(standIn('recovery', '', SOUND)).toMatchObject({
     message: 'this machine is in recovery; its file systems are intact',
     hint: expect.stringMatching(/^`reboot` starts/),
@@ -76,13 +76,9 @@ it('a machine that runs its recovery system although its file systems are intact
 })
 
 it.each([
-  ['after failed boots reports the initrd’s error', 'boots', 'in a row (no root);'],
-  [
-    'because its OS image is unreadable reports that cause, not the initrd’s error',
-    'unreadable',
-    'from the disk;',
-  ],
-])('a machine that fell back to its recovery system %s', (_, fell, output) => {
+  ['quotes the initrd’s error if repeated boot failures were the cause', 'boots', 'in a row (no root);'],
+  ['omits the initrd’s error if an unreadable OS image was the cause', 'unreadable', 'from the disk;'],
+])('after a fallback to the recovery system, the reported problem %s', (_, fell, output) => {
   expect(
     standIn('recovery', `muster.fell=${fell}`, { ...SOUND, 'run/slots/boot-fault': 'no root' }),
   ).toMatchObject({

@@ -3,7 +3,7 @@ import type { SlotEngine } from '../../../../src/host/os/slot-engine.ts'
 import { BootcFake } from './deployments.ts'
 import { named } from './fake.ts'
 
-it('the bootc upgrade backend does not report an image as booting next if the image was downloaded but not staged', async () => {
+it('the bootc upgrade backend does not report a downloaded but unstaged image as the next one to boot', async () => {
   const machine = new BootcFake()
   onTestFinished(() => machine.remove())
   machine.fetched = named('v3')
@@ -15,7 +15,7 @@ it('the bootc upgrade backend does not report an image as booting next if the im
 })
 
 describe.each(['ostree', 'composefs'] as const)(
-  'on a bootc machine with %s storage where the user has queued an OS rollback by hand,',
+  'on a bootc machine with %s storage and a pending manual OS rollback,',
   (by) => {
     let machine: BootcFake
     let engine: SlotEngine
@@ -31,7 +31,7 @@ describe.each(['ostree', 'composefs'] as const)(
     })
     afterEach(() => machine.remove())
 
-    it('a new OS image still gets its trial boot', async () => {
+    it('an upgrade by muster still boots the new image on trial', async () => {
       const target = machine.target('v3')
       await engine.stage(target)
       await engine.arm({ attempt: 2, digest: target.digest })
@@ -39,7 +39,7 @@ describe.each(['ostree', 'composefs'] as const)(
       expect(await engine.status()).toMatchObject({ trial: { attempt: 2, isBooted: true }, fallback: null })
     })
 
-    it('cancelling an OS upgrade makes the running image boot next, and keeps the previous image', async () => {
+    it('cancelling an OS upgrade selects the running image for the next boot, without deleting the previous image', async () => {
       await engine.unstage?.()
       expect((await engine.status()).slots.map(({ slot }) => slot)).toEqual([named('v2'), named('v1')])
       expect(await machine.boot()).toBe('v2')

@@ -80,7 +80,7 @@ describe('detecting the OS update mechanism', () => {
     expect(await detectSlots(machine(shellOf(files, programs)), AUTO)).toBe(kind)
   })
 
-  it('selects bootc if bootc and rpm-ostree are both installed, unless the host has layered packages or bootc does not manage it', async () => {
+  it('prefers bootc to rpm-ostree if both are installed, unless the OS has layered packages or was not booted from a bootc image', async () => {
     const programs = ['bootc', 'rpm-ostree']
     const by = (stdout: string) => detectSlots(machine(shellOf(ostree, programs, { stdout })), AUTO)
     const booted = (entry: unknown) => by(JSON.stringify({ status: { staged: null, booted: entry } }))
@@ -95,7 +95,7 @@ describe('detecting the OS update mechanism', () => {
     expect(await detectSlots(machine(shellOf({}, programs, { stdout })), AUTO)).toBe('bootc')
   })
 
-  it('chooses between bootc and rpm-ostree according to which of them installed the image for the current trial boot', async () => {
+  it('keeps the tool that installed the new image (bootc or rpm-ostree) while a trial boot is in progress', async () => {
     const [commit, image] = ['c'.repeat(64), 'd'.repeat(64)]
     const entry = { image: { image: {}, imageDigest: `sha256:${image}` } }
     const stdout = JSON.stringify({
@@ -117,14 +117,14 @@ describe('detecting the OS update mechanism', () => {
     }
   })
 
-  it('lets the configuration override the detected backend', async () => {
+  it('returns the mechanism that the configuration names, even if the machine has a different one', async () => {
     const shell = shellOf({ '/etc/kairos-release': '' }, ['rauc'])
     expect(await detectSlots(machine(shell), { ...AUTO, slots: 'rauc' })).toBe('rauc')
     expect(await detectSlots(machine(shell), { ...AUTO, slots: 'none' })).toBe('none')
     expect(await detectSlots(machine(shell), { ...AUTO, exec: '/opt/slots' })).toBe('exec')
   })
 
-  it('determines how an OS image is handed over: as a container reference for bootc, and as a downloaded file for RAUC', async () => {
+  it('determines the form in which the update tool gets an OS image: bootc gets a container reference, and RAUC gets a downloaded file', async () => {
     const digest = 'a'.repeat(64)
     const target = (source: string | null) => ({
       version: 'v2',

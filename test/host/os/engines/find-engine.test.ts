@@ -40,7 +40,7 @@ async function start(settings: SlotsSettings): Promise<void> {
   })
 }
 
-it('a temporary error while detecting the OS update mechanism is reported and retried, and a waiting upgrade request is then carried out', async () => {
+it('muster retries detecting the OS update mechanism after a temporary error, and then handles the pending upgrade request', async () => {
   const [program, locked, state] = ['slots', 'locked', 'state'].map((name) => join(directory, name))
   if (program === undefined || locked === undefined || state === undefined) throw new Error('no paths')
   const fake = join(import.meta.dirname, 'exec-fake.ts')
@@ -68,7 +68,7 @@ it('a temporary error while detecting the OS update mechanism is reported and re
   expect(await part.offer(asked, new AbortController().signal)).toMatchObject({ version: 'v2' })
 })
 
-it('detecting the OS update mechanism is not retried on a machine that has no OS slots', async () => {
+it('muster rejects an OS image, without retrying the detection of an update mechanism, if the machine is configured to have no OS slots', async () => {
   await start({ slots: 'none', exec: null, talosNode: null })
   const asked = { source: 'ref:v2', architectures: [], signature: null }
   const offered = part.offer(asked, new AbortController().signal)

@@ -16,7 +16,7 @@ const disks: readonly (readonly [string, () => Disk])[] = [
 
 if (cgpt === null) leaveOut('Flatcar OS upgrades work with the real cgpt partition tool', 'CGPT_BIN')
 
-describe.each(disks)('a Flatcar OS upgrade with %s', (_, make) => {
+describe.each(disks)('on Flatcar with %s,', (_, make) => {
   const made: FlatcarFake[] = []
   afterEach(async () => {
     for (const machine of made.splice(0)) await machine.remove()
@@ -29,7 +29,7 @@ describe.each(disks)('a Flatcar OS upgrade with %s', (_, make) => {
 
   slotContract({ name: 'Flatcar', death: 'died', machine: async () => new FlatcarFake(make()) })
 
-  it('reports the slot USR-B as "empty" if no image has ever been written to that partition', async () => {
+  it('muster reports the slot USR-B as "empty" if no image has ever been written to that partition', async () => {
     const { slots, next } = await (await start().engine()).status()
     expect(slots.map(({ slot, state }) => [slot, state])).toEqual([
       ['USR-A', 'good'],
@@ -38,7 +38,7 @@ describe.each(disks)('a Flatcar OS upgrade with %s', (_, make) => {
     expect(next).toEqual({ slot: 'USR-A', once: false })
   })
 
-  it('installs the requested version even if Flatcar’s automatic updater has already staged another', async () => {
+  it('muster installs the requested OS version even if Flatcar’s automatic updater has already staged another', async () => {
     const machine = start()
     machine.update('v3')
     const engine = await machine.engine()
@@ -47,7 +47,7 @@ describe.each(disks)('a Flatcar OS upgrade with %s', (_, make) => {
     expect(await machine.boot()).toBe('v2')
   })
 
-  it('refuses to roll back if Flatcar’s own updater has overwritten the previous image during the trial boot', async () => {
+  it('muster refuses to roll back if Flatcar’s own updater has overwritten the previous image during the trial boot', async () => {
     const machine = start()
     const { digest } = machine.target('v2')
     await (await machine.engine()).stage(machine.target('v2'))
@@ -60,14 +60,14 @@ describe.each(disks)('a Flatcar OS upgrade with %s', (_, make) => {
     )
   })
 
-  it('serves the image to Flatcar’s update-engine on other local ports if the default ports are in use', async () => {
+  it('muster serves the OS image to update-engine on other local ports if the default ports are in use', async () => {
     const machine = start()
     machine.taken = [9_090, 9_092]
     await (await machine.engine()).stage(machine.target('v2'))
     expect(machine.called.join('\n')).toContain('--listen-port-1 9091 --listen-port-2 9093')
   })
 
-  it('fails with a hint about the update-engine journal if the image was not written to the partition', async () => {
+  it('an OS upgrade fails with a hint to read update-engine’s journal if the image was not written to the partition', async () => {
     const machine = start()
     machine.isDamaged = true
     const staging = (await machine.engine()).stage(machine.target('v2'))
@@ -78,14 +78,14 @@ describe.each(disks)('a Flatcar OS upgrade with %s', (_, make) => {
     expect(await machine.boot()).toBe('v1')
   })
 
-  it('refuses to stage an image while the Flatcar update operator is running', async () => {
+  it('muster refuses to stage an OS image while the Flatcar Linux Update Operator is running', async () => {
     const machine = start()
     machine.hasOperator = true
     await expect((await machine.engine()).stage(machine.target('v2'))).rejects.toThrow(/update operator/)
     expect(await machine.boot()).toBe('v1')
   })
 
-  it('can read and set a partition’s GPT boot attributes with cgpt', () => {
+  it('`cgpt` reads and sets a partition’s GPT boot attributes', () => {
     const disk = make()
     start(disk)
     const at = (number: number): string => partitionOn(disk, number)

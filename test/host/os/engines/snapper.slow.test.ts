@@ -27,7 +27,7 @@ describe.each(kinds)('on openSUSE with %s,', (_, make) => {
     machine: async () => new SnapperFake(make()),
   })
 
-  it('the report of a fallback from an unbootable image names the Btrfs snapshot numbers', async () => {
+  it('muster reports the numbers of the failed and the restored Btrfs snapshot after a new image fails to boot', async () => {
     const machine = new SnapperFake(make())
     onTestFinished(() => machine.remove())
     const target = machine.target('dies')
@@ -38,7 +38,7 @@ describe.each(kinds)('on openSUSE with %s,', (_, make) => {
     expect(fallback?.evidence).toMatch(/^health-checker went back from 2 to 1;/)
   })
 
-  it('openSUSE’s health-checker never returns to a Btrfs snapshot that muster has rolled back', async () => {
+  it('the health-checker service does not boot a Btrfs snapshot that muster has abandoned in a rollback', async () => {
     const machine = new SnapperFake(make())
     onTestFinished(() => machine.remove())
     const target = machine.target('v2')

@@ -20,7 +20,7 @@ function cutBefore(word: string): void {
 }
 const { digest } = new RaucFake(false).target('v2')
 
-it('after a power cut before the OS update tool has selected the new image for booting, no trial boot starts, and the upgrade can be retried', async () => {
+it('an OS upgrade stays on the old image and can be retried if the power fails before the new image is selected for booting', async () => {
   await (await machine.engine()).stage(machine.target('v2'))
   const { run } = machine.shell
   cutBefore('mark-active')

@@ -31,7 +31,7 @@ function machine(drain: NodeDrainer['drain'] = async () => true) {
   return { node, start }
 }
 
-it('a machine stays drained across its reboot, and is uncordoned when it releases the disruption lock', async () => {
+it('a machine stays drained across a reboot, and is uncordoned once the disruption lock is released', async () => {
   const { node, start } = machine()
   const before = start()
   expect(before.ask(7)).toMatchObject({ ok: false, later: true })
@@ -56,7 +56,7 @@ it('if the drain before a guarded command fails, the caller gets an error that n
     .toEqual({ ok: false, later: false, message: 'shop/till-0 did not leave', hint: 'mend its budget' })
 })
 
-it('an unfinished drain for a guarded command is cancelled and the Node is uncordoned if the disruption lock is released', async () => {
+it('releasing a guarded command’s disruption lock cancels an unfinished drain and uncordons the Node', async () => {
   const { node, start } = machine(
     (signal) => new Promise((_, reject) => signal.addEventListener('abort', () => reject(signal.reason))),
   )

@@ -60,7 +60,7 @@ function start(options: Partial<GuardedCommandRunnerOptions> = {}) {
   return { part, verdicts, asked }
 }
 
-it('a guarded command runs only once and is reported as successful, even if the plan changes after the command was started', async () => {
+it('a guarded command is not run a second time if the plan changes after the command has started', async () => {
   const { part, verdicts, asked } = start()
   part.apply(order(`echo "$DEBIAN_FRONTEND" >>${note()}`))
   // The plan changed for another reason, and names the process.
@@ -69,7 +69,7 @@ it('a guarded command runs only once and is reported as successful, even if the 
   expect(readFileSync(note(), 'utf8')).toBe('noninteractive\n')
 })
 
-it('a failed guarded command reports its exit code and last output, without colours or secrets', async () => {
+it('muster reports a failed guarded command’s exit code and last output, with colour codes and secrets removed', async () => {
   const { part, verdicts } = start()
   part.apply(order(`printf '\\033[31mE: lock\\033[0m\\nkey hunter2 ${'x'.repeat(20)}'; exit 100`))
   await expect.poll(() => verdicts).toHaveLength(1)
@@ -77,15 +77,18 @@ it('a failed guarded command reports its exit code and last output, without colo
 })
 
 it.each([
-  ['during its last write', ''],
-  ['before it exits', 'until [ -e "$0.1" ]; do sleep 0.02; done;'],
-])('a guarded command reports its last output if its log is rotated %s', async (_when, wait) => {
-  const { part, verdicts } = start()
-  const script = `head -c 4194300 /dev/zero | tr '\\0' x; echo ' E: disk full'; ${wait} exit 1`
-  part.apply(order('', { words: ['/bin/sh', '-c', script, join(directory, 'errand/7.log')] }))
-  await eventually(() => expect(verdicts).toHaveLength(1))
-  expect(verdicts[0]?.[1]).toMatch(/x E: disk full$/)
-})
+  ['during the command’s last write', ''],
+  ['before the command exits', 'until [ -e "$0.1" ]; do sleep 0.02; done;'],
+])(
+  'muster reports a guarded command’s last output even if the log file is rotated %s',
+  async (_when, wait) => {
+    const { part, verdicts } = start()
+    const script = `head -c 4194300 /dev/zero | tr '\\0' x; echo ' E: disk full'; ${wait} exit 1`
+    part.apply(order('', { words: ['/bin/sh', '-c', script, join(directory, 'errand/7.log')] }))
+    await eventually(() => expect(verdicts).toHaveLength(1))
+    expect(verdicts[0]?.[1]).toMatch(/x E: disk full$/)
+  },
+)
 
 it('a guarded command never runs if its rollout is cancelled while the machine is still waiting for permission to run the command', async () => {
   const { part, verdicts, asked } = start({
@@ -103,7 +106,7 @@ it('a guarded command never runs if its rollout is cancelled while the machine i
   expect(verdicts).toEqual([])
 })
 
-it('a guarded command survives a daemon update, and the new daemon reports its result', async () => {
+it('a guarded command keeps running while the daemon is replaced, and the new daemon reports the command’s result', async () => {
   const first = start()
   first.part.apply(order(`while [ ! -e ${note('go')} ]; do sleep 0.05; done; echo late; exit 3`))
   await expect.poll(() => first.asked).toHaveLength(1)
@@ -116,12 +119,17 @@ it('a guarded command survives a daemon update, and the new daemon reports its r
 })
 
 it.each([
-  ['had already exited with code 0 is reported as successful', '0', false, null],
-  ['was killed by the shutdown that it requested is reported as successful', '143', false, null],
-  ['had already failed is reported with its exit code', '100', true, 'the command exited with code 100'],
-  ['was expected to reboot the machine and left no exit code is reported as successful', null, true, null],
-  ['was interrupted by a power cut is reported as unfinished', null, false, 'the command did not finish'],
-])('after a reboot, a guarded command that %s', async (_, code, reboots, fault) => {
+  ['successful if the command had exited with code 0', '0', false, null],
+  ['successful if the shutdown ended the command with SIGTERM', '143', false, null],
+  ['failed if the command had exited with code 100', '100', true, 'the command exited with code 100'],
+  ['successful if there is no exit code and the reboot was expected', null, true, null],
+  [
+    'unfinished if there is no exit code and the reboot was unexpected',
+    null,
+    false,
+    'the command did not finish',
+  ],
+])('after a reboot, muster reports a guarded command as %s', async (_, code, reboots, fault) => {
   const { part, verdicts } = start()
   part.apply(order('true'))
   await expect.poll(() => verdicts).toHaveLength(1)
@@ -134,7 +142,7 @@ it.each([
   expect(next.verdicts[0]?.[1]).toEqual(fault === null ? null : expect.stringContaining(fault))
 })
 
-it('a guarded command is reported as successful only once the user’s health checks pass, and otherwise fails with an error that names the failing check', async () => {
+it('a guarded command counts as successful only after the configured health checks pass, and a check that keeps failing is named in the error', async () => {
   const watch = () =>
     startHealthChecks({ commands: [`test -e ${note('up')}`], timeoutMs: 5_000, env: {}, pauseMs: 10 })
   const { part, verdicts } = start({ watchHealth: watch })
@@ -171,7 +179,7 @@ it('a guarded command does not run if the drain fails, and the reason is reporte
   expect(asked).toEqual([])
 })
 
-it('no result of a guarded command is reported while the machine is shutting down', async () => {
+it('muster holds back a guarded command’s result while the machine is shutting down', async () => {
   let isGoingDown = true
   let asked = 0
   const { part, verdicts } = start({
@@ -187,7 +195,7 @@ it('no result of a guarded command is reported while the machine is shutting dow
   await expect.poll(() => verdicts).toHaveLength(1)
 })
 
-it('a machine that is configured to accept only signed OS images refuses to run a guarded command from a rollout', async () => {
+it('a machine refuses to run a rollout’s guarded command if `os.keys` restricts the machine to signed OS images', async () => {
   const { part, verdicts, asked } = start({ takesSignedOnly: true })
   part.apply(order(`echo began >${note()}`))
   await expect.poll(() => verdicts).toEqual([[7, expect.stringContaining('os.keys')]])

@@ -101,7 +101,7 @@ describe('the process of a guarded command', () => {
     },
   )
 
-  it('does not count as finished while logind prepares a reboot that systemd has not started', async () => {
+  it('does not count as finished while logind is preparing a shutdown, even if systemd still reports "running"', async () => {
     const answer = (program: string, text: string): void =>
       writeFileSync(join(root, 'bin', program), `#!/bin/sh\necho ${text}\n`, { mode: 0o755 })
     for (const directory of ['bin', 'run/systemd/system'])
@@ -133,8 +133,8 @@ describe('the process of a guarded command', () => {
   })
 })
 
-describe('the boot ID', () => {
-  it('is read from the kernel, and is null if it is missing or invalid', () => {
+describe('reading the kernel’s boot ID', () => {
+  it('returns a UUID, or null if the boot_id file is missing or malformed', () => {
     expect(bootId()).toMatch(/^[0-9a-f-]{36}$/)
     expect(bootId(root)).toBeNull()
     mkdirSync(join(root, 'proc/sys/kernel/random'), { recursive: true })

@@ -16,7 +16,7 @@ import { extractLayer } from '../../../../src/host/os/images/layers.ts'
 import { putFile, testDirectory } from '../../../directories.ts'
 import { digestOf } from './containers.ts'
 
-it('extracting a container image layer follows a symlink from a lower layer, as `COPY --link` layers require', async () => {
+it('extracting a container image layer writes files through a lower layer’s directory symlink, and keeps the symlink', async () => {
   const work = testDirectory()
   const tree = join(work, 'tree')
   putFile(join(tree, 'usr/lib+64/old'), 'old')

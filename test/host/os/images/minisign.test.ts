@@ -53,11 +53,11 @@ describe('a minisign signature', () => {
   })
 
   it.each([
-    ['modified content', 'x', SIGNATURE, [KEY], /does not match/],
-    ['a modified trusted comment', CONTENT, SIGNATURE.replace('1.2', '1.3'), [KEY], /does not match/],
-    ['a key that is not trusted', CONTENT, SIGNATURE, [OTHER_KEY], /does not trust/],
-    ['an empty list of trusted keys', CONTENT, SIGNATURE, [], /does not trust/],
-  ])('is refused for %s', async (_, content, signature, keys, why) => {
+    ['the signed file was modified', 'x', SIGNATURE, [KEY], /does not match/],
+    ['its trusted comment was modified', CONTENT, SIGNATURE.replace('1.2', '1.3'), [KEY], /does not match/],
+    ['the signing key is not trusted', CONTENT, SIGNATURE, [OTHER_KEY], /does not trust/],
+    ['the list of trusted keys is empty', CONTENT, SIGNATURE, [], /does not trust/],
+  ])('is rejected if %s', async (_, content, signature, keys, why) => {
     const path = join(directory, 'changed')
     await writeFile(path, content)
     const verified = verifySignature(path, parseSignature(signature), keys.map(keyOf))
@@ -80,7 +80,7 @@ describe('a minisign signature', () => {
     }
   })
 
-  it('with arbitrary content never makes the parser throw anything but muster’s own OS upgrade error', () => {
+  it('is either parsed or rejected with a SlotError if it contains random text', () => {
     fc.assert(
       fc.property(
         fc.oneof(

@@ -40,27 +40,30 @@ describe('the parser of container image references', () => {
     ['localhost/os', 'localhost', 'os', 'latest'],
     ['registry.shop:5000/a/b/c', 'registry.shop:5000', 'a/b/c', 'latest'],
     [`quay.io/a:v1@sha256:${HEX}`, 'quay.io', 'a', `sha256:${HEX}`],
-  ])('finds the registry, repository and tag or digest for %j', (text, registry, repository, target) => {
-    expect(parseReference(text)).toMatchObject({ registry, repository, target })
-  })
+  ])(
+    'resolves %j to the expected registry, repository and tag or digest',
+    (text, registry, repository, target) => {
+      expect(parseReference(text)).toMatchObject({ registry, repository, target })
+    },
+  )
 
   it.each([
-    '',
-    ':',
-    'a:',
-    'A',
-    'quay.io/',
-    'quay.io/a@sha256:12',
-    'a/../b',
-    '-x.y/a',
-    'a b',
-    'x:1/y:2:3',
-    '.x/y',
-  ])('rejects %j', (text) => {
+    ['', 'is empty'],
+    [':', 'has neither a name nor a tag'],
+    ['a:', 'has an empty tag'],
+    ['A', 'has an upper-case repository name'],
+    ['quay.io/', 'has no repository'],
+    ['quay.io/a@sha256:12', 'has a truncated digest'],
+    ['a/../b', 'has ".." in its path'],
+    ['-x.y/a', 'has a host name that starts with a hyphen'],
+    ['a b', 'contains a space'],
+    ['x:1/y:2:3', 'has two tags'],
+    ['.x/y', 'has a host name that starts with a dot'],
+  ])('rejects %j, which %s', (text) => {
     expect(parseReference(text)).toBeNull()
   })
 
-  it('accepts no input that would make the manifest URL point outside the repository’s path', () => {
+  it('accepts a random string only if the resulting manifest URL stays inside the repository’s path', () => {
     fc.assert(
       fc.property(fc.string({ unit: fc.constantFrom(...'ab./:@-_?#%0A\\ ') }), (text) => {
         const reference = parseReference(text)
@@ -88,14 +91,18 @@ describe('the parser of OS image sources', () => {
     expect(parseSource(text).kind).toBe(kind)
   })
 
-  it.each(['quay.io/a/b', 'file:a.img', 'dir:', 'oci:', 'ftp://x/y', 'constructor:/x'])(
-    'rejects %j',
-    (text) => {
-      expect(() => parseSource(text)).toThrow(/is not an image/)
-    },
-  )
+  it.each([
+    ['quay.io/a/b', 'has no scheme'],
+    ['file:a.img', 'has a relative path'],
+    ['dir:', 'has no path'],
+    ['oci:', 'has no image reference'],
+    ['ftp://x/y', 'has an unsupported scheme'],
+    ['constructor:/x', 'has a JavaScript property name as its scheme'],
+  ])('rejects %j, which %s', (text) => {
+    expect(() => parseSource(text)).toThrow(/is not an image/)
+  })
 
-  it('throws nothing but muster’s own OS upgrade error for arbitrary text', () => {
+  it('either accepts random text or throws a SlotError, never another error', () => {
     fc.assert(fc.property(fc.string(), (text) => refusesOnlySo(() => parseSource(text))))
   })
 })
@@ -124,7 +131,7 @@ describe('parsing OCI documents', () => {
     expect(() => parseDocument(bytes(value), 'it')).toThrow(SlotError)
   })
 
-  it('throws nothing but muster’s own OS upgrade error for arbitrary bytes or JSON', () => {
+  it('either succeeds or throws a SlotError, never another error, if the input is random bytes or JSON', () => {
     const any = fc.oneof(
       fc.uint8Array({ maxLength: 200 }),
       fc.jsonValue().map(bytes),
@@ -187,7 +194,7 @@ describe('extracting a container image layer over its lower layers', () => {
     ['with ".." in the middle', [file('a/../../b')]],
     ['by being absolute', [file('/etc/passwd')]],
     ['through a symlink in the same layer', [link('a'), file('a/b')]],
-    ['through a link of a lower layer', [file('out/passwd')]],
+    ['through a symlink in a lower layer', [file('out/passwd')]],
     ['through a symlink, even if the entry is a whiteout (a deletion)', [file('out/.wh.passwd')]],
     ['through a directory that the layer replaces with a symlink', [link('etc'), file('etc/passwd')]],
   ])('rejects a path that escapes the root %s', async (_, entries) => {
@@ -211,7 +218,7 @@ describe('extracting a container image layer over its lower layers', () => {
     expect((await planLayer(entries, below({ out: 'symlink' }))).remove).toEqual(['out'])
   })
 
-  it('scales well: checking a layer with 3,000 whiteouts takes under three times as much CPU time as with one whiteout', async () => {
+  it('takes less than three times as much CPU time to check 60,000 files with 3,000 whiteouts as with one whiteout', async () => {
     const names = (count: number, name: string): LayerEntry[] =>
       Array.from({ length: count }, (_, i) => file(`usr/share/doc/${i % 500}/${name}${i}`))
     const cpuTime = async (whiteouts: number): Promise<number> => {

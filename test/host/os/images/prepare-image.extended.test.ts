@@ -90,8 +90,8 @@ const trusting = () => {
   return [key]
 }
 
-describe('a bootable OS image is prepared', () => {
-  it('from a directory, with its file modes and its os-release version', async () => {
+describe('preparing a bootable OS image', () => {
+  it('from a directory preserves the file modes and reads the version from os-release', async () => {
     const image = await prepareImage(wanted(`dir:${tree}`), options())
     expect(image).toMatchObject({ version: '1.2', digest: digestOf(await readFile(image.path)) })
     expect(inodeOf(image.path, '/usr/bin/tool')).toMatch(/Mode: {2}04755/)
@@ -99,7 +99,7 @@ describe('a bootable OS image is prepared', () => {
   })
 
   it.each(['gzip', 'zstd', 'zstd:chunked', 'plain'] as const)(
-    'from an OCI layout with %s layers',
+    'succeeds from an OCI layout with %s layers',
     async (packing) => {
       const own = containerOf([base], { packing })
       const layout = writeLayout(join(work, 'layout'), own, indexOf([{ built: own, architecture: 'amd64' }]))
@@ -114,7 +114,7 @@ describe('a bootable OS image is prepared', () => {
     },
   )
 
-  it('even if a killed daemon left a partly extracted image behind, and that leftover directory is removed', async () => {
+  it('removes a partly extracted image that a killed daemon left behind', async () => {
     const left = join(work, 'images/container-killed')
     mkdirSync(join(left, 'root/usr'), { recursive: true })
     const layout = writeLayout(join(work, 'layout'), built, built.manifest)
@@ -122,7 +122,7 @@ describe('a bootable OS image is prepared', () => {
     expect(existsSync(left)).toBe(false)
   })
 
-  it('from a buildx archive with a nested index', async () => {
+  it('succeeds from a buildx archive with a nested index', async () => {
     const image = indexOf([{ built, architecture: 'amd64' }])
     const named = { digest: `sha256:${digestOf(image)}`, size: image.length }
     const index = Buffer.from(JSON.stringify({ manifests: [named] }))
@@ -133,7 +133,7 @@ describe('a bootable OS image is prepared', () => {
     expect(version).toBe('v1.2-container')
   })
 
-  it('from several layers with overwrites, whiteouts, opaque directories and type changes', async () => {
+  it('from several layers applies the upper layer’s whiteouts, opaque directories and file type changes', async () => {
     putFile(join(tree, 'opt/old/file'), 'old')
     mkdirSync(join(tree, 'opt/kind'), { recursive: true })
     const lower = tarOf(tree)
@@ -157,7 +157,7 @@ describe('a bootable OS image is prepared', () => {
     expect(inodeOf(path, '/opt/old/.wh..wh..opq')).not.toMatch(/Type/)
   })
 
-  it('from an OCI tar archive or a `docker save` archive', async () => {
+  it('succeeds from an OCI tar archive or a `docker save` archive', async () => {
     const layout = writeLayout(join(work, 'layout'), built, indexOf([{ built, architecture: 'amd64' }]))
     const oci = join(work, 'oci.tar')
     execFileSync('tar', ['-c', '-f', oci, '-C', layout, '.'])
@@ -170,7 +170,7 @@ describe('a bootable OS image is prepared', () => {
     expect(readdirSync(join(work, 'images'))).toHaveLength(1)
   })
 
-  it('with missing mount points such as /proc and /dev added, and with existing directories and symlinks unchanged', async () => {
+  it('adds missing mount points such as /proc and /dev, and leaves existing directories and symlinks unchanged', async () => {
     const root = rootTree(join(work, 'root'))
     const outside = join(work, 'outside')
     mkdirSync(outside)
@@ -194,7 +194,7 @@ describe('a bootable OS image is prepared', () => {
     expect(readdirSync(outside)).toEqual([])
   })
 
-  it('from a file on a read-only USB stick', async () => {
+  it('succeeds from a file on a read-only USB stick', async () => {
     const { path, digest } = await prepareImage(wanted(`dir:${tree}`), options())
     const stick = join(work, 'USB DISK')
     mkdirSync(stick)
@@ -207,7 +207,7 @@ describe('a bootable OS image is prepared', () => {
     }
   })
 
-  it('from a local image file, or from a URL with a digest', async () => {
+  it('succeeds from a local image file, or from a URL with a digest', async () => {
     const first = await prepareImage(wanted(`dir:${tree}`), options())
     const file = join(work, 'image.img')
     execFileSync('cp', [first.path, file])
@@ -240,7 +240,7 @@ describe('OS image preparation rejects', () => {
     return path
   }
 
-  it('a missing source, and a file that is not an image', async () => {
+  it('a source path that does not exist, or a file that is not an OS image', async () => {
     await refused(wanted('file:/nowhere/image'), 'MUSTER_E_SLOT_SOURCE')
     await refused(wanted('ocidir:/nowhere'), 'MUSTER_E_SLOT_SOURCE')
     const text = putFile(join(work, 'text'), 'no file system')
@@ -248,7 +248,7 @@ describe('OS image preparation rejects', () => {
     await refused(wanted(`ocifile:${text}`), 'MUSTER_E_SLOT_IMAGE')
   })
 
-  it('a file or manifest with the wrong digest, and a URL without a digest', async () => {
+  it('an image that does not match the expected digest, or a URL that is given without a digest', async () => {
     await refused(
       wanted(`file:${await image(() => undefined)}`, { digest: 'a'.repeat(64) }),
       'MUSTER_E_SLOT_DIGEST',
@@ -264,7 +264,7 @@ describe('OS image preparation rejects', () => {
     })
   })
 
-  it('a layer that does not match its digest or the image configuration', async () => {
+  it('a layer whose content does not match the digest in the OCI manifest or in the image configuration', async () => {
     const layout = writeLayout(join(work, 'layout'), built, built.manifest)
     const { layers } = JSON.parse(built.manifest.toString()) as { layers: [{ digest: string }] }
     writeFileSync(join(layout, 'blobs/sha256', layers[0].digest.slice(7)), 'changed')
@@ -278,7 +278,7 @@ describe('OS image preparation rejects', () => {
     await refused(wanted(`ocidir:${second}`), 'MUSTER_E_SLOT_IMAGE')
   })
 
-  it('a layer that escapes the root, and writes nothing outside it', async () => {
+  it('a layer with a path outside the image’s root directory, without writing to that path', async () => {
     const outside = join(work, 'outside')
     mkdirSync(outside)
     const root = rootTree(join(work, 'root'))
@@ -295,7 +295,7 @@ describe('OS image preparation rejects', () => {
     }
   })
 
-  it('a container or kernel for another architecture', async () => {
+  it('a container image or kernel that was built for another CPU architecture', async () => {
     const layout = writeLayout(join(work, 'layout'), arm, indexOf([{ built: arm, architecture: 'arm64' }]))
     await refused(wanted(`ocidir:${layout}`), 'MUSTER_E_SLOT_ARCHITECTURE')
     const plain = writeLayout(join(work, 'plain'), arm, arm.manifest)
@@ -326,7 +326,7 @@ describe('OS image preparation rejects', () => {
     await refusal(kairos).toThrow(/no directory \/oem/)
   })
 
-  it('a missing or invalid signature if keys are configured', async () => {
+  it('an image with a missing or invalid signature if trusted signing keys are configured', async () => {
     const keys = trusting()
     const path = await image(() => undefined)
     await refused(wanted(`file:${path}`), 'MUSTER_E_SLOT_SIGNATURE', { keys })

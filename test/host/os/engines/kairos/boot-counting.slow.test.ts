@@ -48,7 +48,7 @@ describe('if a Kairos machine’s current OS image fails to boot,', () => {
     expect((await machine.engine().status()).slots[0]?.state).toBe('good')
   })
 
-  it('the machine ends up in the recovery system without a boot loop when the passive slot fails too', async () => {
+  it('and the passive slot fails too, the machine settles in the recovery system instead of rebooting forever', async () => {
     await using machine = await upgraded()
     machine.broken.add('active').add('passive')
     expect(await machine.powerOn()).toBe(
@@ -64,7 +64,7 @@ describe('if a Kairos machine’s current OS image fails to boot,', () => {
     expect(await machine.powerOn()).toBe('active active active recovery active recovery')
   })
 
-  it('GRUB falls back to the recovery system rather than to an image that was rolled back', async () => {
+  it('GRUB falls back to the recovery system if the other slot holds an image that a rollback has rejected', async () => {
     await using machine = await fresh()
     await machine.powerOn()
     await upgrade(machine, v2, 1)
@@ -95,7 +95,7 @@ describe('a power cut while muster records a successful boot', () => {
     ['active', upgraded, 0],
     ['passive', upgraded, 3],
     ['recovery', fresh, 3],
-  ] as const)('leaves the machine bootable if it was running the %s image', async (slot, install, before) => {
+  ] as const)('leaves the machine bootable if the %s image was running', async (slot, install, before) => {
     for (const isBroken of slot === 'active' ? [false] : [false, true]) {
       for (let step = 0, isCut = true; isCut; step++) {
         await using machine = await install()
@@ -116,7 +116,7 @@ describe('`muster boot restore`', () => {
     ['before', false],
     ['during', true],
   ])(
-    'repairs the active slot if rerun after a power cut %s a step (each step is tried)',
+    'repairs the active slot on a second run if the power fails %s a step of the first run, no matter which step',
     async (_, isTorn) => {
       for (let step = 0, isCut = true; isCut; step++) {
         await using machine = await fresh()
@@ -138,20 +138,23 @@ describe('`muster boot restore`', () => {
   })
 })
 
-describe('the GRUB menu', () => {
+describe('in muster’s GRUB menu,', () => {
   it.each([
     ['fallback', 'passive'],
     ['recovery', 'recovery'],
     ['reset', 'recovery'],
-  ])('entry "%s" boots the %s image, and the next boot uses the active slot again', async (entry, slot) => {
-    await using machine = await upgraded()
-    expect(await machine.powerOn(entry)).toBe(slot)
-    expect(machine.commandLine).not.toContain('muster.fell')
-    expect(machine.commandLine.includes('muster.reset=ask')).toBe(entry === 'reset')
-    expect(await machine.powerOn()).toBe('active')
-  })
+  ])(
+    'choosing the entry "%s" boots the %s image once, and the next boot uses the active slot again',
+    async (entry, slot) => {
+      await using machine = await upgraded()
+      expect(await machine.powerOn(entry)).toBe(slot)
+      expect(machine.commandLine).not.toContain('muster.fell')
+      expect(machine.commandLine.includes('muster.reset=ask')).toBe(entry === 'reset')
+      expect(await machine.powerOn()).toBe('active')
+    },
+  )
 
-  it('boots the Kairos reset entry only if next_entry in grubenv requests that entry, and only once', async () => {
+  it('the Kairos "statereset" entry boots only if `next_entry` in grubenv requests a reset, and only once', async () => {
     await using machine = await upgraded()
     expect(await machine.grub('statereset')).toBe('active')
     writeFileSync(machine.files.layout.grubenv, formatEnvBlock(new Map([['next_entry', 'statereset']])))
@@ -163,10 +166,10 @@ describe('the GRUB menu', () => {
 
 describe('for compatibility with muster 0.1.0,', () => {
   it.each([
-    ['old', RELEASED_GRUB],
-    ['new', GRUB_CONFIG],
+    ['0.1.0', RELEASED_GRUB],
+    ['current', GRUB_CONFIG],
   ])(
-    'the %s version of muster’s grub.cfg boots the active slot both after an upgrade from a 0.1.0 OS image and after a downgrade to it',
+    'the %s grub.cfg keeps booting the active slot when the OS is upgraded from, and downgraded to, an image with muster 0.1.0',
     async (_, config) => {
       await using machine = await GrubMachine.installed({ active: old, passive: null, recovery: old, config })
       for (const [i, next] of [v1, old, null].entries()) {
@@ -178,13 +181,13 @@ describe('for compatibility with muster 0.1.0,', () => {
     },
   )
 
-  it('a machine whose active slot fails boots its recovery system rather than a 0.1.0 image in the passive slot', async () => {
+  it('GRUB falls back from a failing active slot straight to the recovery system if the passive slot’s image contains muster 0.1.0', async () => {
     await using machine = await GrubMachine.installed({ active: v1, passive: old, recovery: v1 })
     machine.broken.add('active')
     expect(await machine.powerOn()).toBe('active active active recovery active recovery')
   })
 
-  it('a machine boots its active slot again after running a 0.1.0 recovery image', async () => {
+  it('a machine returns to its active slot after booting a recovery image that contains muster 0.1.0', async () => {
     await using machine = await GrubMachine.installed({ active: v1, passive: null, recovery: old })
     await cuts(machine, 3)
     expect([await machine.powerOn(), await machine.powerOn()]).toEqual(['recovery', 'active'])

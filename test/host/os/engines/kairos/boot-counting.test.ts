@@ -10,14 +10,14 @@ const STANDS_IN = { muster_active: '2', muster_passive: null, muster_stood_in: '
 
 it.each([
   [
-    'resets GRUB’s boot counters and does not reboot once the active slot boots again',
+    'resets GRUB’s boot counters if the active slot has booted again after a fallback',
     { slot: 'active' },
     'passive',
     false,
     { muster_active: null, muster_passive: null, muster_stood_in: null },
   ],
   [
-    'reboots to retry the active slot the first time that GRUB falls back to the passive slot after failed boots',
+    'reboots once to retry the active slot if failed boots made GRUB fall back to the passive slot',
     { slot: 'passive', fell: 'boots' },
     null,
     true,
@@ -38,7 +38,7 @@ it.each([
     { muster_passive: null, muster_stood_in: null },
   ],
   [
-    'reboots to retry the OS slots the first time that GRUB falls back to the recovery system after failed boots',
+    'reboots once to retry the OS slots if failed boots made GRUB fall back to the recovery system',
     { slot: 'recovery', fell: 'boots' },
     'passive',
     true,
@@ -51,22 +51,34 @@ it.each([
     false,
     { muster_stood_in: 'recovery' },
   ],
-  ['keeps GRUB’s boot counters after a manual recovery boot', { slot: 'recovery' }, null, false, {}],
-  ['keeps GRUB’s counters if the slot is unknown', { slot: null, fell: 'boots' }, null, false, {}],
+  [
+    'leaves GRUB’s boot counters unchanged if an operator chose the recovery system',
+    { slot: 'recovery' },
+    null,
+    false,
+    {},
+  ],
+  [
+    'leaves GRUB’s boot counters unchanged if the booted slot is unknown',
+    { slot: null, fell: 'boots' },
+    null,
+    false,
+    {},
+  ],
 ] as const)('at boot, muster %s', (_, booted, stoodIn, isAgain, changes) => {
   const env = new Map(stoodIn === null ? [] : [['muster_stood_in', stoodIn]])
   expect(afterBoot(booted, env)).toEqual({ changes, isAgain })
 })
 
 it.each([
-  ['2 if GRUB’s counter is 2 before the new image boots', '2', false, 2],
-  ['1 if GRUB’s counter is 1 while the new image runs', '1', true, 1],
-  ['unknown if the new image runs but GRUB has not decremented its counter', '2', true, null],
-  ['unknown if GRUB’s counter is not a number', 'x', false, null],
-])('the number of remaining trial boots is %s', (_, count, isBooted, left) => {
+  ['2 if the GRUB variable muster_tries is 2 and the image has not booted yet', '2', false, 2],
+  ['1 if the GRUB variable muster_tries is 1 and the image is running', '1', true, 1],
+  ['unknown if the image is running but GRUB has not decremented muster_tries', '2', true, null],
+  ['unknown if the GRUB variable muster_tries is not a number', 'x', false, null],
+])('the number of boot attempts left for a new OS image is %s', (_, count, isBooted, left) => {
   expect(triesLeft(new Map([['muster_tries', count]]), isBooted)).toBe(left)
 })
 
-it('a boot of the recovery system does not count as a fallback merely because a GRUB variable says that an image was unreadable', () => {
+it('muster does not treat a recovery boot as an automatic fallback if the only evidence is `muster_why=unreadable` in grubenv', () => {
   expect(fallbackTriggerOf({ slot: 'recovery' }, new Map([['muster_why', 'unreadable']]))).toBeUndefined()
 })

@@ -26,7 +26,7 @@ async function machineOn(grub: Grub, active: PreparedImage = v1): Promise<Kairos
   return machine
 }
 
-describe.each<Grub>(['muster', 'kairos'])('a Kairos OS upgrade with the GRUB configuration of %s', (grub) => {
+describe.each<Grub>(['muster', 'kairos'])('a Kairos OS upgrade that uses %s’s grub.cfg', (grub) => {
   it('reports a trial boot of the new image until that image is marked as good', async () => {
     const machine = await machineOn(grub)
     await machine.engine().stage(v2)
@@ -114,7 +114,7 @@ describe.each<Grub>(['muster', 'kairos'])('a Kairos OS upgrade with the GRUB con
   })
 })
 
-it('a Kairos machine boots a working image whichever step of an upgrade a power cut interrupts', () =>
+it('a Kairos machine still boots a working image after a power cut during an OS upgrade, no matter which step was interrupted', () =>
   cutInEveryStep(() => machineOn('muster'), { image: v2, good: v2, isTorn: true }))
 
 describe('the recovery image of a Kairos machine', () => {
@@ -156,8 +156,8 @@ describe('the recovery image of a Kairos machine', () => {
   })
 })
 
-describe('before it changes any slot, the Kairos upgrade backend rejects', () => {
-  it('an image with the wrong digest', async () => {
+describe('the Kairos upgrade backend', () => {
+  it('rejects an OS image with the wrong digest', async () => {
     const machine = await machineOn('muster')
     const damaged = join(machine.root, 'damaged.img')
     writeFileSync(damaged, 'something else')
@@ -168,7 +168,7 @@ describe('before it changes any slot, the Kairos upgrade backend rejects', () =>
     expect((await machine.boot()).version).toBe('v1')
   })
 
-  it('an image that does not fit on the disk', async () => {
+  it('rejects an OS image that does not fit on the disk', async () => {
     const machine = await machineOn('kairos')
     // Staging is retried, and the user's hooks must not run on every attempt.
     const none = async (): Promise<void> => Promise.reject(new Error('a stage runs'))
@@ -179,7 +179,7 @@ describe('before it changes any slot, the Kairos upgrade backend rejects', () =>
     expect((await machine.engine().status()).staged).toBeNull()
   })
 
-  it('a request to boot an OS image that is not staged or has changed since staging', async () => {
+  it('refuses to schedule a trial boot of an image that is not staged or has changed since staging', async () => {
     const machine = await machineOn('muster')
     const arm = () => machine.engine().arm({ attempt: 1, digest: v2.digest })
     await expect(arm()).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_NOT_STAGED' })
@@ -188,19 +188,19 @@ describe('before it changes any slot, the Kairos upgrade backend rejects', () =>
     await expect(arm()).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_NOT_STAGED' })
   })
 
-  it('staging another image during a trial boot', async () => {
+  it('refuses to stage another image during a trial boot', async () => {
     const machine = await machineOn('muster')
     await upgrade(machine, v2)
     await expect(machine.engine().stage(v1)).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_TRIAL' })
   })
 
-  it('a request to mark an OS image as good if the machine did not boot that image', async () => {
+  it('refuses to mark an OS image as good if the machine did not boot that image', async () => {
     const machine = await machineOn('muster')
     await upgrade(machine, panics)
     await expect(machine.engine().confirm(1)).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_NOT_BOOTED' })
   })
 
-  it('every operation if its state file is corrupt', async () => {
+  it('fails every operation with MUSTER_E_SLOT_LAYOUT if the backend’s state file is corrupt', async () => {
     const machine = await machineOn('muster')
     await machine.engine().stage(v2)
     writeFileSync(machine.layout.record, '{"version":1')
@@ -219,7 +219,7 @@ describe('before it changes any slot, the Kairos upgrade backend rejects', () =>
   })
 })
 
-it('each step of a Kairos OS upgrade and rollback can be run twice, and the machine still ends up on its previous image', async () => {
+it('a Kairos OS upgrade followed by a rollback ends on the original image even if every step is run twice', async () => {
   const machine = await machineOn('muster')
   for (let i = 0; i < 2; i++) await machine.engine().stage(v2)
   for (let i = 0; i < 2; i++) await machine.engine().arm({ attempt: 1, digest: v2.digest })

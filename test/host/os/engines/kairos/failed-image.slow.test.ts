@@ -24,16 +24,16 @@ const giveUp = (machine: KairosTestMachine): Promise<void> =>
   machine.engine().rollback(1, 'the till does not answer')
 
 const ways: Readonly<Record<string, (machine: KairosTestMachine) => Promise<void>>> = {
-  'after its trial boot': async (machine) => {
+  'during its trial boot': async (machine) => {
     await upgrade(machine, unhealthy, 1)
     await giveUp(machine)
     await machine.boot()
   },
-  'after its trial boot, with no reboot since': async (machine) => {
+  'during its trial boot and was still running when the upgrade began': async (machine) => {
     await upgrade(machine, unhealthy, 1)
     await giveUp(machine)
   },
-  'after being marked as good, with no reboot since': async (machine) => {
+  'after passing its trial boot and was still running when the upgrade began': async (machine) => {
     await upgrade(machine, unhealthy, 1)
     await machine.engine().confirm(1)
     await giveUp(machine)
@@ -47,9 +47,9 @@ const ways: Readonly<Record<string, (machine: KairosTestMachine) => Promise<void
 describe.each<readonly [Grub, string, boolean]>([
   ['muster', 'before', false],
   ['kairos', 'in the middle of', true],
-])('with the GRUB configuration of %s, a power cut %s each step of an OS upgrade', (grub, _, isTorn) => {
+])('with %s’s grub.cfg and a power cut %s an arbitrary step of an OS upgrade,', (grub, _, isTorn) => {
   it.each(Object.entries(ways))(
-    'leaves the machine bootable if an earlier image was rolled back %s',
+    'the machine never boots an earlier bad image that was rolled back %s',
     async (_way, prepare) => {
       for (let step = 0; ; step++) {
         const machine = await KairosTestMachine.installed(grub, v1, factory)

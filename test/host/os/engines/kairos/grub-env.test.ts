@@ -11,8 +11,8 @@ const name = fc.stringMatching(/^[A-Za-z_][A-Za-z0-9_]{0,15}$/)
 const value = fc.string({ unit: fc.constantFrom(...'ab=#\\\n 09é'), maxLength: 20 })
 const variables = fc.dictionary(name, value, { maxKeys: 8, noNullPrototype: true })
 
-describe('GRUB’s environment block', () => {
-  it('is 1,024 bytes long and round-trips its variables', () => {
+describe('a GRUB environment block (grubenv)', () => {
+  it('is written as 1,024 bytes, from which the same variables are read back', () => {
     fc.assert(
       fc.property(variables, (given) => {
         const env = new Map(Object.entries(given))
@@ -23,7 +23,7 @@ describe('GRUB’s environment block', () => {
     )
   })
 
-  it('can be parsed from arbitrary bytes without throwing', () => {
+  it('never makes the parser throw, even if the block contains random bytes', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 2_000 }), (bytes) => {
         expect(parseEnvBlock(bytes)).toBeInstanceOf(Map)
@@ -31,7 +31,7 @@ describe('GRUB’s environment block', () => {
     )
   })
 
-  it('keeps the order of its remaining variables when variables are changed, removed or added', () => {
+  it('keeps its existing variables in order when a variable is changed, removed or added', () => {
     const before = formatEnvBlock(new Map(Object.entries({ one: '1', saved_entry: 'cos', three: '3' })))
     const after = changeEnvBlock(before, { saved_entry: 'fallback', one: null, four: '4' })
     expect([...parseEnvBlock(after)]).toEqual([

@@ -40,7 +40,7 @@ function setUp(): Fixture {
   return { disk, path: here, visits: () => visits }
 }
 
-it('reading the same file twice from the unmounted partition that holds the OS slots mounts the partition only once', async () => {
+it('muster caches a file from the OS slots’ partition, so a second read does not mount the partition again', async () => {
   const { disk, path, visits } = setUp()
   const [text, size, digest] = await Promise.all([disk.read(path), disk.size(path), disk.digest(path)])
   expect([String(text), size, digest.length]).toEqual(['one', 3, 64])
@@ -63,7 +63,7 @@ it('after a write to the partition that holds the OS slots, reads return the new
   expect(String(await disk.read(path))).toBe('second')
 })
 
-describe('an installed Kairos machine', () => {
+describe('on an installed Kairos machine, muster', () => {
   function machine(): string {
     const root = mkdtempSync(join(tmpdir(), 'muster-installed-'))
     roots.push(root)
@@ -74,13 +74,13 @@ describe('an installed Kairos machine', () => {
   }
 
   it.each([
-    ['in /oem', '/dev/sda2', 'oem/grubenv'],
+    ['in /oem if /oem is not encrypted', '/dev/sda2', 'oem/grubenv'],
     [
       'on the partition with the OS images if /oem is encrypted',
       '/dev/mapper/vda2',
       'run/initramfs/cos-state/grubenv',
     ],
-  ])('keeps its grubenv %s', async (_, device, path) => {
+  ])('uses the grubenv file %s', async (_, device, path) => {
     const root = machine()
     writeFileSync(join(root, 'proc/self/mounts'), `proc /proc proc rw 0 0\n${device} /oem ext4 rw 0 0\n`)
     expect((await installedSlots(root)).layout.grubenv).toBe(join(root, path))

@@ -24,9 +24,9 @@ describe.each<readonly [Grub, string, PreparedImage, readonly boolean[]]>([
   ['kairos', 'a good image', v2, [false, true]],
   ['kairos', 'an image that panics', panics, [false, true]],
   ['kairos', 'an image that GRUB cannot load', unreadable, [false, true]],
-])('with the GRUB configuration of %s, an upgrade to %s', (grub, _, image, halves) => {
+])('with %s’s grub.cfg, an OS upgrade to %s', (grub, _, image, halves) => {
   it.each(halves.map(cut))(
-    'leaves the machine bootable and upgradable after a power cut %s each step',
+    'leaves the machine bootable and upgradable if the power fails %s a step, no matter which step',
     (_, isTorn) => cutInEveryStep(() => machineOn(grub), { image, good: v2, isTorn }),
   )
 })
@@ -39,46 +39,52 @@ describe('a rollback to the image in the passive slot', () => {
     return machine.boot()
   }
 
-  it.each([false, true].map(cut))('can be completed after a power cut %s each step', async (_, isTorn) => {
-    for (let step = 0; ; step++) {
-      const machine = await machineOn('muster')
-      for (const [i, image] of [v2, v1].entries()) {
-        await upgrade(machine, image, i + 1)
-        await machine.engine().confirm(i + 1)
+  it.each([false, true].map(cut))(
+    'can still be completed if the power fails %s a step, no matter which step',
+    async (_, isTorn) => {
+      for (let step = 0; ; step++) {
+        const machine = await machineOn('muster')
+        for (const [i, image] of [v2, v1].entries()) {
+          await upgrade(machine, image, i + 1)
+          await machine.engine().confirm(i + 1)
+        }
+        if (!(await machine.isCut(step, isTorn, () => goBack(machine, 3)))) {
+          expect(step).toBeGreaterThan(9)
+          return
+        }
+        const where = `cut in step ${step + 1}, after ${machine.steps.join(', ')}`
+        const after = await machine.boot()
+        expect(['v1', 'v2'], where).toContain(after.version)
+        expect(after.slot, where).not.toBe('recovery')
+        // The rollback must still work after the power cut.
+        if (after.version === 'v1') expect((await goBack(machine, 4)).version, where).toBe('v2')
+        await machine.engine().confirm(after.version === 'v1' ? 4 : 3)
+        for (let i = 0; i < 2; i++) expect((await machine.boot()).version, where).toBe('v2')
+        await machine.remove()
       }
-      if (!(await machine.isCut(step, isTorn, () => goBack(machine, 3)))) {
-        expect(step).toBeGreaterThan(9)
-        return
-      }
-      const where = `cut in step ${step + 1}, after ${machine.steps.join(', ')}`
-      const after = await machine.boot()
-      expect(['v1', 'v2'], where).toContain(after.version)
-      expect(after.slot, where).not.toBe('recovery')
-      // The rollback must still work after the power cut.
-      if (after.version === 'v1') expect((await goBack(machine, 4)).version, where).toBe('v2')
-      await machine.engine().confirm(after.version === 'v1' ? 4 : 3)
-      for (let i = 0; i < 2; i++) expect((await machine.boot()).version, where).toBe('v2')
-      await machine.remove()
-    }
-  })
+    },
+  )
 })
 
 describe('updating the recovery image', () => {
-  it.each([false, true].map(cut))('can be completed after a power cut %s each step', async (_, isTorn) => {
-    for (let step = 0; ; step++) {
-      const machine = await machineOn('muster')
-      await upgrade(machine, v2)
-      await machine.engine().confirm(1)
-      if (!(await machine.isCut(step, isTorn, () => machine.engine().renewRecovery()))) {
-        expect(step).toBeGreaterThan(4)
-        return
+  it.each([false, true].map(cut))(
+    'succeeds on retry if the power fails %s a step, no matter which step',
+    async (_, isTorn) => {
+      for (let step = 0; ; step++) {
+        const machine = await machineOn('muster')
+        await upgrade(machine, v2)
+        await machine.engine().confirm(1)
+        if (!(await machine.isCut(step, isTorn, () => machine.engine().renewRecovery()))) {
+          expect(step).toBeGreaterThan(4)
+          return
+        }
+        const where = `cut in step ${step + 1}, after ${machine.steps.join(', ')}`
+        expect(['recovery', 'v2'], where).toContain((await machine.loads('recovery'))?.name)
+        expect((await machine.boot()).version, where).toBe('v2')
+        expect(await machine.engine().renewRecovery(), where).toBe(true)
+        expect(await machine.loads('recovery'), where).toEqual({ name: 'v2', behaviour: 'healthy' })
+        await machine.remove()
       }
-      const where = `cut in step ${step + 1}, after ${machine.steps.join(', ')}`
-      expect(['recovery', 'v2'], where).toContain((await machine.loads('recovery'))?.name)
-      expect((await machine.boot()).version, where).toBe('v2')
-      expect(await machine.engine().renewRecovery(), where).toBe(true)
-      expect(await machine.loads('recovery'), where).toEqual({ name: 'v2', behaviour: 'healthy' })
-      await machine.remove()
-    }
-  })
+    },
+  )
 })

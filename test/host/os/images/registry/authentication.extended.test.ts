@@ -66,13 +66,20 @@ it.each([
   ],
   ['Basic and Bearer', 'Bearer', ['Basic realm="Gitea"', 'Bearer realm="REALM"']],
   ['only Basic, like ECR', 'Basic', ['Basic realm="https://ecr.example/",service="ecr.amazonaws.com"']],
-  ['Basic, and Bearer without a usable realm', 'Basic', ['Bearer realm="http://a.example/token"', 'Basic']],
+  [
+    'Basic, and Bearer with a token URL that is not HTTPS',
+    'Basic',
+    ['Bearer realm="http://a.example/token"', 'Basic'],
+  ],
   ['Basic and an unknown scheme', 'Basic', ['Negotiate', 'Digest realm="a, b"', 'BASIC realm="c"']],
-])('the registry client logs in if the registry’s login challenge offers %s', async (_, scheme, logins) => {
-  registry.logins = logins
-  expect(await get({ [registry.host]: as(ROBOT) })).toBe('{}')
-  expect(registry.asked.at(-1)).toBe(`/v2/os/test/manifests/v1 ${scheme}`)
-})
+])(
+  'the registry client logs in to a registry whose WWW-Authenticate header offers %s',
+  async (_, scheme, logins) => {
+    registry.logins = logins
+    expect(await get({ [registry.host]: as(ROBOT) })).toBe('{}')
+    expect(registry.asked.at(-1)).toBe(`/v2/os/test/manifests/v1 ${scheme}`)
+  },
+)
 
 it('the registry client retries if the token server is briefly unavailable', async () => {
   registry.logins = [`Bearer realm="https://${mirror.host}/token"`]
@@ -81,7 +88,7 @@ it('the registry client retries if the token server is briefly unavailable', asy
   expect(mirror.limit.times).toBe(0)
 })
 
-it('the registry client fails with the reason if a registry offers only Negotiate authentication or a token server without HTTPS', async () => {
+it('the registry client explains why it cannot log in if a registry offers only Negotiate authentication, or a token server without HTTPS', async () => {
   registry.logins = ['Negotiate']
   await expect(get({ [registry.host]: as(ROBOT) })).rejects.toThrow(
     /does not support password authentication \(neg/,
@@ -93,7 +100,7 @@ it('the registry client fails with the reason if a registry offers only Negotiat
 })
 
 it.each([[['Basic realm="a"']], [['Bearer realm="REALM"']]])(
-  'the registry client fails, and names the registry, if it gets the login challenge `%s` and has no credentials',
+  'the registry client fails with an error that names the registry if no credentials are configured and the response has `WWW-Authenticate: %s`',
   async (logins) => {
     registry.logins = logins
     await expect(get({})).rejects.toThrow(`os.registries has none for ${registry.host}`)
@@ -109,7 +116,7 @@ it('the registry client requests a new access token if its current token has exp
 })
 
 it.each([['Basic realm="mirror"'], ['Bearer realm="REALM"']])(
-  'the registry client does not send the registry’s password to a mirror that replies with the login challenge `%s`',
+  'the registry client does not send the upstream registry’s password to a mirror that responds with `WWW-Authenticate: %s`',
   async (login) => {
     Object.assign(mirror, { credentials: { username: 'other', password: 'other' }, logins: [login] })
     expect(await get({ [registry.host]: { ...as(ROBOT), mirror: mirror.host } })).toBe('{}')
@@ -132,7 +139,7 @@ it('the registry client adds the query parameter ns=<registry host> to requests 
   expect(registry.asked.filter((line) => line.includes('ns='))).toEqual([])
 })
 
-it('the registry client sends no password to a redirect target that asks for one', async () => {
+it('the registry client does not send the registry’s password to another host after a redirect, even if that host asks for a login', async () => {
   Object.assign(registry, { elsewhere: mirror.host })
   for (const logins of [['Bearer realm="REALM"'], ['Basic realm="mine"']]) {
     Object.assign(mirror, { credentials: { username: 'other', password: 'other' }, logins })

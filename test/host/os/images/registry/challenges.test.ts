@@ -37,7 +37,7 @@ it.each([
     ],
   ],
   [
-    'extracts the scheme and parameters from the challenge of ECR',
+    'extracts the scheme and parameters from Amazon ECR’s header',
     'Basic realm="https://123456789012.dkr.ecr.eu-central-1.amazonaws.com/",service="ecr.amazonaws.com"',
     [
       [
@@ -55,7 +55,7 @@ it.each([
     [['basic', { realm: 'Sonatype Nexus' }]],
   ],
   [
-    'extracts the scheme and parameters from a challenge next to one that carries a bare base64 token',
+    'reads a challenge even if another challenge in the header has a base64 token instead of parameters',
     'Negotiate YII+/==, Basic realm = lab',
     [
       ['negotiate', {}],
@@ -63,7 +63,7 @@ it.each([
     ],
   ],
   [
-    'extracts the scheme and parameters from a challenge without quotes',
+    'extracts the scheme and parameters from a challenge with unquoted values',
     'Bearer realm=https://a.example/token?a=b',
     [['bearer', { realm: 'https://a.example/token?a=b' }]],
   ],
