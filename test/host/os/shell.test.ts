@@ -22,7 +22,7 @@ it('muster kills an OS update tool and its child processes as soon as the toolâ€
   expect(await childOutput.readFile('utf8')).toBe('')
 })
 
-it('muster keeps the end of an OS update toolâ€™s stderr output, however long the output is', async () => {
+it('muster captures the final error message of an OS update tool even after 5 MB of other output on stderr', async () => {
   const shell = systemShell({ env: process.env, notes: tmpdir() })
   const script = 'head -c 5000000 /dev/zero | tr "\\0" . >&2; echo the disk is full >&2; echo {}; exit 1'
   const { exitCode, stdout, stderr } = await shell.run('sh', ['-c', script])
@@ -45,7 +45,7 @@ it.each([
   'initializing source docker://os:v2: reading manifest v2: toomanyrequests: You have reached your pull rate limit.',
   'error: Fetching manifest: received unexpected HTTP status: 429 Too Many Requests',
 ])(
-  'a registry rate limit is recognised and reported with a hint if an OS update tool prints "%s"',
+  'muster suggests registry credentials or a mirror if an OS update tool fails with the rate-limit error "%s"',
   async (output) => {
     const shell = systemShell({ env: process.env, notes: tmpdir() })
     const asked = runOrThrow(shell, 'sh', ['-c', `echo '${output}' >&2; exit 1`])

@@ -47,7 +47,7 @@ describe('an OS image download', () => {
   })
 })
 
-test('OS slots that cannot be read are reported as a problem with the reason, until they become readable', async () => {
+test('a machine reports a problem, including the read error, for as long as its OS slots cannot be read', async () => {
   const { status } = machine
   const fail = async () => {
     throw new SlotError('MUSTER_E_SLOT_LAYOUT', 'slots.json is damaged', 'remove it')
@@ -62,7 +62,7 @@ test('OS slots that cannot be read are reported as a problem with the reason, un
   await expectFacts({ booted: { slot: 'active', digest: OLD, version: null }, problem })
 })
 
-test('during a trial boot, muster repeatedly marks the OS image as unconfirmed, in case another program has marked the boot as good', async () => {
+test('muster keeps re-marking the OS image as on trial during a trial boot, so that no other program can confirm the image early', async () => {
   let held = 0
   machine.begin = async () => {
     if (machine.isTried) held += 1
@@ -73,7 +73,7 @@ test('during a trial boot, muster repeatedly marks the OS image as unconfirmed, 
   await eventually(() => expect(held).toBeGreaterThan(3))
 })
 
-test('a machine does not activate its staged OS image if the rollout now asks for a different image, even if the rollout’s number is unchanged', async () => {
+test('a machine does not schedule a trial boot of its staged OS image if the rollout’s target has changed to a different image', async () => {
   const wanted = 'c'.repeat(64)
   const slots = start({
     prepare: async ({ images }) => ({
@@ -99,7 +99,7 @@ test('a machine does not activate its staged OS image if the rollout now asks fo
 })
 
 describe('a machine that upgrades its OS in a rollout', () => {
-  test('writes the image, drains, selects the image for booting, reboots once, marks it as good and uncordons, in that order', async () => {
+  test('performs these steps in order: stage the image, drain, schedule the trial boot, reboot, confirm the image, uncordon', async () => {
     let slots = start()
     // Its maintenance window is not known yet.
     await expectFacts({ isOpen: false })
@@ -140,7 +140,7 @@ describe('a machine that upgrades its OS in a rollout', () => {
     await expectFacts({ drained: null, staged: 1 })
   })
 
-  test('rolls back, reboots and reports the reason if the new image fails', async () => {
+  test('reboots into the previous image and reports the reason if the new image is found unhealthy', async () => {
     const slots = start()
     machine.armed = { attempt: 7, digest: NEW }
     machine.boot()
@@ -152,7 +152,7 @@ describe('a machine that upgrades its OS in a rollout', () => {
     expect(machine.calls).toEqual(['rollback 7', 'reboot'])
   })
 
-  test('ignores a request to confirm or roll back the new image if the request belongs to an earlier upgrade attempt', async () => {
+  test('ignores confirm and rollback requests that belong to an earlier upgrade attempt', async () => {
     const slots = start()
     machine.armed = { attempt: 7, digest: NEW }
     machine.boot()
@@ -165,7 +165,7 @@ describe('a machine that upgrades its OS in a rollout', () => {
   })
 })
 
-test('an OS upgrade that was interrupted before the new image was selected for booting is resumed instead of being reported as failed', async () => {
+test('muster resumes an OS upgrade, and reports no failure, if the upgrade was interrupted before the trial boot was scheduled', async () => {
   machine.declares = { ...NO_TRAITS, armReboots: true }
   machine.fallback = { from: NEW, attempt: 7, reason: 'never-armed', evidence: '' }
   const slots = start()
@@ -184,7 +184,7 @@ describe('a requested rollback to the previous OS image', () => {
     machine.reversible = 7
   })
 
-  test('drains the Node and reboots into that image without downloading anything', async () => {
+  test('drains the Node and reboots the machine without downloading an image', async () => {
     const slots = start({ prepare: () => Promise.reject(new Error('fetched')) })
     slots.apply(wayBack({ kind: 'stage' }))
     await expectFacts({ isReversible: true, problem: null, drained: null })
@@ -220,7 +220,7 @@ describe('a requested rollback to the previous OS image', () => {
       { fallback: { attempt: 9, reason: 'did not reboot: x' } },
     ],
     [
-      'is aborted, even on an unhealthy machine, if the drain fails with an error other than pods that cannot be evicted',
+      'is aborted, even on an unhealthy machine, if the drain fails for a reason other than a blocked eviction',
       true,
       DrainError,
       { fallback: { attempt: 9, reason: 'did not reboot: x' } },
@@ -231,7 +231,7 @@ describe('a requested rollback to the previous OS image', () => {
     await expectFacts(expected)
   })
 
-  test('does not make muster run a reboot command if the OS update tool’s rollback reboots the machine itself', async () => {
+  test('leaves the reboot to the OS update tool if the tool’s rollback command includes a reboot', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true, rollbackReboots: true }
     const slots = start()
     slots.apply(wayBack({ kind: 'drain', attempt: 9 }))
@@ -252,7 +252,7 @@ describe('a requested rollback to the previous OS image', () => {
     expect(machine.calls).toEqual(['empty', 'restore'])
   })
 
-  test('is reported as failed and is not retried if the machine runs the same image after the reboot as before', async () => {
+  test('fails without a retry if the machine comes back from the reboot with an unchanged image', async () => {
     machine.former = NEW
     const slots = start()
     slots.apply(wayBack({ kind: 'drain', attempt: 9 }))
@@ -268,7 +268,7 @@ describe('a requested rollback to the previous OS image', () => {
   })
 })
 
-describe('in an OS upgrade, a requested reboot that fails to restart the machine', () => {
+describe('if a requested reboot does not happen during an OS upgrade,', () => {
   const REFUSAL = 'systemctl reboot exited with code 1: Access denied'
   let isRefused: boolean
   const reboot = async (): Promise<void> => {
@@ -280,7 +280,7 @@ describe('in an OS upgrade, a requested reboot that fails to restart the machine
     isRefused = true
   })
 
-  test('is retried and reported until the machine has rebooted', async () => {
+  test('muster reports the reboot command’s error and keeps retrying the command', async () => {
     start({ reboot }).apply(order({ kind: 'stage' }))
     await expectFacts({ staged: 1 })
     running?.apply(order({ kind: 'drain', attempt: 7 }))
@@ -308,7 +308,7 @@ describe('in an OS upgrade, a requested reboot that fails to restart the machine
     expect(reboots()).toBe(before)
   })
 
-  test('is retried and reported even if the reboot command succeeded', async () => {
+  test('muster retries and reports a problem, even though the reboot command exited successfully', async () => {
     isRefused = false
     start({ reboot, downMs: 20 }).apply(order({ kind: 'stage' }))
     await expectFacts({ staged: 1 })
@@ -319,7 +319,7 @@ describe('in an OS upgrade, a requested reboot that fails to restart the machine
     expect(reboots()).toBeGreaterThan(1)
   })
 
-  test('does not cause muster to mark the running image as good if that image is being rolled back', async () => {
+  test('muster still refuses to confirm an image that is being rolled back', async () => {
     start({ reboot })
     machine.armed = { attempt: 7, digest: NEW }
     machine.boot()
@@ -344,10 +344,10 @@ describe('in an OS upgrade, a requested reboot that fails to restart the machine
   })
 })
 
-describe('with an update tool that sets an image to boot next as soon as it is staged, an OS upgrade', () => {
+describe('if staging an OS image also makes the image boot next,', () => {
   const emptied = (): void => running?.apply(order({ kind: 'drain', attempt: 7 }))
 
-  test('downloads the image early, but stages it and drains only when the rollout reaches this machine', async () => {
+  test('muster downloads the image in advance, but delays staging until the rollout reaches the machine', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true }
     machine.prefetch = async () => {
       machine.calls.push('prefetch')
@@ -360,7 +360,7 @@ describe('with an update tool that sets an image to boot next as soon as it is s
     expect(machine.calls).toEqual(['prefetch', 'stage b', 'arm 7', 'empty'])
   })
 
-  test('cancels the boot of the new image if the drain fails', async () => {
+  test('muster switches the next boot back to the current image after a failed drain', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true }
     const empty = () =>
       Promise.reject(new DrainError('default/web did not leave', 'let it run elsewhere too'))
@@ -372,7 +372,7 @@ describe('with an update tool that sets an image to boot next as soon as it is s
     expect(machine.armed).toBeNull()
   })
 
-  test('finishes without draining the Node if the tool finds that the machine is already up to date', async () => {
+  test('muster skips the drain when staging shows that the machine is already up to date', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true }
     machine.stage = async ({ digest }) => {
       machine.booted = digest
@@ -388,7 +388,7 @@ describe('with an update tool that sets an image to boot next as soon as it is s
     expect(machine.calls).toEqual([])
   })
 
-  test('drains the Node before staging if the tool cannot undo the staging without a reboot', async () => {
+  test('muster drains the Node before staging on systems where only a reboot can undo staging', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true, armReboots: true, rollbackReboots: true }
     const arm = machine.arm
     machine.arm = async (trial) => {
@@ -404,8 +404,8 @@ describe('with an update tool that sets an image to boot next as soon as it is s
   })
 })
 
-describe('a Node drain before an OS upgrade', () => {
-  test('that fails keeps the current image selected for booting, and fails the upgrade attempt with the reason', async () => {
+describe('when draining the Node for an OS upgrade,', () => {
+  test('muster reports a drain error as a failed upgrade attempt, and schedules no trial boot', async () => {
     let stays = true
     const slots = start({
       drainer: {
@@ -435,7 +435,7 @@ describe('a Node drain before an OS upgrade', () => {
     await expectFacts({ drained: 8, fallback: null })
   })
 
-  test('is not followed by an uncordon if the machine had no Node object to drain', async () => {
+  test('muster skips the later uncordon if the machine turns out to have no Node object', async () => {
     const slots = start({
       drainer: {
         drain: async () => false,
@@ -454,7 +454,7 @@ describe('a Node drain before an OS upgrade', () => {
   })
 })
 
-test('a failed update of the recovery system is not retried, and does not prevent staging an OS image', async () => {
+test('muster does not retry a failed update of the recovery system, and can still stage an OS image afterwards', async () => {
   machine.renewRecovery = async () => {
     machine.calls.push('renew')
     throw new SlotError('MUSTER_E_SLOT_SPACE', 'no room', 'make some')

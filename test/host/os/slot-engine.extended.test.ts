@@ -30,7 +30,7 @@ const fakes: readonly (readonly [string, () => TestMachine, Parameters<typeof sl
   ]
 for (const [name, machine, death] of fakes) slotContract({ name, death, machine: async () => machine() })
 
-it('a k3OS upgrade that exits with 0 but does not update the boot symlink counts as failed', async () => {
+it('staging a k3OS image fails if the upgrade command exits with code 0 but leaves the old version set to boot next', async () => {
   const machine = new K3osFake()
   machine.isFull = true
   onTestFinished(() => machine.remove())
@@ -46,7 +46,7 @@ it.each([
   ['Talos v1.12.4', () => new TalosFake('v1.12.4')],
   ['Talos v1.13.2', () => new TalosFake('v1.13.2')],
   ['Ubuntu Core', () => new SnapFake(true)],
-])('%s does not start to reboot when muster stages a new OS image', async (_, make) => {
+])('staging a new OS image on %s does not trigger a reboot', async (_, make) => {
   const machine = make()
   onTestFinished(() => machine.remove())
   const engine = await machine.engine()
@@ -58,7 +58,7 @@ it.each([
 })
 
 it.each(['reboot', 'poweroff'])(
-  'muster refuses to stage an OS image through kairos-agent if that tool’s upgrades are configured to end with a %s',
+  'muster refuses to stage an OS image with kairos-agent if the Kairos configuration sets `upgrade.%s` to true',
   async (key) => {
     const machine = new KairosUkiFake()
     machine.config[`upgrade.${key}`] = 'true\n'
@@ -74,7 +74,7 @@ it.each(['reboot', 'poweroff'])(
   },
 )
 
-it('the Kairos EFI partition is remounted read-only after staging runs out of space', async () => {
+it('muster remounts the Kairos EFI partition read-only even if staging an OS image fails for lack of space', async () => {
   const machine = new KairosUkiFake()
   onTestFinished(() => machine.remove())
   const { digest } = machine.target('dies')
@@ -87,7 +87,7 @@ it('the Kairos EFI partition is remounted read-only after staging runs out of sp
   expect(machine.called.findLast((line) => line.startsWith('mount'))).toBe('mount -o remount,ro /efi')
 })
 
-describe('the `exec` OS upgrade backend reports an error if the user’s program', () => {
+describe('the `exec` OS upgrade backend reports an error if the custom update program', () => {
   const directory = useSharedDirectory()
   const start = async (script: string): Promise<ExecTool> => {
     const program = putFile(join(directory, 'program'), `#!/bin/sh\n${script}\n`, 0o755)
@@ -96,9 +96,9 @@ describe('the `exec` OS upgrade backend reports an error if the user’s program
 
   it.each([
     ['prints no JSON', 'echo hello', 'MUSTER_E_SLOT_ADAPTER', /no JSON/],
-    ['omits required fields', 'echo "{}"', 'MUSTER_E_SLOT_ADAPTER', /booted/],
-    ['fails', 'echo "no disk" >&2; exit 1', 'MUSTER_E_SLOT_ADAPTER', /no disk/],
-    ['does not support a subcommand', 'exit 2', 'MUSTER_E_SLOT_UNSUPPORTED', /status/],
+    ['prints JSON that lacks required fields', 'echo "{}"', 'MUSTER_E_SLOT_ADAPTER', /booted/],
+    ['exits with code 1', 'echo "no disk" >&2; exit 1', 'MUSTER_E_SLOT_ADAPTER', /no disk/],
+    ['exits with code 2 (unsupported subcommand)', 'exit 2', 'MUSTER_E_SLOT_UNSUPPORTED', /status/],
     ['exits with code 75 (temporary failure)', 'echo "locked" >&2; exit 75', 'MUSTER_E_SLOT_LATER', /locked/],
   ])('%s', async (_, script, code, why) => {
     const started = start(script)

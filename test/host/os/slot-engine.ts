@@ -65,7 +65,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect((await status()).booted.slot).not.toBeNull()
     })
 
-    it('installs a new image, boots it on trial and marks it as good, after which the machine keeps booting it', async () => {
+    it('makes a new image permanent after the image is staged, booted on trial and confirmed', async () => {
       const target = machine.target('v2')
       const engine = await machine.engine()
       const before = (await status()).next.slot
@@ -93,7 +93,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       for (let i = 0; i < 3; i++) expect(await machine.boot()).toBe('v2')
     })
 
-    it('boots the new image in each of two consecutive upgrades, and reports no fallback to an older image', async () => {
+    it('performs two upgrades in a row without reporting a fallback', async () => {
       for (const [attempt, version] of (['v2', 'v3'] as const).entries()) {
         expect(await upgrade(version, attempt)).toBe(version)
         await (await machine.engine()).confirm(attempt)
@@ -104,7 +104,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       })
     })
 
-    it('needs no image file to upgrade to an image that the passive slot already contains', async (test) => {
+    it('can upgrade to the image in the passive slot without being given an image file', async (test) => {
       const { declares } = await machine.engine()
       for (const [attempt, version] of (['v2', 'v3'] as const).entries()) {
         expect(await upgrade(version, attempt)).toBe(version)
@@ -133,7 +133,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       for (let i = 0; i < 2; i++) expect(await machine.boot()).toBe('v2')
     })
 
-    it('can roll back to the previous image after the upgrade was confirmed', async () => {
+    it('can roll back to the previous image even after a successful trial boot', async () => {
       expect((await status()).reversible).toBeNull()
       expect(await upgrade('v2', 5)).toBe('v2')
       expect((await status()).reversible).toBeNull()
@@ -151,14 +151,14 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await upgrade('v2', 6)).toBe('v2')
     })
 
-    it('offers no rollback to the previous image once the image for the next upgrade has been staged', async () => {
+    it('reports that a finished upgrade can no longer be rolled back once another image is staged', async () => {
       await upgrade('v2', 5)
       await (await machine.engine()).confirm(5)
       await (await machine.engine()).stage(machine.target('v3'))
       expect((await status()).reversible).toBeNull()
     })
 
-    it('keeps booting the old image after a new image is staged, unless the backend declares that staging also activates an image', async () => {
+    it('correctly declares whether staging a new image is enough to make the machine boot that image', async () => {
       const engine = await machine.engine()
       await engine.stage(machine.target('v2'))
       expect(await machine.boot()).toBe(engine.declares.stageArms ? 'v2' : 'v1')
@@ -166,7 +166,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
     })
 
     if (death !== null) {
-      it('reports a fallback to the previous image if a new image fails to boot, and can then upgrade to another image', async () => {
+      it('reports a fallback if a new image fails to boot, and can then upgrade to another image', async () => {
         expect(await upgrade('dies', 1)).toBe('v1')
         const { digest } = machine.target('dies')
         const after = await status()
@@ -179,7 +179,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
         expect((await status()).fallback).toBeNull()
       })
 
-      it('falls back to the original image, not to the image of an earlier rolled-back upgrade, if the next upgrade fails to boot', async () => {
+      it('returns the machine to the original image if one upgrade is rolled back and the next upgrade fails to boot', async () => {
         expect(await upgrade('v2', 1)).toBe('v2')
         await (await machine.engine()).rollback(1, 'the till does not answer')
         expect(await machine.boot()).toBe('v1')
@@ -187,7 +187,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       })
     }
 
-    it('keeps booting the previous image after a rollback, reports the reason for the rollback, and can upgrade again', async () => {
+    it('keeps the machine on the previous image across reboots after a rollback, and reports the rollback’s reason', async () => {
       await upgrade('v2', 1)
       await (await machine.engine()).rollback(1, 'the till does not answer')
       for (let i = 0; i < 3; i++) expect(await machine.boot()).toBe('v1')
@@ -196,7 +196,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await upgrade('v3', 2)).toBe('v3')
     })
 
-    it('boots the current image if a scheduled trial boot is cancelled before the reboot, and can upgrade afterwards', async (test) => {
+    it('keeps the machine on the current image if a scheduled trial boot is cancelled before the reboot', async (test) => {
       const engine = await machine.engine()
       if (engine.declares.rollbackReboots) notApplicable(test, 'an engine that rolls back without a reboot')
       // Upgrade first, so that an older version exists too.
@@ -212,7 +212,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await upgrade('v3', 4)).toBe('v3')
     })
 
-    it('boots the current image after a staged image is discarded, even if staging had already set that image to boot next', async (test) => {
+    it('can discard a staged image that is already set to boot next, so that the machine stays on the current image', async (test) => {
       const engine = await machine.engine()
       if (!engine.declares.stageArms || engine.declares.rollbackReboots)
         notApplicable(test, 'an engine that arms when it stages, and rolls back without a reboot')
@@ -225,7 +225,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await upgrade('v3', 2)).toBe('v3')
     })
 
-    it('boots the new image if a retried upgrade schedules its trial boot a second time before the reboot', async (test) => {
+    it('completes an upgrade whose trial boot was scheduled twice before the reboot', async (test) => {
       const target = machine.target('v2')
       const engine = await machine.engine()
       for (const attempt of [1, 2]) {
@@ -239,7 +239,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       for (let i = 0; i < 3; i++) expect(await machine.boot()).toBe('v2')
     })
 
-    it('upgrades and rolls back correctly even if each step (stage, activate, confirm, roll back) is run twice', async () => {
+    it('completes an upgrade and a rollback even if every operation is requested twice', async () => {
       const target = machine.target('v2')
       for (let i = 0; i < 2; i++) await (await machine.engine()).stage(target)
       await twice(async () => (await machine.engine()).arm({ attempt: 1, digest: target.digest }))
@@ -249,7 +249,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await machine.boot()).toBe('v1')
     })
 
-    it('still boots the previous image if muster repeats a rollback because it lost its record of the first one', async (test) => {
+    it('returns the machine to the previous image if a rollback is repeated because the first rollback was not recorded', async (test) => {
       const engine = await machine.engine()
       if (machine.record === undefined || engine.declares.rollbackReboots)
         notApplicable(test, 'an engine that has a state file, and rolls back without a reboot')
@@ -262,7 +262,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect((await status()).fallback).toMatchObject({ attempt: 1, reason: 'unhealthy' })
     })
 
-    it('rolls back even if it cannot write its state file, and reports the fallback after the reboot', async (test) => {
+    it('completes and reports a rollback even if the backend’s state file cannot be written', async (test) => {
       if (machine.record === undefined) notApplicable(test, 'an engine that has a state file')
       await upgrade('v2', 1)
       // Blocks the temporary file's path.
@@ -277,7 +277,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await upgrade('v3', 2)).toBe('v3')
     })
 
-    it('rejects out-of-order steps: activating an unstaged image, confirming or rolling back before any upgrade, and staging during a trial boot', async () => {
+    it('rejects operations that are out of order, such as a rollback before any upgrade or staging during a trial boot', async () => {
       const { digest } = machine.target('v2')
       const arm = (await machine.engine()).arm({ attempt: 1, digest })
       await expect(arm).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_NOT_STAGED' })

@@ -15,7 +15,7 @@ const slots = (...digests: (string | null)[]) => ({
   reversible: null,
 })
 
-it('the image in an OS slot is assumed to support only the oldest format level until the current muster release has run on that image', async () => {
+it('muster assumes that an OS image supports only the oldest format level until the current muster release has run from the image', async () => {
   const directory = testDirectory()
   const boot = (...digests: (string | null)[]) => trackSlotLevels(directory, false)(slots(...digests))
   expect(await boot(null, null)).toEqual({ fallback: FIRST_LEVEL, recovery: null })
@@ -24,7 +24,7 @@ it('the image in an OS slot is assumed to support only the oldest format level u
   expect(await boot('b', 'a', 'b')).toEqual({ fallback: LEVEL, recovery: LEVEL })
 })
 
-it('on a machine that the current muster release installed, the images in all OS slots count as supporting the current format level', async () => {
+it('muster assumes that the fallback and recovery images support the current format level if the current release installed the machine', async () => {
   const directory = testDirectory()
   await trackSlotLevels(directory, true)(slots(null, null, null))
   expect(await trackSlotLevels(directory, false)(slots('a', null, null))).toEqual({

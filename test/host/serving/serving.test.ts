@@ -86,16 +86,16 @@ async function change(
   return { ...(await round()), isUncordoned: machine.uncordon.mock.calls.length > 0 }
 }
 
-describe('if Kubernetes was unreachable during the health checks that precede a machine’s rollout step,', () => {
+describe('if Kubernetes was unreachable during a machine’s pre-rollout health checks,', () => {
   test.each([
     ['no pod starts', NO_PODS],
     ['an app is not ready', till({ isReady: false })],
     ['Kubernetes does not answer', null],
-  ] as const)('a new OS image is rejected if %s after the upgrade', async (_, after) => {
+  ] as const)('the new OS image is still rejected when %s after the upgrade', async (_, after) => {
     expect((await change(null, after)).failure).toContain('its result before the change is unknown')
   })
 
-  test('the health checks that fail after a guarded command are reported as skipped, not as failed', async () => {
+  test('serving checks that fail after a guarded command count as skipped, because there is no earlier result to compare', async () => {
     expect(await change(null, NO_PODS, { isTrial: false })).toMatchObject({
       failure: null,
       skipped:
@@ -122,18 +122,18 @@ describe('a failure to save a machine’s pre-upgrade health check results', () 
   })
 })
 
-describe('if no health check results were saved before an OS upgrade, as with muster 0.3.0,', () => {
+describe('without saved pre-upgrade health check results,', () => {
   test('a working OS image passes the health checks', async () => {
     expect(await start({}, {}).round()).toMatchObject({ failure: null, skipped: null })
   })
 
-  test('an image on which no pod starts is still rejected when the health check times out', async () => {
+  test('a new OS image still fails the health checks if no pod starts within ten minutes', async () => {
     const { round } = start({}, NO_PODS)
     vi.advanceTimersByTime(600_000)
     expect(await round()).toMatchObject({ failure: expect.stringContaining('no runc'), isOverdue: true })
   })
 
-  test('an unready app fails the post-upgrade health check for five minutes, after which app readiness is no longer checked', async () => {
+  test('the app readiness check is skipped after an app has been unready for five minutes', async () => {
     const { round } = start({}, till({ isReady: false }))
     expect((await round())?.failure).toContain('default/till')
     vi.advanceTimersByTime(300_000)
@@ -143,7 +143,7 @@ describe('if no health check results were saved before an OS upgrade, as with mu
     })
   })
 
-  test('the serving checks are skipped with the reason "no built-in containerd" only once the machine is ready, not while it is starting', async () => {
+  test('a machine that has no built-in containerd waits until it is ready before reporting the serving checks as skipped', async () => {
     const { machine, round } = start({}, {})
     machine.sandboxImage = () => null
     machine.isReady = () => false
@@ -152,7 +152,7 @@ describe('if no health check results were saved before an OS upgrade, as with mu
     expect(await round()).toMatchObject({ failure: null, skipped: 'all (no built-in containerd)' })
   })
 
-  test('an agent skips its post-upgrade health checks while no server is new enough to support them', async () => {
+  test('an agent skips the serving checks if the servers run a muster release that is too old to support the checks', async () => {
     const { machine, round } = start({}, null)
     machine.canSurvey = () => false
     expect(await round()).toMatchObject({ failure: null, skipped: expect.stringContaining('0.3.0') })
@@ -167,20 +167,20 @@ test.each([
   ['may not', 'example.org/rancher/mirrored-pause:3.10', false],
   ['may not', 'busybox', false],
 ])(
-  'the test pod that an agent requests for its health check %s use the image %s if the configured pause image is registry.example.org:5000/pause:3.10',
+  'an agent’s health check pod %s use the image %s, given that only default pause images and the server’s own registry.example.org:5000/pause are allowed',
   (_, image, isAllowed) => {
     expect(isSandboxImage(image, 'registry.example.org:5000/pause:3.10', null)).toBe(isAllowed)
   },
 )
 
-test('the health check of a machine in a rollout asks other servers to probe the machine’s NodePort from the LAN', async () => {
+test('a machine’s serving checks ask other servers to probe the machine’s NodePort over the LAN', async () => {
   const { machine, round } = start({ phase: 'before' }, {})
   await round()
   expect(machine.probeFromLan).toHaveBeenCalledWith(30_080)
 })
 
-describe('the health check of a machine that a rollout has just changed', () => {
-  test('still reports that pods do not start if a later request to Kubernetes times out', async () => {
+describe('a machine’s health check after a rollout step', () => {
+  test('reports both errors if a test pod fails to start and a later request to Kubernetes times out', async () => {
     expect((await change({}, NO_PODS, { losesLastRequest: true })).failure).toBe(
       'the pod check fails: a new pod does not start: no runc; now Kubernetes does not answer: timeout',
     )
@@ -204,7 +204,11 @@ describe('the health check of a machine that a rollout has just changed', () => 
   })
 
   test.each([
-    ['a broken app was already broken before the change', till({ isReady: false }), till({ isReady: false })],
+    [
+      'an unready app was already unready before the step',
+      till({ isReady: false }),
+      till({ isReady: false }),
+    ],
     ['an app has moved to another machine', {}, { pods: [] }],
     [
       'an app that is known to start slowly is running but not ready yet',
@@ -217,41 +221,51 @@ describe('the health check of a machine that a rollout has just changed', () => 
 
   test.each([
     [
+      'the serving checks that already failed before the step',
       'pod, service, cross-node, packet-size, dns, same-node, inbound, egress (failed before the change too)',
       NO_PODS,
       NO_PODS,
     ],
     [
+      'the checks that need a test pod, if the Node has no room for one',
       'pod, service, cross-node, packet-size, dns, same-node, inbound, egress (the Node is full)',
       {},
       { testPod: { state: 'full', reason: '' } },
     ],
-    ['ingress, lan (no ready Ingress controller)', {}, { entryPoint: null }],
-    ['all (the Node has muster.dev/skip-checks)', {}, { ...NO_PODS, skipAnnotation: 'all' }],
     [
+      'the "ingress" and "lan" checks, if no Ingress controller is ready',
+      'ingress, lan (no ready Ingress controller)',
+      {},
+      { entryPoint: null },
+    ],
+    [
+      'all serving checks, if the Node is annotated with muster.dev/skip-checks=all',
+      'all (the Node has muster.dev/skip-checks)',
+      {},
+      { ...NO_PODS, skipAnnotation: 'all' },
+    ],
+    [
+      'the checks that need a test pod, if the Node is annotated with muster.dev/skip-checks=pod',
       'pod, service, cross-node, packet-size, dns, same-node, inbound, egress (the Node has muster.dev/skip-checks)',
       {},
       { ...NO_PODS, skipAnnotation: 'pod' },
     ],
-  ] as const)(
-    'passes despite skipped serving checks, and lists the skipped checks with the reason in parentheses: "%s"',
-    async (skipped, before, after) => {
-      expect(await change(before, after)).toMatchObject({ failure: null, skipped })
-    },
-  )
+  ] as const)('passes but skips %s', async (_, skipped, before, after) => {
+    expect(await change(before, after)).toMatchObject({ failure: null, skipped })
+  })
 
-  test('passes if Kubernetes was down before the change and works afterwards', async () => {
+  test('passes if Kubernetes was down before the step and works afterwards', async () => {
     expect((await change(null, {})).failure).toBeNull()
   })
 
-  test('uncordons the Node if an admission webhook error blocks the test pod, because the drain may have evicted the webhook’s pod', async () => {
+  test('uncordons the Node if an unavailable admission webhook blocks the test pod, so that evicted pods can return', async () => {
     const testPod = { state: 'refused', reason: 'failed calling webhook' } as const
     expect(await change({}, { ...till({ isScheduled: false, isReady: false }), testPod })).toMatchObject({
       isUncordoned: true,
     })
   })
 
-  test('uncordons the Node if an evicted pod is still waiting to be scheduled, but only if new pods can start on the machine', async () => {
+  test('uncordons the Node for an evicted pod that is still pending, provided that new pods can start on the machine', async () => {
     const evicted = till({ isScheduled: false, isReady: false, container: null })
     expect(await change({}, { ...evicted, ...NO_PODS })).toMatchObject({ isUncordoned: false })
     expect(await change({}, evicted)).toMatchObject({ isUncordoned: true })
@@ -260,11 +274,7 @@ describe('the health check of a machine that a rollout has just changed', () => 
 
 test.each([
   ['is not reported as down if at most two probes in a row fail', '..xx.xx.xx.', []],
-  [
-    'stays reported as down after three failed probes if at most two probes in a row then succeed',
-    'xxx..x..x',
-    ['refused'],
-  ],
+  ['is not reported as recovered after only two successful probes in a row', 'xxx..x..x', ['refused']],
   [
     'is reported as down after three failed probes, and as up after three successful probes',
     'xxx...',
@@ -287,22 +297,27 @@ test('a new OS image fails its health check if the directory of a volume is miss
 })
 
 test.each([
-  ['is rejected for dropping full-size packets', 'packet-size', 'the packet-size check fails: timeout'],
-  ['is accepted despite blocked egress', 'egress', null],
-])(
-  'a new OS image %s if the pre-upgrade health results come from muster 0.4.0, which did not check for that',
-  async (_, check, failure) => {
-    const outcomes = { pod: PASSED, service: PASSED, dns: PASSED, workloads: PASSED }
-    const { machine, round } = start({}, {}, { change: 'a', image: 'pause', outcomes, workloads: [] })
-    machine.probeFromPod = async () => ({ ...wholePodNetwork(PASSED), [check]: failed('timeout') })
-    expect(await round()).toMatchObject({ failure })
-  },
-)
+  [
+    'is rejected for failing the packet-size check, which 0.4.0 did not have',
+    'packet-size',
+    'the packet-size check fails: timeout',
+  ],
+  ['is accepted despite failing the egress check, which 0.4.0 did not have', 'egress', null],
+])('if muster 0.4.0 saved the pre-upgrade health results, a new OS image %s', async (_, check, failure) => {
+  const outcomes = { pod: PASSED, service: PASSED, dns: PASSED, workloads: PASSED }
+  const { machine, round } = start({}, {}, { change: 'a', image: 'pause', outcomes, workloads: [] })
+  machine.probeFromPod = async () => ({ ...wholePodNetwork(PASSED), [check]: failed('timeout') })
+  expect(await round()).toMatchObject({ failure })
+})
 
 test.each([
   ['inbound', 'other servers cannot reach its pods', { probeInbound: async () => failed('') }],
-  ['service', 'the image lacks nsenter', { probeFromPod: async () => wholePodNetwork(unknown('')) }],
-  ['system', 'it has lost its name server', { prerequisites: async () => ({ nameServer: false }) }],
+  [
+    'service',
+    'the check can no longer run, for example without nsenter',
+    { probeFromPod: async () => wholePodNetwork(unknown('')) },
+  ],
+  ['system', 'no DNS server is configured any more', { prerequisites: async () => ({ nameServer: false }) }],
 ])('a machine fails the "%s" health check after an OS upgrade if %s', async (check, _, defect) => {
   const before = start({ phase: 'before' }, {})
   await before.round()
@@ -311,7 +326,7 @@ test.each([
   expect((await round())?.failure).toContain(`the ${check} check fails`)
 })
 
-test('muster retries a serving check before an upgrade, instead of skipping it, if the first attempt is inconclusive', async () => {
+test('muster repeats a pre-upgrade serving check whose first result is inconclusive', async () => {
   const { machine, checks, round } = start({ phase: 'before' }, {})
   machine.probeFromLan.mockResolvedValueOnce(unknown('no server answers'))
   while (checks.awaitsBaseline) await round()

@@ -49,7 +49,7 @@ function imageOf(files: readonly string[]): string {
   return programWith({ '.linux': Buffer.from('a kernel'), '.initrd': zstdCompressSync(archive) })
 }
 
-it('the UKI reader finds files at any position in the initrd of a unified kernel image', {
+it('muster finds a file by name anywhere in the initrd of a unified kernel image', {
   tags: ['busybox-static'],
 }, async () => {
   const path = imageOf(['etc/os-release', 'usr/bin/muster', 'usr/bin/sh', 'usr/lib/x'])
@@ -77,7 +77,7 @@ it('a new unified kernel image is rejected if muster is in the running image but
   expect(await check(imageOf(['usr/bin/agent-provider-muster']), both)).toBeUndefined()
 })
 
-it('the UKI reader rejects files that are not unified kernel images', async () => {
+it('searching a file’s initrd fails with "not a unified kernel image" if the file is in another format', async () => {
   const path = putFile(join(directory, 'x.efi'), 'no program')
   await expect(namesInUki(path, ['x'])).rejects.toThrow(/not a unified kernel image/)
   await expect(namesInUki(programWith({ '.linux': Buffer.from('x') }), ['x'])).rejects.toThrow(

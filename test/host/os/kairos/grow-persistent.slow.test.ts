@@ -87,24 +87,24 @@ it('the file system on the persistent partition is grown if it is smaller than t
 })
 
 it.each([
-  ['a partition with a custom size', { table: ',2G' }, 2_048],
-  ['a partition that is not the last', { table: ',256M\nstart=2G,size=8M' }, 256],
-  ['a file system without the Kairos label', { label: 'mine' }, 256],
-  ['a file system that is mounted read-only', { mode: 'ro' }, 256],
-])('growing the persistent partition skips %s', async (_, options, size) => {
+  ['the partition was given a custom size', { table: ',2G' }, 2_048],
+  ['another partition follows on the disk', { table: ',256M\nstart=2G,size=8M' }, 256],
+  ['the file system lacks the expected Kairos label', { label: 'mine' }, 256],
+  ['the file system is mounted read-only', { mode: 'ro' }, 256],
+])('muster does not grow the Kairos persistent partition if %s', async (_, options, size) => {
   const { grow, sizes } = machine(options)
   expect(await grow()).toEqual([])
   expect(sizes()).toEqual({ table: size, kernel: size, isResized: false })
 })
 
-it('muster does not grow the persistent partition if another partition follows it in the partition table, even one that the kernel has not seen yet', async () => {
+it('muster does not grow the persistent partition if the partition table has a later partition that the kernel has not seen yet', async () => {
   const { grow, sizes, sfdisk } = machine()
   sfdisk('start=2G,size=8M', '--append')
   expect(await grow()).toEqual([])
   expect(sizes()).toEqual({ table: 256, kernel: 256, isResized: false })
 })
 
-it('growing the persistent partition reports disk.not-grown if the kernel does not apply the new size, and completes on the next attempt', async () => {
+it('muster reports disk.not-grown if the kernel does not apply the persistent partition’s new size, and grows the partition on the next attempt', async () => {
   const { grow, sizes, replace, restore } = machine()
   replace('partx', 'exit 0')
   expect(await grow()).toMatchObject([

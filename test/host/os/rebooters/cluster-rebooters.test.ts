@@ -29,14 +29,14 @@ async function foundIn(groups: readonly string[], ...daemonSets: object[]): Prom
   return found.map(({ unit }) => unit)
 }
 
-it('Kubernetes operators that reboot nodes are detected by their API groups', async () => {
+it('muster detects the Kairos operator and system-upgrade-controller, which both reboot nodes, by their Kubernetes API groups', async () => {
   expect(await foundIn(['apps', 'operator.kairos.io', 'upgrade.cattle.io'])).toEqual([
     'the Kairos operator',
     'system-upgrade-controller',
   ])
 })
 
-it('kured and the Flatcar update operator are detected by image, regardless of name and registry', async () => {
+it('muster detects kured and the Flatcar update operator by their container image, whatever the DaemonSet’s name or the image’s registry', async () => {
   const found = await foundIn(
     ['apps'],
     daemonSet('reboots', { image: 'registry.shop.example:5000/mirror/kured:1.23.0@sha256:ab' }),
@@ -59,7 +59,7 @@ it.each(['muster run', 'muster act run'])(
   },
 )
 
-it('the leader reports a problem that lists the Kubernetes operators and systemd services that reboot machines on their own, with commands to disable them', async () => {
+it('the leader reports Kubernetes controllers and systemd services that reboot machines without asking muster, and suggests commands to disable them', async () => {
   await using api = await ApiServerFake.start()
   const { spec } = DEFINITION
   const names = { plural: 'plans', singular: 'plan', kind: 'Plan', listKind: 'PlanList' }

@@ -46,7 +46,7 @@ const ALLOWED = 'kairos-agent config get phonehome.allowed_commands'
 const unitsOf = async (made: Made): Promise<string[]> =>
   (await findRebooters(machineWith(made).shell)).map(({ unit }) => unit)
 
-describe('the search for services that reboot the machine on their own', () => {
+describe('muster’s scan for services that reboot the machine automatically', () => {
   it.each([
     ['Flatcar', 'locksmithd.service'],
     ['Flatcar with automatic updates', 'update-engine.service'],
@@ -56,7 +56,7 @@ describe('the search for services that reboot the machine on their own', () => {
     ['a host with rebootmgr', 'rebootmgr.service'],
     ['a host with systemd-sysupdate', 'systemd-sysupdate-reboot.timer'],
     ['openSUSE with os-update', 'os-update.timer'],
-  ])('detects the reboot service of %s, which is %s', async (_, unit) => {
+  ])('finds that %s runs %s', async (_, unit) => {
     expect(await unitsOf({ active: [unit, 'sshd.service'] })).toEqual([unit])
   })
 
@@ -78,13 +78,13 @@ describe('the search for services that reboot the machine on their own', () => {
     ],
     [
       'update-engine.service',
-      'its update server is disabled',
+      'update.conf sets SERVER=disabled',
       { '/etc/flatcar/update.conf': 'GROUP=stable\nSERVER=disabled\n' },
       {},
     ],
     [
       'rpm-ostreed-automatic.timer',
-      'it only stages updates',
+      'AutomaticUpdatePolicy is "stage"',
       { '/etc/rpm-ostreed.conf': '[Daemon]\nAutomaticUpdatePolicy=stage\n' },
       {},
     ],
@@ -110,11 +110,16 @@ describe('the search for services that reboot the machine on their own', () => {
     ['snapd.service', 'the OS is not Ubuntu Core', { '/proc/cmdline': 'root=UUID=1' }, {}],
     [
       'kairos-agent-phonehome.service',
-      'none of its allowed commands reboots',
+      'the service allows no remote command that reboots',
       {},
       { [ALLOWED]: '- unregister\n- apply-cloud-config\n' },
     ],
-    ['kairos-agent-phonehome.service', 'its list of allowed commands is empty', {}, { [ALLOWED]: '[]\n' }],
+    [
+      'kairos-agent-phonehome.service',
+      'the service allows no remote commands at all',
+      {},
+      { [ALLOWED]: '[]\n' },
+    ],
   ])('ignores %s if %s', async (unit, _, files, says) => {
     expect(await unitsOf({ active: [unit], files, says })).toEqual([])
   })
@@ -122,7 +127,7 @@ describe('the search for services that reboot the machine on their own', () => {
   it.each<[string, string, Readonly<Record<string, string>>, Readonly<Record<string, string>>]>([
     [
       'rpm-ostreed-automatic.timer',
-      'it applies updates automatically',
+      'AutomaticUpdatePolicy is "apply"',
       { '/etc/rpm-ostreed.conf': '[Daemon]\nAutomaticUpdatePolicy=apply\n' },
       {},
     ],
@@ -140,22 +145,27 @@ describe('the search for services that reboot the machine on their own', () => {
     ],
     [
       'rauc-hawkbit-updater.service',
-      'post_update_reboot is true and padded with spaces',
+      'config.conf sets post_update_reboot to true with spaces around the "="',
       { '/etc/rauc-hawkbit-updater/config.conf': '[client]\npost_update_reboot        = true\n' },
       {},
     ],
     ['snapd.service', 'the OS is Ubuntu Core', { '/proc/cmdline': 'snapd_recovery_mode=run' }, {}],
-    ['kairos-agent-phonehome.service', 'it allows its default remote commands', {}, { [ALLOWED]: 'null\n' }],
     [
       'kairos-agent-phonehome.service',
-      'it allows the remote command `reboot`',
+      'the default remote commands are allowed',
+      {},
+      { [ALLOWED]: 'null\n' },
+    ],
+    [
+      'kairos-agent-phonehome.service',
+      'the remote command `reboot` is allowed',
       {},
       { [ALLOWED]: '- unregister\n- reboot\n' },
     ],
     // This setting lasts only until the next reboot.
     [
       'rebootmgr.service',
-      'it is turned off only until the next boot',
+      'the reboot strategy is "off" at run time but not in rebootmgr.conf',
       {},
       { 'rebootmgrctl get-strategy': 'Reboot strategy: off\n' },
     ],
@@ -185,7 +195,7 @@ it.each([
   ],
   ['update-engine.service', '/etc/flatcar/update.conf', 'SERVER=https://updates.example\n', 'GROUP=beta'],
 ])(
-  'the fix that muster suggests for %s disables that unit’s automatic reboots and keeps its other settings',
+  'the command that muster suggests for turning off the automatic reboots of %s works, and preserves unrelated settings',
   async (unit, path, text, kept) => {
     const directory = testDirectory()
     const copy = putFile(join(directory, 'file'), `${text}${kept}\n`)
@@ -211,7 +221,7 @@ describe('a service that reboots the machine on its own', () => {
   }
   const made = { active: ['locksmithd.service'] }
 
-  it('is reported with its effect and a command that disables it', async () => {
+  it('is reported as the problem os.others-reboot, with a command for disabling the service', async () => {
     const { problems, ran } = await watch(made, false)
     expect(ran).toEqual([])
     expect(problems).toMatchObject([{ code: 'os.others-reboot', severity: 'warning' }])
@@ -221,7 +231,7 @@ describe('a service that reboots the machine on its own', () => {
     expect(problems[0]?.hint).toContain('`systemctl mask --now locksmithd.service`')
   })
 
-  it('is masked with systemctl instead of being reported if the configuration allows muster to disable such services', async () => {
+  it('is masked with `systemctl mask` if muster is configured to disable such services', async () => {
     const { problems, ran } = await watch(made, true)
     expect(ran).toEqual(['systemctl mask --now locksmithd.service'])
     expect(problems).toEqual([])

@@ -12,7 +12,7 @@ const startWithoutNode = (): void => {
 }
 beforeEach(startWithoutNode)
 
-test('if a machine boots a new OS image too early and the rollout then rejects that image, muster selects the previous image for the next boot but does not reboot', async () => {
+test('muster selects the previous OS image for the next boot, without rebooting, if the rollout rejects an image that the machine booted ahead of schedule', async () => {
   machine.armed = { attempt: 7, digest: NEW }
   await expectFacts({ armed: 7, trial: null })
   machine.boot()
@@ -24,7 +24,7 @@ test('if a machine boots a new OS image too early and the rollout then rejects t
   expect(machine.calls).toEqual(['rollback 7'])
 })
 
-test('if a rollout rejects the OS image that a machine has staged, the machine deselects that image for the next boot and reports the reason', async () => {
+test('a machine cancels its scheduled trial boot and reports the reason if the rollout rejects the staged OS image', async () => {
   slots.apply(order({ kind: 'stage' }))
   await expectFacts({ staged: 1 })
   slots.apply(order({ kind: 'drain', attempt: 7 }))
@@ -58,7 +58,7 @@ test('cancelling an OS upgrade makes the current image boot next again, even if 
   expect(machine.calls).toEqual(['unstage'])
 })
 
-test('after an OS upgrade is cancelled, the machine reports that the new image still boots next if the update tool cannot deselect the image without rebooting', async () => {
+test('a machine reports a problem if a cancelled upgrade’s OS image is still set to boot next and the update tool cannot undo that without rebooting', async () => {
   machine.declares = { ...NO_TRAITS, stageArms: true, rollbackReboots: true }
   machine.armed = { attempt: 7, digest: NEW }
   slots.apply(order({ kind: 'rest' }))
@@ -66,7 +66,7 @@ test('after an OS upgrade is cancelled, the machine reports that the new image s
   expect(machine.calls).toEqual([])
 })
 
-test('while no OS upgrade is running, muster queries the OS update tool only twice per status poll', async () => {
+test('muster reads the status of the OS slots only twice per polling interval while no upgrade is running', async () => {
   await slots.stop()
   const status = vi.spyOn(machine, 'status')
   const polled = Promise.withResolvers<unknown>()

@@ -23,7 +23,7 @@ const judge = (upMs: number, engine = async (): Promise<TwoSlotMachine | null> =
     reboot: async () => void machine.calls.push('reboot'),
   })
 
-test('a daemon with an invalid configuration during a trial boot exits with code 1, and prints the time left until the OS is rolled back', async () => {
+test('an invalid configuration during a trial boot makes the daemon exit with code 1 and print the trial boot’s time limit', async () => {
   const judged = await judge(LATE_MS - 1)
   expect(machine.calls).toEqual([])
   const failure = failureOf(judged)
@@ -44,13 +44,13 @@ test('a daemon that still cannot start when the trial boot’s time limit expire
   expect(machine.calls).toEqual(['rollback 7', 'reboot', 'reboot'])
 })
 
-test('a daemon that fails to start does not roll back the OS outside a trial boot, or on a machine without OS slots', async () => {
+test('a failed daemon start causes no OS rollback if the machine is not in a trial boot or has no OS slots', async () => {
   expect(await judge(LATE_MS, async () => null)).toBeNull()
   await machine.confirm(7)
   expect(await judge(LATE_MS)).toBeNull()
 })
 
-test('a daemon that fails to start exits with code 1 and does not roll back the OS if the OS slots cannot be read', async () => {
+test('a failed daemon start ends with exit code 1 and no OS rollback if the OS slots cannot be read', async () => {
   const judged = await judge(LATE_MS, () => Promise.reject(new Error('the service starts')))
   expect(failureOf(judged)?.exitCode).toBe(1)
   expect(machine.calls).toEqual([])

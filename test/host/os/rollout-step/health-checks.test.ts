@@ -30,13 +30,13 @@ async function runs(word: string): Promise<boolean> {
 }
 
 describe('user-defined health checks', () => {
-  test('count as failing until their first run has finished, unless no check is configured', async () => {
+  test('count as failing until they have run once, whereas an empty list of checks passes immediately', async () => {
     expect(start([]).failure()).toBeNull()
     expect(start(['true', 'true']).failure()).toBe('its checks have not run yet')
     await expectFailure(null)
   })
 
-  test('report the first failing check with its last output', async () => {
+  test('report the command, exit code and output of the first check that fails', async () => {
     start(['true', 'echo some; echo words >&2; exit 3', 'echo never; exit 4'])
     await expectFailure('echo some; echo words >&2; exit 3 exited with code 3: some words')
   })
@@ -51,7 +51,7 @@ describe('user-defined health checks', () => {
     await expectFailure(`test -e ${directory}/well exited with code 1`)
   })
 
-  test('are killed with their child processes on timeout', async () => {
+  test('are killed, together with their child processes, if they exceed the timeout', async () => {
     const mark = `31${process.pid}.5`
     // Only the child has the mark in its command line, so the shell has printed its output when the mark appears.
     const command = 'echo waiting; sleep $MARK & wait'

@@ -11,8 +11,8 @@ test.for([
   ['22:30-05:00', 'open at 23:00', 23, 0, true],
   ['22:30-05:00', 'open at 04:59', 4, 59, true],
   ['22:30-05:00', 'closed at 12:00', 12, 0, false],
-  ['24:00-05:00', 'invalid, and therefore closed at 03:00', 3, 0, false],
-  ['nights', 'invalid, and therefore closed at 03:00', 3, 0, false],
+  ['24:00-05:00', 'treated as closed because it is not a valid time range', 3, 0, false],
+  ['nights', 'treated as closed because it is not a valid time range', 3, 0, false],
 ] as const)('the maintenance window "%s" is %s', ([window, , hour, minute, open]) => {
   expect(isWindowOpen(window, at(hour, minute))).toBe(open)
 })

@@ -11,9 +11,9 @@ const root = useEmptyDirectory()
 it.each([
   ['systemd', 'run/systemd/system', 'systemctl reboot'],
   ['OpenRC', 'run/openrc', 'reboot'],
-  ['neither systemd nor OpenRC, as on RancherOS', 'run', 'reboot'],
+  ['an init system other than systemd or OpenRC', 'run', 'reboot'],
 ])(
-  'on a machine with %s, muster runs the matching reboot command, and reports an error if that command fails',
+  'on a machine with %s, muster reboots with the init system’s own command, and reports an error if the command fails',
   async (_, sign, command) => {
     mkdirSync(join(root, sign), { recursive: true })
     const machine = new RaucFake(false)

@@ -33,16 +33,17 @@ const WHEN: Readonly<Record<string, string>> = {
   'the image is staged': 'the new image was staged',
   'drained, new image boots next': 'the node was drained for the upgrade',
   'the image is on trial': 'the trial boot of the new image began',
-  'the image is rejected, but still runs': 'the running image was rejected',
+  'the image is rejected, but still runs': 'the new image was rejected during its trial boot',
   'fell back from a rejected image': 'a fallback from a rejected image',
-  'unplanned trial boot after a power cut': 'a power cut made the new image boot early',
+  'unplanned trial boot after a power cut': 'a power cut started the trial boot ahead of schedule',
   'fell back from a crashed image': 'a fallback from an image that crashed',
   'power cut during the trial boot': 'a power cut during the trial boot',
-  'the step ended before the reboot': 'the rollout step ended without a reboot',
+  'the step ended before the reboot': 'the machine’s upgrade was ended before the reboot',
   'the image is confirmed': 'the new image was confirmed',
   'drained, previous image boots next': 'the node was drained for a rollback',
   'rolled back to the previous image': 'a rollback to the previous image',
-  'drained for a rollback that reboots': 'a drain for a rollback in which the OS reboots by itself',
+  'drained for a rollback that reboots':
+    'the node was drained for a rollback whose reboot the update tool performs',
 }
 
 const directory = useEmptyDirectory()
@@ -74,11 +75,11 @@ const keysOf = (value: unknown, path = ''): string[] =>
     ? []
     : Object.entries(value).flatMap(([key, inner]) => [`${path}.${key}`, ...keysOf(inner, `${path}.${key}`)])
 
-describe.each(recorded)('the OS upgrade progress file of an older muster (commit $release)', ({ turns }) => {
+describe.each(recorded)('an OS upgrade progress file from the older muster commit $release', ({ turns }) => {
   const known = new Set(turns.flatMap(({ files }) => keysOf(files)))
 
   it.each(turns.map((turn) => [WHEN[turn.state] ?? turn.state, turn] as const))(
-    'stays readable by both the current and the older muster if it was saved after %s',
+    'is read correctly and stays backward compatible if the file was saved after %s',
     async (_, turn) => {
       for (const [name, content] of Object.entries(turn.files))
         writeFileSync(join(directory, name), JSON.stringify(content))

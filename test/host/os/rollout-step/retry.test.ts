@@ -67,7 +67,7 @@ afterEach(async () => {
   await machine.remove()
 })
 
-it('retrying an OS upgrade after a rollback boots the new image again', async () => {
+it('a machine boots the new OS image again if a rolled-back upgrade is retried', async () => {
   await order({ kind: 'stage' }, { staged: 1 })
   await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
   expect(await reboot()).toBe('v2')
@@ -78,7 +78,7 @@ it('retrying an OS upgrade after a rollback boots the new image again', async ()
   expect(await reboot()).toBe('v2')
 })
 
-it('a trial boot that a power cut interrupts is retried exactly once', async () => {
+it('muster retries a trial boot that was interrupted by a power cut, but gives up after a second interruption', async () => {
   // muster's GRUB allows two boots per trial, Kairos' one.
   await slots.stop()
   await machine.remove()
@@ -109,7 +109,7 @@ it('a trial boot that a power cut interrupts is retried exactly once', async () 
   await order({ kind: 'wait' }, { fallback: expect.objectContaining({ attempt: 2 }) })
 })
 
-it('a machine eventually boots a new OS image although power cuts interrupt each step of the image’s activation in turn', async () => {
+it('a machine stays bootable and eventually runs the new OS image if repeated power cuts interrupt the scheduling of its trial boot', async () => {
   await slots.stop()
   await machine.engine().stage(v2)
   for (let step = 0; machine.running.version === 'v1'; step++) {
@@ -119,7 +119,7 @@ it('a machine eventually boots a new OS image although power cuts interrupt each
   }
 })
 
-it('an OS upgrade that is postponed after the drain boots the new image on the next attempt', async () => {
+it('a machine boots the new OS image on the second upgrade attempt if the first attempt was postponed after the drain', async () => {
   await order({ kind: 'stage' }, { staged: 1 })
   await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
   await order({ kind: 'stage' }, { staged: 1, drained: null })
@@ -131,7 +131,7 @@ it.each([
   ['do nothing', 'rest'],
   ['only stage the new image', 'stage'],
 ] as const)(
-  'a drained machine boots its old OS image until its postponed upgrade resumes, if the rollout tells it to %s in the meantime',
+  'a drained machine still boots its old OS image if the rollout postpones the upgrade and tells the machine to %s',
   async (_, kind) => {
     await order({ kind: 'stage' }, { staged: 1 })
     await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
@@ -160,7 +160,7 @@ it('a machine boots its old image after its OS upgrade is cancelled, even if unc
   expect(await reboot()).toBe('v1')
 })
 
-it('after a cancelled OS upgrade, the Node is uncordoned even if the new image cannot be deselected for the next boot', async () => {
+it('cancelling an OS upgrade uncordons the Node even if muster fails to make the old image boot next', async () => {
   await order({ kind: 'stage' }, { staged: 1 })
   await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
   writeFileSync(machine.layout.passive, 'broken')

@@ -23,7 +23,7 @@ describe('a new OS image that does not contain muster', () => {
     why = 'muster is not in it'
   })
 
-  test('causes a problem, and counts as staged only if a later check does find muster in the image', async () => {
+  test('is reported as a problem and does not count as staged', async () => {
     await restart({ stagedImageError })
     running?.apply(order({ kind: 'stage' }))
     await expectFacts({ staged: null, problem: 'muster is not in it' })
@@ -31,7 +31,7 @@ describe('a new OS image that does not contain muster', () => {
     await expectFacts({ staged: 1, problem: null })
   })
 
-  test('is discarded without a reboot if the update tool has already selected it for the next boot', async () => {
+  test('is discarded without a reboot, even if the update tool has already set the image to boot next', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true }
     machine.unstage = async () => void machine.calls.push('unstage')
     await restart({ stagedImageError })
@@ -60,7 +60,7 @@ describe('a new OS image that fills the disk during its trial boot', () => {
     rmdirSync(full)
   })
 
-  test('cannot use muster’s reserved disk space, because muster frees that space only after rebooting into the previous image', async () => {
+  test('cannot use up muster’s reserved disk space, which is freed only after the machine has rebooted for the rollback', async () => {
     const bytes = 3 * 1024 * 1024
     await restart({ reserveBytes: bytes })
     machine.armed = { attempt: 7, digest: NEW }

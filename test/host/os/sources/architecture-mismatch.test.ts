@@ -33,7 +33,7 @@ it('an OS upgrade is refused on an amd64 machine if the upgrade has only an arm6
   })
 })
 
-it('the CPU architecture check accepts an OS upgrade if one of its images matches the machine or names no architecture, or if the machine has no OS slots', () => {
+it('muster reports no CPU architecture mismatch for an OS upgrade with a matching image, with an image of unspecified architecture, or on a machine without OS slots', () => {
   expect(architectureMismatch(upgrade('arm64', 'amd64'), self('a'), 'amd64')).toBeNull()
   expect(architectureMismatch(upgrade(null), self('a'), 'amd64')).toBeNull()
   expect(architectureMismatch(upgrade('arm64'), self(null), 'amd64')).toBeNull()

@@ -89,7 +89,7 @@ describe('an OS container image in a registry', () => {
     return () => registry[Symbol.asyncDispose]()
   })
 
-  it('is converted for the local architecture into a file system image that peers download by digest', async () => {
+  it('is converted to a disk image, which other machines fetch from a peer instead of the registry', async () => {
     const offer = await offerImage(wanted(`docker://${registry.host}/os/test:v1`), options())
     const [image] = offer.images
     expect(offer).toEqual({
@@ -138,7 +138,7 @@ describe('an OS container image in a registry', () => {
     expect(tags).toHaveLength(1)
   })
 
-  it('leaves no file outside muster’s download cache after it is converted to a disk image', async () => {
+  it('is converted to a disk image without leaving a temporary .img file behind', async () => {
     await offerImage(wanted(`docker://${registry.host}/os/test:v1`), options())
     const left = await readdir(join(work, 'offered'))
     expect(left.filter((name) => name.endsWith('.img'))).toEqual([])
@@ -150,7 +150,7 @@ describe('an OS container image in a registry', () => {
     ['kairos-agent', (pinned) => `oci:${pinned}`],
     ['exec', (pinned) => pinned],
   ])(
-    'is passed to the OS upgrade backend "%s" as a digest reference for each architecture',
+    'is not downloaded by muster if the upgrade backend is "%s", which gets a reference pinned to a digest instead',
     async (kind, words) => {
       const offer = await offerImage(wanted(`docker://${registry.host}/os/test:v1`), options({ kind }))
       expect(offer.images.map(({ arch, digest }) => ({ arch, digest }))).toEqual([
@@ -166,7 +166,7 @@ describe('an OS container image in a registry', () => {
     },
   )
 
-  it('has its CPU architecture read from the OCI image configuration if it has no multi-platform index', async () => {
+  it('gets its CPU architecture from the OCI image configuration if there is no multi-platform index', async () => {
     const offer = await offerImage(
       wanted(`docker://${registry.host}/os/test:arm`),
       options({ kind: 'bootc' }),
@@ -186,7 +186,7 @@ describe('an OS container image in a registry', () => {
       /no image for linux\/arm/,
     ],
     [
-      'if bootc would pull it and it has no variant for a required CPU architecture',
+      'on a bootc system if the image has no variant for a required CPU architecture',
       { architectures: ['riscv64'] },
       { kind: 'bootc' },
       'MUSTER_E_SLOT_ARCHITECTURE',
@@ -200,14 +200,14 @@ describe('an OS container image in a registry', () => {
       /\(rauc\) cannot use an image/,
     ],
     [
-      'if it is needed for several CPU architectures but only one signature is supplied',
+      'if a single signature is supplied for the variants of several CPU architectures',
       { signature: SIGNER.sign('any') },
       { kind: 'bootc', keys: [SIGNER.key] },
       'MUSTER_E_SLOT_SIGNATURE',
       /a signature covers only one image/,
     ],
     [
-      'if bootc would pull it and the supplied signature covers another digest',
+      'on a bootc system if the supplied signature is for a different digest',
       { architectures: ['amd64'], signature: SIGNER.sign(`sha256:${'0'.repeat(64)}\n`) },
       { kind: 'bootc', keys: [SIGNER.key] },
       'MUSTER_E_SLOT_SIGNATURE',
@@ -219,7 +219,7 @@ describe('an OS container image in a registry', () => {
     expect(files.size).toBe(0)
   })
 
-  it('needs a valid signature of its digest if signing keys are configured and the update tool is bootc', async () => {
+  it('is accepted on a bootc system with signing keys only if the image’s digest is signed', async () => {
     const source = `docker://${registry.host}/os/test:v1`
     const keys = [SIGNER.key]
     const asking = offerImage(wanted(source, { architectures: ['amd64'] }), options({ kind: 'bootc', keys }))
@@ -246,7 +246,7 @@ describe('an OS container image in a registry', () => {
     await expect(there(elsewhere)).rejects.toMatchObject(refusal)
   })
 
-  it('is rejected if a required signature is missing, and the hint names a converted disk image that is accepted once the user signs it', async () => {
+  it('is rejected if a required signature is missing, with a hint that names the converted disk image to sign', async () => {
     const keys = [SIGNER.key]
     const asking = offerImage(wanted(`docker://${registry.host}/os/test:v1`), options({ keys }))
     const refusal: unknown = await asking.catch((error: unknown) => error)
@@ -260,7 +260,7 @@ describe('an OS container image in a registry', () => {
     await expect(unsigned).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_SIGNATURE' })
   })
 
-  it('fails to download during a registry outage, and succeeds on retry', async () => {
+  it('can be downloaded on a second attempt after a registry outage made the first attempt fail', async () => {
     registry.breaks = { after: 100, times: 1, status: 503 }
     const asking = (): Promise<unknown> =>
       offerImage(wanted(`docker://${registry.host}/os/test:v1`), options())
@@ -281,7 +281,7 @@ describe('an OS container image in a registry', () => {
   })
 })
 
-it('an HTTPS URL of an OS image is rejected if no checksum is given for the image', async () => {
+it('muster refuses to download an OS image from an HTTPS URL without a checksum', async () => {
   registry = { host: 'none.test', caFile: '' } as Registry
   await expect(offerImage(wanted('https://files.test/os.img'), options())).rejects.toMatchObject({
     code: 'MUSTER_E_SLOT_DIGEST',
@@ -325,13 +325,13 @@ describe('an OS container image from an offline bundle', () => {
     },
   )
 
-  it('is rejected if the update tool cannot read images from files', async () => {
+  it('is rejected on Talos, which can only pull images from a registry', async () => {
     await expect(offered('talos')).rejects.toThrow(/from a registry, not from a file/)
   })
 })
 
-describe('the OS images that a machine keeps for its peers to download', () => {
-  it('are remembered across a daemon restart, and consist of the images last submitted on that machine and those of the latest rollout', async () => {
+describe('the list of OS images that a machine keeps for its peers', () => {
+  it('contains the latest images that were submitted locally and the latest rollout’s images, even after a daemon restart', async () => {
     const reported: string[][] = []
     const start = (): KeptImages =>
       new KeptImages(join(work, 'kept.json'), (sums) => void reported.push([...sums]))

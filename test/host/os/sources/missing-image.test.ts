@@ -18,7 +18,7 @@ afterEach(() => {
   vi.useRealTimers()
 })
 
-test('a machine that downloads an OS image reports a checksum mismatch immediately, but waits ten minutes before reporting that no peer has the image', () => {
+test('an OS image download reports a checksum mismatch immediately, but reports an unavailable image only after ten minutes', () => {
   const reported: (string | null)[] = []
   using delayed = delayMissingImage(({ problem }) => void reported.push(problem))
   delayed.onProgress(progress(scarce))
@@ -31,7 +31,7 @@ test('a machine that downloads an OS image reports a checksum mismatch immediate
   expect(reported.at(-1)).toBe(wrong.message)
 })
 
-test('a machine waits another ten minutes before reporting an OS image as unavailable if the image was briefly available in between', () => {
+test('the ten-minute delay before an OS image is reported as unavailable starts again if the image is briefly available', () => {
   const reported: (string | null)[] = []
   const delayed = delayMissingImage(({ problem }) => void reported.push(problem))
   delayed.onProgress(progress(scarce))

@@ -32,7 +32,7 @@ const fetching = {
 const SUM = 'a'.repeat(64)
 const COMMIT = Buffer.from('v2').toString('hex').padEnd(64, '0')
 
-describe('the OS upgrade backend', () => {
+describe('OS upgrade sources:', () => {
   it.each<[SlotKind, string, () => FakeOs, string]>([
     ['ostree', 'ref:debian:v2', () => new OstreeFake(), 'ostree pull debian v2'],
     ['rpm-ostree', 'ref:fedora:v2', () => new RpmOstreeFake(), 'rpm-ostree rebase --bypass-driver fedora:v2'],
@@ -58,7 +58,7 @@ describe('the OS upgrade backend', () => {
       'k3s ctr images pull docker.io/rancher/k3os:v0.21.5-k3s2r1',
     ],
   ])(
-    '"%s" runs the OS’s own update command for the upgrade source "%s", and the machine then boots the new version',
+    'the "%s" backend installs the source "%s" by running the OS’s own update command',
     async (kind, source, make, command) => {
       const machine = make()
       const target = osReleaseSchema.parse(await offer(source, kind))
@@ -89,19 +89,22 @@ describe('the OS upgrade backend', () => {
     ['kairos-agent', () => new KairosAgentFake(), `kairos-agent upgrade --source oci:${pinned}`],
     ['talos', () => new TalosFake(), `r.test/os:v2@sha256:${SUM} --no-reboot`],
     ['ros', () => new RosFake(), `ros os upgrade --image r.test/os:v2@sha256:${SUM}`],
-  ])('"%s" passes a container image to the OS’s update tool by digest', async (kind, make, command) => {
-    const machine = make()
-    const image = { digest: SUM, arch: 'amd64', size: null, signature: null }
-    // The digest of docker://r.test/os:v2, as in image-offer.extended.test.ts.
-    const source = `docker://r.test/os:v2@sha256:${SUM}`
-    const target = { version: 'v2', images: [{ ...image, source }] }
-    await (await machine.engine()).stage(await fetchForSystem(target, kind, fetching))
-    expect(machine.called.join('\n')).toContain(command)
-    await machine.remove()
-  })
+  ])(
+    'the "%s" backend gives the OS’s update tool a container image reference that is pinned to a digest',
+    async (kind, make, command) => {
+      const machine = make()
+      const image = { digest: SUM, arch: 'amd64', size: null, signature: null }
+      // The digest of docker://r.test/os:v2, as in image-offer.extended.test.ts.
+      const source = `docker://r.test/os:v2@sha256:${SUM}`
+      const target = { version: 'v2', images: [{ ...image, source }] }
+      await (await machine.engine()).stage(await fetchForSystem(target, kind, fetching))
+      expect(machine.called.join('\n')).toContain(command)
+      await machine.remove()
+    },
+  )
 })
 
-it('an OSTree branch is pinned to its commit when the rollout starts', async () => {
+it('an OS upgrade to an OSTree branch installs the commit that was current when the upgrade was requested, even if the branch moves later', async () => {
   const machine = new OstreeFake()
   const pin = (words: string) => pinBranch(machine.shell, words)
   const target = osReleaseSchema.parse(await offer('ref:debian:v2', 'ostree', { pin }))
@@ -115,7 +118,7 @@ it('an OSTree branch is pinned to its commit when the rollout starts', async () 
   await machine.remove()
 })
 
-it('an OS upgrade to an rpm-ostree branch deploys the commit to which the rollout pinned that branch', async () => {
+it('an OS upgrade to an rpm-ostree branch passes the pinned commit to `rpm-ostree rebase`', async () => {
   const machine = new RpmOstreeFake()
   const pin = async (words: string) => `${words}@${COMMIT}`
   const target = osReleaseSchema.parse(await offer('ref:fedora:stable', 'rpm-ostree', { pin }))
@@ -128,7 +131,7 @@ it('an OS upgrade to an rpm-ostree branch deploys the commit to which the rollou
   await machine.remove()
 })
 
-it('two MicroOS machines report different hashes of the available packages after an upgrade if the repositories’ content changed between their upgrades', async () => {
+it('two MicroOS machines report different package index hashes if the repositories changed between the two machines’ upgrades', async () => {
   const target = osReleaseSchema.parse(await offer('ref:dup', 'transactional-update'))
   const originOn = async (index: string, changes: Partial<SnapperFake> = {}): Promise<ImageOrigin | null> => {
     const machine = Object.assign(new SnapperFake(), changes)
@@ -152,7 +155,7 @@ it('two MicroOS machines report different hashes of the available packages after
     expect((await originOn('monday', other))?.repositories).not.toBe(first?.repositories)
 })
 
-it('an up-to-date MicroOS finishes its upgrade without a reboot', async () => {
+it('an OS upgrade of openSUSE MicroOS finishes without a reboot if there are no packages to update', async () => {
   const machine = new SnapperFake()
   const { programs } = machine
   Object.assign(programs, { 'transactional-update': () => 'zypper: nothing to update' })
@@ -163,8 +166,8 @@ it('an up-to-date MicroOS finishes its upgrade without a reboot', async () => {
   await machine.remove()
 })
 
-describe('an OS-specific upgrade source (`ref:`)', () => {
-  it('gets a timestamp in its image ID if it can change over time, like a branch, but not if it names a fixed version', async () => {
+describe('a `ref:` upgrade source, which names a version for the OS’s own update tool,', () => {
+  it('gets a timestamped image ID for a moving target such as a branch, but not for a fixed version', async () => {
     const named = async (source: string, kind: SlotKind) => (await offer(source, kind)).images[0]?.digest
     expect(await named('ref:pc-kernel=2', 'snap')).toBe('pc-kernel=2')
     expect(await named(`ref:debian:stable@${COMMIT}`, 'ostree')).toBe(COMMIT)
@@ -178,7 +181,7 @@ describe('an OS-specific upgrade source (`ref:`)', () => {
     ['snap', 'ref:dup', 'MUSTER_E_SLOT_SOURCE', /snap does not support ref:dup/],
     ['ostree', `ref:a:${'b'.repeat(200)}`, 'MUSTER_E_SLOT_SOURCE', /ostree does not support ref:/],
   ])(
-    'is rejected before the rollout starts if the OS upgrade backend is "%s" and that backend does not support the source',
+    'is rejected with a "does not support" error if the configured backend, "%s", cannot install that source',
     async (kind, source, code, message) => {
       await expect(offer(source, kind)).rejects.toMatchObject({
         code,
@@ -192,7 +195,7 @@ describe('an OS-specific upgrade source (`ref:`)', () => {
     await expect(asking).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_SIGNATURE' })
   })
 
-  it('can never inject an option or a second argument into the update tool’s command line', () => {
+  it('is rejected if it could inject an option or an extra argument into the tool’s command line', () => {
     const kinds: SlotKind[] = [
       'ostree',
       'rpm-ostree',

@@ -101,32 +101,32 @@ async function stage(
 const expectFacts = (wanted: Partial<OsFacts>) =>
   vi.waitFor(() => expect(facts).toMatchObject(wanted), { timeout: 120_000, interval: 50 })
 
-describe('an OS image', () => {
+describe('staging an OS image', () => {
   it.each<[string, () => Parameters<typeof stage>, RegExp]>([
-    ['with the wrong digest', () => [{ digest: 'a'.repeat(64) }], /a{8}/],
-    ['without a signature', () => [{}, { keys: [SIGNER.key] }], /not signed/],
+    ['the image does not match the expected digest', () => [{ digest: 'a'.repeat(64) }], /a{8}/],
+    ['a required signature is missing', () => [{}, { keys: [SIGNER.key] }], /not signed/],
     [
-      'with a signature for other content',
+      'the signature does not match the image',
       () => [{ signature: SIGNER.sign('another') }, { keys: [SIGNER.key] }],
       /signature does not match the image/,
     ],
     [
-      'that is listed only for other architectures',
+      'the rollout has no image for the machine’s CPU architecture',
       () => [{ arch: 'arm64' }],
       /no image for amd64, only for arm64/,
     ],
     [
-      'with a kernel for another architecture',
+      'the image’s kernel is for another CPU architecture',
       () => [{}, { arch: 'arm64' }],
       /kernel is for x64, but this machine is arm64/,
     ],
-  ])('%s is rejected with the reason, and the slots are unchanged', async (_, given, reason) => {
+  ])('reports a problem and leaves the slots unchanged if %s', async (_, given, reason) => {
     await stage(...given())
     await expectFacts({ problem: expect.stringMatching(reason), staged: null })
     expect(machine.steps).toEqual([])
   })
 
-  it('over the size limit for transfers between machines is rejected with the reason', async () => {
+  it('reports a problem if the image exceeds the 16 GiB limit for transfers between machines', async () => {
     const size = 17 * 1024 ** 3
     const problem = expect.stringMatching(/v2.* has 17\.0 GiB, but machines share only files of up to 16 GiB/)
     await stage({ size })
@@ -142,7 +142,7 @@ describe('an OS image', () => {
     expect(machine.steps).toEqual([])
   })
 
-  it('that does not fit on the disk is rejected with the reason, and the slots are unchanged', async () => {
+  it('reports a problem and leaves the slots unchanged if the image does not fit on the disk', async () => {
     machine.free = 1024 * 1024
     await stage({})
     await expectFacts({
@@ -153,14 +153,14 @@ describe('an OS image', () => {
     expect(machine.steps.filter((step) => step !== 'remove')).toEqual([])
   })
 
-  it('without a kernel is rejected with the reason, and the slots are unchanged', async () => {
+  it('reports a problem and leaves the slots unchanged if the image has no kernel', async () => {
     origin.content = withoutKernel
     await stage({ digest: sha256(withoutKernel) })
     await expectFacts({ problem: expect.stringMatching(/has no \/boot\/vmlinuz/), staged: null })
     expect(machine.steps).toEqual([])
   })
 
-  it('whose download breaks off causes a problem, and is staged once a later download completes', async () => {
+  it('reports a problem if the download is interrupted, and succeeds once a retry completes the download', async () => {
     const bytes = Buffer.concat([good, Buffer.alloc(1)])
     origin.content = bytes
     const breakOff: TestOrigin['behaviour'] = (_request, response) => {

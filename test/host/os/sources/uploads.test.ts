@@ -62,8 +62,8 @@ function newFile() {
 }
 const parts = async () => (await readdir(join(directory, 'uploads'))).filter((name) => name.endsWith('.part'))
 
-describe('a file that a user uploads to a machine in chunks', () => {
-  it('is offered to other machines only when complete, despite duplicate or out-of-order chunks', async () => {
+describe('a chunked file upload to a machine', () => {
+  it('tolerates duplicate and out-of-order chunks, and is shared with other machines only when complete', async () => {
     const file = newFile()
     expect([await file.begin(), await file.add(50), await file.add(0), await file.add(0)]).toEqual([
       0, 0, 50, 50,
@@ -73,7 +73,7 @@ describe('a file that a user uploads to a machine in chunks', () => {
     expect(await content.isShared(file.sha256)).toBe(true)
   })
 
-  it('counts as fully uploaded without any transfer if another member already has the same file', async () => {
+  it('completes without transferring data if another member already has the file', async () => {
     expect(await newFile().begin(true)).toBe(100)
   })
 
@@ -110,13 +110,13 @@ describe('a file that a user uploads to a machine in chunks', () => {
     expect(kept).toEqual([file.sha256])
   })
 
-  it('replaces an older incomplete upload if four uploads are already in progress', async () => {
+  it('evicts an older incomplete upload if the limit of four concurrent uploads is reached', async () => {
     for (let i = 0; i < 6; i++) await newFile().begin()
     expect(await parts()).toHaveLength(4)
   })
 
   it.each([DAY_MS, -DAY_MS])(
-    'is deleted if the upload is still incomplete after the system clock has changed by %d ms (one day)',
+    'is deleted if still incomplete after the system clock has moved by %d ms, which is a full day',
     async (ms) => {
       const file = newFile()
       await file.begin()
