@@ -38,7 +38,7 @@ describeNeeds(['containerd'], 'pods of a server and of an agent behind NAT', () 
     dnsAddress: '10.43.0.10',
   })
 
-  it('are tested with the k3s option node-external-ip set only on the server', async () => {
+  it('run on a k3s cluster in which only the server has `node-external-ip` in its config.yaml', async () => {
     const [server, agent] = hosts
     const configs = await Promise.all(
       [server, agent].map(

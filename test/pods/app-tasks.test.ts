@@ -23,7 +23,7 @@ const SHOP = filled(EXAMPLE_APP, {
 })
 const kubectl = (start: string): string => command(PAGE, `${MUSTER} kubectl ${start}`).text
 
-describeNeeds(['containerd', 'images'], 'with an app that is operated as the manual describes,', () => {
+describeNeeds(['containerd', 'images'], 'with an app on a real k3s cluster,', () => {
   let cluster: Cluster
   const laptop = (script: string): Promise<string> =>
     succeeds(
@@ -60,7 +60,7 @@ describeNeeds(['containerd', 'images'], 'with an app that is operated as the man
   })
   afterAll(() => cluster?.lab.destroy())
 
-  it('`muster status` lists the app as not up if it crashes, and `kubectl logs` shows the cause', async () => {
+  it('`muster status` lists a crashing app under "not up", and `kubectl logs` shows the cause of the crash', async () => {
     await setPassword('wrong')
     await laptop(`${MUSTER} app apply ${SHARED_PATH}/shop.yaml --yes`)
     await expect.poll(() => laptop(`${MUSTER} status`), POLL).toMatch(/^not up[\s\S]*default\/shop, 0 of 1/m)

@@ -98,7 +98,7 @@ describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded co
   })
   afterAll(() => cluster?.lab.destroy())
 
-  it('runs and stores a client’s write after the first `app apply`', async () => {
+  it('starts after the first `app apply`, and stores the rows that a client writes', async () => {
     await succeeds(apply(LEDGER, await upload('ledger:1', SERVER)))
     await expectAllRows()
   })
@@ -117,14 +117,14 @@ describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded co
     await expectAllRows()
   })
 
-  it('can be rolled back after an update that Kubernetes applied only in part', async () => {
+  it('is restored by `app rollback` after Kubernetes accepted some objects of an update and rejected another', async () => {
     const broken = LEDGER.replace('  strategy', '  replicas: 0\n  strategy').replace('WriteOnce', 'WriteMany')
     await breakWith(async () => expect((await apply(broken)).stderr).toContain('Kubernetes refuses ledger'))
     await muster('app rollback ledger')
     await expectAllRows()
   })
 
-  it('gets its data back through the `volume restore` command that `app rollback` prints, after a PVC rename deleted the volume', async () => {
+  it('regains the data of an accidentally deleted PVC if the user runs the `volume restore` command that `app rollback` suggests', async () => {
     await breakWith(() =>
       succeeds(
         apply(LEDGER.replace('name: books', 'name: boks').replace('first', 'third'), '--name ledger --yes'),
@@ -137,7 +137,7 @@ describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded co
     await expectAllRows()
   })
 
-  it('gets its original data back from `volume restore` after being removed and reinstalled, even if the new empty volume has a newer backup', async () => {
+  it('regains its old data through `volume restore` after a reinstallation, even if the latest backup is of the new, empty volume', async () => {
     await breakWith(() => muster('app remove ledger --yes'))
     await muster('app rollback ledger --wait')
     await expect.poll(async () => (await listedOn(server, 'shop/books')).backup, SOON).not.toBeNull()

@@ -8,22 +8,19 @@ describeNeeds(['containerd', 'images'], 'three k3s servers that run apps', () =>
   useSite(3, 0)
 
   it.each([
-    ['forward-drop', /the (service|cross-node) check fails/],
-    ['no-vxlan', /the cross-node check fails/],
-    ['no-lan-forwarding', /the lan check fails/],
-    ['small-packets', /the packet-size check fails/],
-    ['no-driver', /the workloads check fails: default\/driver/],
-    ['no-containers', NO_CONTAINERS],
-  ])(
-    'roll back the first upgraded machine if a serving check detects the injected OS image defect "%s"',
-    async (version, failure) => {
-      await site.upgrade(version)
-      await site.expectFallback(version, failure, LASTING_MS)
-      expect(longestGapMs()).toBeLessThan(15_000)
-    },
-  )
+    ['drops all forwarded packets', 'forward-drop', /the (service|cross-node) check fails/],
+    ['blocks VXLAN traffic', 'no-vxlan', /the cross-node check fails/],
+    ['does not forward packets from the LAN', 'no-lan-forwarding', /the lan check fails/],
+    ['drops packets over 1000 bytes', 'small-packets', /the packet-size check fails/],
+    ['lacks a host path that a DaemonSet needs', 'no-driver', /the workloads check fails: default\/driver/],
+    ['cannot start containers', 'no-containers', NO_CONTAINERS],
+  ])('roll back an OS upgrade on the first machine if the new image %s', async (_, version, failure) => {
+    await site.upgrade(version)
+    await site.expectFallback(version, failure, LASTING_MS)
+    expect(longestGapMs()).toBeLessThan(15_000)
+  })
 
-  it('detect several defects of a new OS image one after another, and roll back because the last defect is not repaired', async () => {
+  it('report each network defect of a new OS image in turn, and roll the image back if its CA certificates are also missing', async () => {
     await site.upgrade('several')
     for (const [index, { failure }] of DROPPED_TRAFFIC.entries()) {
       await site.untilFailing('several', failure, LASTING_MS)

@@ -11,7 +11,7 @@ const say = (line: string): void => void process.stderr.write(`${line}\n`)
 
 itNeeds(
   ['real', 'containerd', 'images'],
-  'an app with a volume serves again soon after the volume’s machine was disconnected for 12 s',
+  'an app with a volume is down for less than 14 s if the volume’s machine is disconnected for 12 s',
   async () => {
     const parts = { k3s: testedK3s.binary ?? '', images: testedK3s.images ?? '' }
     await withShop({ program: await findProgram() }, parts, async (shop) => {

@@ -198,7 +198,7 @@ else
       for (const form of [LICENCE, btoa(`reject: ${LICENCE}`)]) expect(objects).not.toContain(form)
     })
 
-    it('a Helm job that failed without creating a release revision is retried', async () => {
+    it('a failed Helm install Job is replaced with a new Job if Helm created no release revision', async () => {
       const job = () => kubectl('-n kube-system get job helm-install-till -o jsonpath={.metadata.uid}')
       const first = await job()
       await expect.poll(job, SOON).not.toBe(first)

@@ -33,7 +33,8 @@ else
       drill(site))
     it('after the loss of all machines, three replacement machines with new names report that the cluster can be recovered', () =>
       loseAllMachines(site))
-    it('one command recovers a lost cluster on new machines', () => recover(site))
+    it('`muster snapshot recover` restores the apps and settings of a lost cluster on new machines', () =>
+      recover(site))
     it('a cluster that was recovered from backups serves requests again within 15 s after any one server loses power', async () => {
       expect(Math.max(...(await cutEachServer(site)))).toBeLessThan(15)
     })

@@ -123,7 +123,7 @@ function scenario(): void {
   })
   afterAll(() => cluster?.lab.destroy())
 
-  it('kubectl and helm can deploy apps, and Kubernetes sees a user name that contains the operator key', async () => {
+  it('a remote user can deploy apps with kubectl and helm, and `kubectl auth whoami` shows that user’s operator key', async () => {
     expect(await succeeds(as('anna', 'muster kubectl auth whoami'))).toContain(
       `muster:${keys.anna}:root@${site.office.name}`,
     )
@@ -141,7 +141,7 @@ function scenario(): void {
     await succeeds(as('anna', 'kubectl rollout status ds/web'))
   })
 
-  it('kubectl logs -f, exec and port-forward work', async () => {
+  it('a remote user can stream logs, run `kubectl exec` in a pod and reach a Service through `kubectl port-forward`', async () => {
     const pod = await succeeds(as('anna', 'kubectl get pods -l app=web -o name | tail -1'))
     const logs = await session('anna', `kubectl logs -f ${pod}`, 'started')
     const exec = await as(

@@ -116,7 +116,7 @@ describeNeeds(['containerd', 'images'], 'three servers with little CPU, memory a
     },
   )
 
-  it('report by name a pod that leaks memory faster than the kubelet can evict it, and serve their app again afterwards', async () => {
+  it('keep or resume serving an app after another pod rapidly exhausts memory, and report that pod’s name', async () => {
     await expectSurvival('fast', leak(50), /(node-\d).*(?:killed|Evicted:).* default\/fast-/g)
     await until('the shop answers', () => requests.at(-1)?.failure === null)
   })

@@ -122,7 +122,7 @@ describeNeeds(['containerd', 'images'], 'apps whose machine is disconnected from
     for (const host of [server, agent]) await host.exec(['curl', 'http://127.0.0.1:5000/stop'])
   })
 
-  it('are rescheduled on another machine, but pods that can run nowhere else are left in place', async () => {
+  it('are rescheduled on another machine, unless their pods can run only on the disconnected machine', async () => {
     await untilAt('shop', /^agent,\w+,server$/)
     for (const app of ['single', 'pinned', 'database'] as const) await untilAt(app, /^agent$/)
     await expect.poll(() => answers('database'), soon).toBe(true)
@@ -157,7 +157,7 @@ describeNeeds(['containerd', 'images'], 'apps whose machine is disconnected from
     expect(results).not.toContain(false)
   })
 
-  it('are named in `muster status` if rebalancing later fails because an evicted pod returns to the same machine', async () => {
+  it('are listed in `muster status` if muster later evicts a pod to spread the replicas and the replacement lands on the same machine', async () => {
     const status = async () => (await server.muster(['status'])).stdout.replaceAll(/\s+/g, ' ')
     await expect
       .poll(status, soon)

@@ -64,7 +64,7 @@ describeNeeds(['containerd', 'images'], 'in a rollout, a single-server cluster',
     expect(await kubectl('get pods -A')).not.toContain('muster-check')
   })
 
-  it('rolls back an image that drops forwarded packets, even without pre-upgrade health results', async () => {
+  it('rolls back an OS image that drops forwarded packets, even if the serving checks have no pre-upgrade results to compare with', async () => {
     site.dropsBaseline = true
     await site.upgrade('forward-drop', '--accept-downtime')
     await site.expectFallback('forward-drop', /the (dns|ingress) check fails.*is unknown/, LASTING_MS)

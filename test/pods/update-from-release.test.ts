@@ -127,12 +127,12 @@ else
       expect(requests.length).toBeGreaterThan(100)
     })
 
-    it('restarts neither k3s, the mesh, the add-ons nor the apps while muster is updated', async () => {
+    it('keeps k3s, the mesh, Traefik, CoreDNS and the apps running without a restart while muster is updated', async () => {
       for (const name of ['traefik', 'coredns', 'busybox']) expect(processesBefore.join()).toContain(name)
       expect(await Promise.all(site.servers.map(servingProcesses))).toEqual(processesBefore)
     })
 
-    it('restores muster 0.4.0’s volume backup from the bucket', async () => {
+    it('can restore a pre-update volume backup from S3 after muster is updated', async () => {
       for (const host of site.servers)
         await outputOf(host.exec(['sh', '-c', `rm -rf ${STATE_PATH}/volumes/*/default/till`]))
       await muster(site, `volume restore till --at ${volumeSavedAt.toISOString()} --yes`)
@@ -141,7 +141,7 @@ else
       expect(await rows()).not.toContain(laterRows)
     })
 
-    it('restores muster 0.4.0’s datastore backup from the bucket', async () => {
+    it('can restore a pre-update datastore backup from S3 after muster is updated', async () => {
       await kubectl('delete configmap before-the-update')
       await kubectl('create configmap after-the-update')
       await muster(site, `snapshot restore ${BUCKET}/before-the-update --yes`)

@@ -98,7 +98,7 @@ const APPS = [TILL, BOOKS]
 const soundRows = (output: string): number =>
   Number(/^(?:ok 1 |t\|)([1-9]\d*)$/.exec(output)?.[1] ?? expect.fail(output))
 
-const NAME = 'databases on local volumes'
+const NAME = 'with databases on local volumes,'
 if (WEED === null) leaveOut(NAME, 'WEED_BIN')
 else describeNeeds(['containerd', 'images'], NAME, scenario)
 
@@ -169,7 +169,7 @@ function scenario(): void {
   })
   afterAll(() => cluster?.lab.destroy())
 
-  it('are backed up to S3 automatically, and pass integrity checks after a restore with the restic CLI alone', async () => {
+  it('muster backs up each volume to S3 automatically, and the plain restic CLI can restore an intact database from the backup', async () => {
     for (const app of APPS) await untilAnswers(app)
     await kubectl('uncordon', server.name)
     await cluster.lab.sync(agent)
@@ -190,7 +190,7 @@ function scenario(): void {
       }
   })
 
-  it('are restored on another machine after a power cut during a backup', async () => {
+  it('`volume restore` restores a volume on another machine if the volume’s machine loses power during a backup', async () => {
     const sale = await lastSale()
     await muster('volume save till')
     const saving = tries('volume save till')
@@ -206,7 +206,7 @@ function scenario(): void {
     await form([server, agent])
   })
 
-  it('lose no data when they move to another machine', async () => {
+  it('`volume move` moves a volume to another machine without losing the latest write', async () => {
     const sale = await lastSale()
     if ((await listedOn(server, TILL.claim)).machine === agent.name) await muster('volume move till --yes')
     await muster(`${written('volume move').replace('rack-2', agent.name)} --yes`)
@@ -215,10 +215,10 @@ function scenario(): void {
   })
 
   it.each([
-    ['the data is being transferred', 'its machine', '.muster/$name/incoming/part/*'],
-    ['the app is being stopped', 'all machines', '.muster/$name/incoming/*-*/*'],
-    ['the directories are swapped', 'all machines', '$name.aside-*'],
-  ])('are restored atomically if, while %s, power fails on %s', async (_, whose, trigger) => {
+    ['during the data transfer', 'the volume’s machine', '.muster/$name/incoming/part/*'],
+    ['during the app’s shutdown', 'all machines', '.muster/$name/incoming/*-*/*'],
+    ['during the final directory swap', 'all machines', '$name.aside-*'],
+  ])('`volume restore` stays atomic if a power cut %s hits %s', async (_, whose, trigger) => {
     const { path } = await listedOn(server, TILL.claim)
     const mark = (word: string) => inPod(TILL, `echo ${word} | tee a z; sync a z .`)
     await mark('saved')
@@ -241,7 +241,7 @@ function scenario(): void {
     await expect.poll(() => inPod(TILL, 'cat a z'), SOON).toBe('saved\nsaved')
   })
 
-  it('are backed up with the SQL dump that the command in the PVC’s muster.dev/backup-command annotation writes', async () => {
+  it('a volume backup includes the SQL dump written by the command in the PVC’s `muster.dev/backup-command` annotation', async () => {
     const annotate = (rest: string) =>
       kubectl('annotate', '--overwrite', 'pvc', 'till', `muster.dev/backup-command${rest}`)
     const consistent = new Date((await listedOn(server, TILL.claim)).backup?.at ?? 0).toISOString()
@@ -258,13 +258,13 @@ function scenario(): void {
     await untilAnswers(TILL)
   })
 
-  it('keep answering requests during a 2 GB volume backup, from which a single file can then be fetched', async () => {
+  it('an app answers every request during the backup of its 2 GB volume, and single files can be fetched from that backup', async () => {
     const site = { lab: cluster.lab, server, hosts: [server, agent], kubectl, muster, sh }
     await backsUpWithoutFailedCalls(site)
     await getsFiles(site)
   })
 
-  it('can be restored while a backup hangs on an unresponsive S3 bucket', async () => {
+  it('`volume restore` succeeds, and cancels the running backup, if that backup hangs on an unresponsive S3 bucket', async () => {
     const saving = tries(`volume save ${BOOKS.claim}`)
     await sh(
       server,
@@ -279,7 +279,7 @@ function scenario(): void {
     await untilAnswers(BOOKS)
   })
 
-  it('are shown by `volume list` as having no off-site backup if they were created during an S3 outage', async () => {
+  it('`volume list` shows no off-site backup for a volume that was created during an S3 outage', async () => {
     await muster(`app apply ${cluster.lab.share('notes.yaml', stringify(NOTES))} --yes`)
     await expect
       .poll(() => listedOn(server, NOTES_CLAIM), SOON)
@@ -287,7 +287,7 @@ function scenario(): void {
     expect(await muster('volume list')).toMatch(/data-notes-0 .* no$/m)
   })
 
-  it('are unavailable for writes for less than 30 s while `volume move` transfers a 2 GB volume to another machine', async () => {
+  it('`volume move` interrupts an app’s writes for less than 30 s when it moves a 2 GB volume to another machine', async () => {
     const sqlite = async (query: string) =>
       Number(await inPod(TILL, `sqlite3 -cmd '.timeout 60000' till.db '${query}'`))
     const photos = () => inPod(TILL, 'cat photos/* | cksum')
@@ -314,7 +314,7 @@ function scenario(): void {
     expect(downMs).toBeLessThan(30_000)
   })
 
-  it('cause an event about a missing off-site backup during an S3 outage, and are backed up to S3 after the outage', async () => {
+  it('muster reports a missing off-site volume backup during an S3 outage, and uploads the backup after the outage', async () => {
     const events = () => askText(server.place.socket(), '/v1/notices')
     await expect.poll(events, SOON).toContain('lacks the newest backup of')
     await sh(provider, 'nft delete table ip cut')
@@ -326,7 +326,7 @@ function scenario(): void {
     await expect.poll(() => muster('status'), SOON).toMatch(/off site with app +3 of 3/)
   })
 
-  it('are restored on differently named machines after the loss of all machines, with only the network token and the S3 backups', async () => {
+  it('new machines restore all volumes from S3 after the loss of all machines, even if the machine names differ', async () => {
     await untilAnswers(BOOKS)
     const [automatic = ''] = /new-volume-or-app-[\d-]+/.exec(await muster('snapshot list')) ?? []
     const firstStart = () => kubectl('exec', 'notes-0', '--', 'head', '-n1', 'starts')
@@ -346,7 +346,7 @@ function scenario(): void {
     await muster('config set volume_backups 15m --yes')
   })
 
-  it('are backed up to a different server if the disk of the server that stored their last backup is nearly full', async () => {
+  it('a volume’s next backup goes to a different server if the server with the last backup is nearly out of disk space', async () => {
     const hosts = [server, agent, cluster.host(5)]
     await cluster.host(5).startDaemon()
     await expect.poll(() => serversOf(cluster, hosts), SOON).toHaveLength(3)

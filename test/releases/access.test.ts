@@ -4,7 +4,7 @@ import { bringRelease, LEVEL_16_RELEASE, release } from '../../lab/machines/rele
 import { createCluster, startAll, untilReady } from '../e2e/cluster.ts'
 import { succeeds } from '../k3s/volume-checks.ts'
 
-it('remote tunnels and short-lived Kubernetes credentials fail with a request to update muster if the server runs 0.3.0', async () => {
+it('remote commands such as `muster kubectl` and `muster forward` exit with 1 and ask for an update if the server runs muster 0.3.0', async () => {
   const old = await release(LEVEL_16_RELEASE)
   onTestFinished(() => rmSync(old.directory, { recursive: true }))
   const cluster = await createCluster({ name: 'old-access', hosts: 2, expect: 1, more: { remote: {} } })

@@ -31,7 +31,7 @@ const tellsOf = (host: LabHost, code: string): Promise<unknown> =>
     TIMEOUT_MS,
   )
 
-it('a cluster that was formed by muster’s first, incompatible release keeps its data once all machines are updated to the current release', async ({
+it('a cluster formed by muster’s first release keeps its ID and etcd data when all machines are updated to the current release', async ({
   onTestFinished,
 }) => {
   const { lab } = await createCluster({ name: 'first', hosts: 3, distribution: 'etcd' })

@@ -62,7 +62,7 @@ afterAll(async () => {
   rmSync(made.directory, { recursive: true })
 })
 
-it('in a cluster with two muster releases, a remote `config set` works through either release, and `level raise` names the machine that is too old', async () => {
+it('in a cluster with an old and a current muster release, both releases accept a remote `config set`, and refuse `level raise` with the outdated machine’s name', async () => {
   for (const index of [1, 2]) {
     await succeeded(at(index, 'config', 'set', 'max_nodes', `1${index}`, '--yes'))
     expect((await at(index, 'level', 'raise', '--yes')).stderr).toContain('muster on node-1 is too old')
@@ -80,7 +80,7 @@ it('a remote OS upgrade uploads the image file only once and upgrades every memb
     await untilSeen(members, `${host.name} runs it`, () => machines.running(host) === 'v2')
 })
 
-it('`level raise` warns if a machine’s passive slot may contain a muster that is too old, and an OS rollback to that slot is then refused', async () => {
+it('`muster level raise` warns if a machine’s previous OS image may not support the new format level, and a later rollback to that image is refused', async () => {
   const old = cluster.host(1)
   await untilSeen(members, 'the upgrade is over', async () => (await statusOf(old)).rollout?.state === 'done')
   await old.stop()

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { whyNoTools } from '../../scripts/carried.ts'
 
-it('the release build names the Debian package to install for each missing program that it must include in the tarball', () => {
+it('the release build prints an `apt install` command if programs for the tarball, such as restic, are missing on the build machine', () => {
   using bin = mkdtempDisposableSync(join(tmpdir(), 'muster-tools-'))
   for (const name of ['dpkg-query', 'ip', 'ss', 'mke2fs', 'sfdisk', 'tar', 'wg'])
     writeFileSync(join(bin.path, name), '')

@@ -10,7 +10,7 @@ const write = (bundle: string, value: number): void =>
 
 it.for<[string, (bundle: string) => void, number, boolean]>([
   ['uses a V8 code cache that was made from the same code', () => undefined, 1, true],
-  ['ignores the V8 code cache of other code with the same length', (bundle) => write(bundle, 2), 2, false],
+  ['ignores a stale V8 code cache even if the code size is equal', (bundle) => write(bundle, 2), 2, false],
   [
     'ignores a damaged V8 code cache',
     (bundle) => writeFileSync(cacheOf(bundle), readFileSync(cacheOf(bundle)).fill(7, 64, 96)),

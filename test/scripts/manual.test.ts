@@ -9,7 +9,7 @@ describe('the man pages', () => {
       expect(paths).toContain(`share/man/man1/${name}.1.gz`)
   })
 
-  it('have a section for each group of commands', () => {
+  it('turn a help text heading such as "Setup commands:" into a section', () => {
     expect(pageOf('x', 'an example', 'Usage: x\n\nSetup commands:\n  up')).toContain('.SH SETUP COMMANDS\n')
   })
 

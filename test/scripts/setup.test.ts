@@ -63,15 +63,15 @@ describe('scripts/setup.mjs', () => {
 
   it.for([
     [
-      'a package version that differs from the lock file',
+      'has a package version that differs from the lock file',
       { ...INSTALLED, 'node_modules/needed': { version: '0.9.0', integrity: 'sha512-a' } },
     ],
     [
-      'a package whose checksum differs from the lock file',
+      'has a package whose checksum differs from the lock file',
       { ...INSTALLED, 'node_modules/needed': { version: '1.0.0', integrity: 'sha512-x' } },
     ],
-    ['a missing package', { '': {} }],
-  ] as const)('reinstalls the dependencies if node_modules has %s', ([, packages]) => {
+    ['lacks a package that the lock file lists', { '': {} }],
+  ] as const)('reinstalls the dependencies if node_modules %s', ([, packages]) => {
     writePackages('node_modules/.package-lock.json', packages)
     write('node_modules/.bin/node', '')
     expect(setUp().stderr).toContain('node_modules/needed is not what package-lock.json says')
@@ -98,7 +98,7 @@ describe('scripts/setup.mjs', () => {
     expect(setUp()).toMatchObject({ status: 1, stderr: expect.stringContaining('omit optional packages') })
   })
 
-  it('names the npm command and installs nothing if Yarn runs the script', () => {
+  it('exits with 1 and suggests `npm run test` if it is started through `yarn test`', () => {
     const env = { npm_config_user_agent: 'yarn/1.22.22', npm_lifecycle_event: 'test' }
     const result = spawnSync(process.execPath, [join(root, 'scripts/setup.mjs')], { encoding: 'utf8', env })
     expect(result).toMatchObject({ status: 1, stderr: expect.stringContaining('npm run test') })

@@ -16,7 +16,7 @@ describe('the simulator’s CLI', () => {
     ['`--seeds 0`', 'run', '--seeds', '0'],
     ['both --seed and --seeds', 'run', '--seed', '1', '--seeds', '2'],
     ['an unexpected positional argument', 'run', 'seed'],
-    ['--shrink without a run to shrink', 'run', '--shrink'],
+    ['--shrink without --seed or --schedule', 'run', '--shrink'],
     ['--seed without a value', 'run', '--seed'],
     ['a --schedule file that does not exist', 'run', '--schedule', '/nowhere.json'],
     ['an unknown bug name for `mutants --only`', 'mutants', '--only', 'no such bug'],
@@ -51,7 +51,7 @@ test.each([
 })
 
 describe('a simulator run', () => {
-  test('prints schedules, counters and violations, as text or as JSON', () => {
+  test('prints the number of simulated scenarios and whether any violated a safety rule, as text or with --json as JSON', () => {
     const { status, stdout } = run('run', '--seeds', '20')
     expect(status).toBe(0)
     expect(stdout).toMatch(/^20 schedules, /)
@@ -61,7 +61,7 @@ describe('a simulator run', () => {
     expect(document).toMatchObject({ schedules: 20, violations: [] })
   })
 
-  test('with one seed prints a readable trace', () => {
+  test('prints a trace of the machines’ messages and disk writes if --seed selects a single seed', () => {
     const { status, stdout } = run('run', '--seed', '5')
     expect(status).toBe(0)
     for (const words of ['starts with an empty disk', 'on disk:', 'will you promise me term', 'sign plan'])

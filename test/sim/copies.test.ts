@@ -19,7 +19,7 @@ import {
 beforeEach(begin)
 
 describe('when a simulation copies a machine’s disk, the safety checker', () => {
-  test('does not report a second vote in one Raft term as a violation if the vote comes from the restored copy', async () => {
+  test('tolerates a double vote in one Raft term if the voter was restored from the disk copy', async () => {
     const cluster = await formed({ count: 3 })
     const [a, b, c] = [cluster.actor(0), cluster.actor(1), cluster.actor(2)]
     const vote: Message = {
@@ -51,7 +51,7 @@ describe('when a simulation copies a machine’s disk, the safety checker', () =
     broken(2, 'went back from term 8 to 7')
   })
 
-  test('reports a vote from a stale copy as a violation if a peer has known for 30 s that the copy is stale', async () => {
+  test('reports a violation if a server with an outdated disk copy still votes 30 s after a peer stored a newer plan signed by that server', async () => {
     const cluster = await formed({ count: 3 })
     const [a, b] = [cluster.actor(0), cluster.actor(1)]
     const { certified } = diskOf(a)
@@ -79,7 +79,7 @@ describe('when a simulation copies a machine’s disk, the safety checker', () =
     expect(blamed()).toBe(true)
   })
 
-  test('stays enabled for a single-server cluster until the server and its clone store conflicting plans', async () => {
+  test('keeps checking a cloned single-server cluster until the server and its clone store conflicting plans', async () => {
     const cluster = await formed({ count: 1 })
     const a = cluster.actor(0)
     const { certified } = diskOf(a)
@@ -100,7 +100,7 @@ describe('when a simulation copies a machine’s disk, the safety checker', () =
     expect(oracles.copies.exemption()).toContain('equivocated')
   })
 
-  test('counts the copy as an additional bootstrap participant if the copy predates bootstrap', async () => {
+  test('counts the machine as two bootstrap participants if the machine is reset to a copy from before bootstrap', async () => {
     const cluster = await createWorld({ count: 4, expect: 9 })
     for (const actor of cluster.actors) {
       written(actor, { founding: { term: term(1), candidate: cluster.actor(0).id, accepted: null } })

@@ -5,7 +5,7 @@ import { runSchedule } from '../../sim/engine/world.ts'
 const COUNT = 100
 
 describe('a large simulated cluster', () => {
-  test('grows from three machines without quadratic growth in plans or messages', async () => {
+  test('stays within a per-machine budget of messages and plan changes while many machines join the first three', async () => {
     const machines = Array.from({ length: COUNT }, (_, i) => (i < 3 ? {} : { startAt: 2_000 + i * 20 }))
     const network = { behindEvery: 4 }
     const scenario = scheduleOf({

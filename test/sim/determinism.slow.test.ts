@@ -12,7 +12,7 @@ describe('a simulator seed', () => {
     expect(drawSchedule(1)).not.toEqual(drawSchedule(2))
   })
 
-  test('can generate a 1,000-machine scenario, although the first 5,000 seeds generate at most 50 machines', () => {
+  test('generates at most 50 machines if it is below 5,000, and 1,000 machines if it is 203,006', () => {
     const sizes = Array.from({ length: 5_000 }, (_, seed) => drawSchedule(seed).machines.length)
     expect(sizes.filter((size) => size > 50)).toEqual([])
     const { machines, cluster, network, calmAt, encoded } = drawSchedule(203_006)
@@ -26,14 +26,14 @@ describe('a simulator seed', () => {
     })
   })
 
-  test.each([3, 17, 64, 101, 256, 4_096])('(%i) gives an identical simulation in two runs', async (seed) => {
+  test.each([3, 17, 64, 101, 256, 4_096])('of %i produces the same result in two runs', async (seed) => {
     const schedule = drawSchedule(seed)
     const [one, two] = [await runSchedule(schedule), await runSchedule(schedule)]
     expect(two).toEqual(one)
     expect(one.digest).toMatch(/^[0-9a-f]{16}-[0-9a-f]{8}$/)
   })
 
-  test('gives a different simulation than adjacent seeds', async () => {
+  test('produces a unique simulation for each value from 20 to 29', async () => {
     const digests = new Set<string>()
     for (let seed = 20; seed < 30; seed++) digests.add((await runSchedule(drawSchedule(seed))).digest)
     expect(digests.size).toBe(10)

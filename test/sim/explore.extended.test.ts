@@ -10,7 +10,7 @@ describe('the model checker', () => {
     [3, 1, 2],
     [3, 2, 0],
   ])(
-    'finds no safety violation in any reachable bootstrap state (machines: %i, Paxos terms: %i, crashes: %i)',
+    'finds no safety violation in an exhaustive search of bootstrap with %i machines, %i Paxos term(s) and up to %i crashes',
     async (expected, terms, crashes) => {
       const model = bootstrapModel(3, expected, { terms, crashes })
       const outcome = search(model, createCores(model, await keysOf(3)), 1_000_000)
@@ -20,7 +20,7 @@ describe('the model checker', () => {
     },
   )
 
-  test('finds no safety violation in any reachable state of Raft replication with one crash, and a restarted follower keeps its state', async () => {
+  test('finds no safety violation in an exhaustive search of Raft replication with up to one crash', async () => {
     const keys = await keysOf(4)
     const model = planModel(keys, { terms: 1, crashes: 1 })
     const cores = createCores(model, keys)
@@ -38,7 +38,7 @@ describe('the model checker', () => {
     }
   })
 
-  test('throws an error if the model discards a message that would still affect its recipient', async () => {
+  test('throws an error if it prunes a message as obsolete although delivery would still change the recipient’s state', async () => {
     const model = { ...bootstrapModel(3, 2, { terms: 1, crashes: 0 }), isOver: () => true }
     const cores = createCores(model, await keysOf(3))
     expect(() => search(model, cores, 1_000)).toThrow('a discarded message still has an effect: prepare')
@@ -54,7 +54,7 @@ describe('the model checker', () => {
 describe('a model checker state', () => {
   const value = { b: new Map([['y', [1]]]), a: new Set([2, 1]), bytes: new Uint8Array([7]), none: null }
 
-  test('is copied without sharing mutable data', () => {
+  test('is deep-copied, so that changes to the copy do not affect the original', () => {
     const copy = copyOf(value)
     expect(copy).toEqual(value)
     copy.b.get('y')?.push(2)
@@ -63,7 +63,7 @@ describe('a model checker state', () => {
     expect(value.a.size).toBe(2)
   })
 
-  test('is serialised to a text that depends on its values, but not on their insertion order', () => {
+  test('serialises to the same string regardless of the order of its keys and set elements', () => {
     expect(textOf({ none: null, a: new Set([1, 2]), b: value.b, bytes: value.bytes })).toBe(textOf(value))
     expect(textOf({ ...value, bytes: new Uint8Array([8]) })).not.toBe(textOf(value))
     expect(textOf({ ...value, b: new Map([['y', ['1']]]) })).not.toBe(textOf(value))

@@ -77,19 +77,19 @@ describe('the model checker', () => {
   })
 })
 
-describe('two partitioned leaders that each change the voters', () => {
+describe('when the model checker lets two partitioned leaders change the set of voters,', () => {
   const rivals = (mutant: string) => explore(mutant, '--only', 'two leaders')
 
   test.each([
     ['joint consensus', 'voters: the new majority counts alone'],
-    ['the new leader’s initial log entry', 'voters: a leader begins with no entry of its own'],
-  ])('commit no conflicting plans if %s is the only Raft safeguard that is disabled', (_, mutant) => {
+    ['a new leader’s no-op entry', 'voters: a leader begins with no entry of its own'],
+  ])('no conflicting plans are committed if only one Raft safeguard, %s, is disabled', (_, mutant) => {
     const { status, stdout } = rivals(mutant)
     expect(stdout).toContain('exhausted, no violation')
     expect(status).toBe(0)
   })
 
-  test('commit conflicting plans if both joint consensus and the new leader’s initial log entry are disabled', () => {
+  test('conflicting plans are committed if both joint consensus and a new leader’s no-op entry are disabled', () => {
     const { status, stdout } = rivals(
       'voters: the new majority counts alone, and a leader begins with no entry of its own',
     )

@@ -66,23 +66,32 @@ describe('simulated failover', () => {
   })
 })
 
-describe('simulated failover does not start', () => {
-  test.each([null, 0])('if failover_after is %s', async (waitMs) => {
-    expect(await failedOver(scenario(4, [crash(AT, 3, 100_000)], 90_000, waitMs))).toBe(0)
-  })
+describe('in the simulator, no machine is marked as failed', () => {
+  test.each([null, 0])(
+    'after a power loss if failover is disabled by a `failover_after` of %s',
+    async (waitMs) => {
+      expect(await failedOver(scenario(4, [crash(AT, 3, 100_000)], 90_000, waitMs))).toBe(0)
+    },
+  )
 
-  test.each([0, 1, 2, 3])('for machine %i if muster crashes but the kubelet runs', async (machine) => {
-    const run = await simulate(scenario(4, [crash(AT, machine, 100_000, { power: false })], 90_000))
-    expect(run.count('machines marked as failed')).toBe(0)
-    expect(run.count('kubelets that answered')).toBeGreaterThan(0)
-  })
-
-  test.each([0, 1, 2])('for an agent that all servers except server %i can reach', async (server) => {
-    expect(await failedOver(scenario(4, [cutOff(server, 3)], 50_000))).toBe(0)
-  })
+  test.each([0, 1, 2, 3])(
+    'if only the muster daemon on machine #%i crashes and the kubelet keeps running',
+    async (machine) => {
+      const run = await simulate(scenario(4, [crash(AT, machine, 100_000, { power: false })], 90_000))
+      expect(run.count('machines marked as failed')).toBe(0)
+      expect(run.count('kubelets that answered')).toBeGreaterThan(0)
+    },
+  )
 
   test.each([0, 1, 2])(
-    'for an agent whose mesh is down, but whose muster daemon answers all servers except server %i',
+    'if an agent is cut off from server #%i but the other servers can still reach the agent',
+    async (server) => {
+      expect(await failedOver(scenario(4, [cutOff(server, 3)], 50_000))).toBe(0)
+    },
+  )
+
+  test.each([0, 1, 2])(
+    'if an agent’s mesh is down but its daemon still answers two of three servers (all but server #%i)',
     async (server) => {
       const faults: Fault[] = [cutOff(server, 3), { kind: 'mesh-down', at: AT, machine: 3, ms: 60_000 }]
       expect(await failedOver(scenario(4, faults, 50_000))).toBe(0)

@@ -29,7 +29,7 @@ const generationsOf = ({ disk }: Machine): number => disk.durable?.eras.length ?
 describe('after the permanent loss of two of three servers', () => {
   const lost = [dies(60_000, 0), dies(60_000, 1)]
 
-  test('`muster recover` on the third makes it ready again with its datastore', async () => {
+  test('`muster recover` makes the surviving server ready again as the only voter and datastore member', async () => {
     const run = await simulate({ ...three, faults: [...lost, recover(70_000, 2)], calmAt: 71_000 })
     ends(run)
     const left = run.machine(2)
@@ -54,7 +54,7 @@ describe('after the permanent loss of two of three servers', () => {
     expect(problemsOf(run.machine(2))).toContain('datastore-lost')
   })
 
-  test('a recovery that is signed with an operator key keeps the agents as members, and new nodes can join', async () => {
+  test('the agent stays a member, and a new machine can join, if an operator runs `muster recover` with an operator key', async () => {
     const scenario: Scenario = {
       ...signed,
       expect: 4,
@@ -80,7 +80,7 @@ describe('after the permanent loss of two of three servers', () => {
     expect(newcomer?.address).toBe('10.86.0.69')
   })
 
-  test('lost servers that return after the recovery report node.removed', async () => {
+  test('the two servers report node.removed if they unexpectedly return after `muster recover`', async () => {
     const off = [crash(60_000, 0, 60_000), crash(60_000, 1, 60_000)]
     const run = await simulate({ ...signed, faults: [...off, recover(70_000, 2, true)], calmAt: 125_000 })
     ends(run)
@@ -119,7 +119,7 @@ describe('a simulated `muster recover`', () => {
     expect(generationsOf(run.machine(2))).toBe(0)
   })
 
-  test('creates two cluster generations that both report era.conflict if it is run on both sides of a network partition', async () => {
+  test('causes every running machine to report era.conflict if the command is run on both sides of a network partition', async () => {
     const four: Scenario = {
       ...three,
       expect: 5,
@@ -141,7 +141,7 @@ describe('a simulated `muster recover`', () => {
     expect(run.count('datastores reset')).toBe(2)
   })
 
-  test('on an isolated server starts a new cluster generation, which the two healthy servers do not adopt', async () => {
+  test('moves only the isolated server to a new cluster generation if it is run there while the other two servers still have a quorum', async () => {
     const faults = [cut(60_000, 0, [], 60_000), recover(90_000, 0, true)]
     const run = await simulate({ ...signed, faults, calmAt: 125_000, endAt: 200_000 })
     expect(generationsOf(run.machine(0))).toBe(1)

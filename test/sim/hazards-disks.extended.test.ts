@@ -3,7 +3,7 @@ import { machines, type Scenario } from '../../sim/engine/scenario.ts'
 import { ends, planOf, problemsOf, simulate, stageOf } from './run-scenario.ts'
 
 describe('in the simulator,', () => {
-  test('a machine that boots a copy of a member’s disk is blocked, and members with the same host name get unique node names', async () => {
+  test('a machine is blocked with the problem state.other-machine if it boots a copy of another member’s disk', async () => {
     const run = await simulate({
       expect: 3,
       machines: [{ hostName: 'node' }, { hostName: 'node' }, { hostName: 'node' }, { startAt: 100 }],
@@ -16,7 +16,7 @@ describe('in the simulator,', () => {
     expect(new Set(names).size).toBe(names.length)
   })
 
-  test('if hardware IDs cannot tell a machine from its clone, at least one of the two stops with the problem node.cloned, and the other machines stay ready', async () => {
+  test('a machine or its clone is blocked with the problem node.cloned if both run at once and hardware IDs cannot distinguish them', async () => {
     const run = await simulate({
       expect: 4,
       machines: machines(5),

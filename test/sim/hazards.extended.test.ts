@@ -44,8 +44,8 @@ describe('a simulated bootstrap', () => {
     ['just before saving its state', 'before-write'],
     ['while saving its state', 'in-write'],
     ['just after saving its state', 'after-write'],
-    ['between two actions, such as sending messages', 'between-effects'],
-  ] as const)('forms one cluster if the machine that leads it crashes %s', async (_, point) => {
+    ['partway through handling an event', 'between-effects'],
+  ] as const)('forms exactly one cluster even if a machine crashes %s', async (_, point) => {
     for (let skip = 0; skip < 4; skip++) {
       for (let machine = 0; machine < 4; machine++) {
         const run = await simulate({
@@ -62,7 +62,7 @@ describe('a simulated bootstrap', () => {
     }
   })
 
-  test('can form two clusters during a network partition, in which case both keep running afterwards and a new machine joins neither', async () => {
+  test('forms two clusters if each side of a network partition has enough machines, and a later machine joins neither cluster', async () => {
     const apart: Fault = { at: 0, machine: 0, kind: 'cut', with: [1], oneWay: false, ms: 60_000 }
     const scenario: Scenario = {
       expect: 2,
@@ -169,7 +169,7 @@ describe.each(['etcd', 'k3s'] as const)('a simulated %s datastore', (distributio
     },
   )
 
-  test('is not initialised again if the server that initialised it is wiped, and that machine returns as a new agent', async () => {
+  test('is not initialised a second time if its first server is wiped and rejoins as an agent', async () => {
     const machine = await initialiserOf(three)
     const run = await simulate({
       ...three,
@@ -182,7 +182,7 @@ describe.each(['etcd', 'k3s'] as const)('a simulated %s datastore', (distributio
     expect(stageOf(wiped)).toBe('ready')
   })
 
-  test('is kept and reported as orphaned if all machines lose muster’s state', async () => {
+  test('keeps its data, and each machine reports datastore.orphan, if muster’s own state is deleted on all machines', async () => {
     const run = await simulate({
       ...three,
       faults: [0, 1, 2].map((machine) => ({ at: 60_000, machine, kind: 'forget', offMs: 5_000 }) as const),
@@ -202,7 +202,7 @@ describe.each(['etcd', 'k3s'] as const)('a simulated %s datastore', (distributio
 describe('a simulated datastore', () => {
   const three: Scenario = { expect: 3, machines: machines(3) }
 
-  test('is not initialised again if the server that initialised it restarts while cut off from the others', async () => {
+  test('eventually runs on its first server even if that server crashes during initialisation and restarts in a temporary network partition', async () => {
     const machine = await initialiserOf(three)
     const run = await simulate({
       ...three,
@@ -292,7 +292,7 @@ describe('a simulated machine', () => {
     ['setup fails', 'mesh-fails'],
     ['carries no traffic', 'mesh-mute'],
   ] as const)(
-    'whose mesh %s stays a member that is not ready, and becomes ready once the mesh works',
+    'stays an unready member while its mesh %s, and becomes ready once the mesh works',
     async (_, kind) => {
       const scenario: Scenario = { expect: 3, machines: machines(3), faults: [meshFault(kind, 1, 90_000)] }
       const meanwhile = await simulate({ ...scenario, calmAt: 90_000, endAt: 80_000 })
@@ -307,7 +307,7 @@ describe('a simulated machine', () => {
     },
   )
 
-  test('whose mesh commands hang keeps its peers, and adds a new peer once they resume', async () => {
+  test('keeps its existing mesh peers while mesh reconfiguration hangs, and adds a new member as a peer afterwards', async () => {
     const faults = [{ ...meshFault('mesh-hangs', 1, 60_000), at: 40_000 }]
     const scenario: Scenario = {
       expect: 3,
@@ -325,7 +325,7 @@ describe('a simulated machine', () => {
   })
 
   test.each(['etcd', 'k3s'] as const)(
-    'that fails to initialise %s lets another server initialise the datastore, and joins it later',
+    'leaves the initialisation of the datastore to another server if %s keeps failing locally, and joins the datastore later',
     async (distribution) => {
       const scenario: Scenario = { expect: 3, machines: machines(3), distribution }
       const machine = await initialiserOf(scenario)
@@ -342,7 +342,7 @@ describe('a simulated machine', () => {
     },
   )
 
-  test('that fails to join etcd lets the other servers join first', async () => {
+  test('does not block other servers from joining etcd while its own attempts to join keep failing', async () => {
     const scenario: Scenario = { expect: 5, machines: machines(5), servers: 5 }
     const machine = ((await initialiserOf(scenario)) + 1) % 5
     const faults: Fault[] = [{ at: 0, machine, kind: 'datastore-fails', ms: 1_500_000 }]
@@ -364,7 +364,7 @@ describe('simulated attackers that have the network token', () => {
     calmAt: 60_000,
   }
 
-  test('join a single-server cluster only as agents, up to the node limit, and get no vote', async () => {
+  test('can join a single-server cluster only as agents, and only until the cluster reaches its maximum size', async () => {
     const run = await simulate({ ...scenario, endAt: 400_000 })
     const plan = planOf(run.machine(0))
     expect(plan.voters).toEqual([run.machine(0).keys.id])
@@ -396,9 +396,9 @@ describe('a simulated cluster', () => {
   })
 
   test.each([
-    ['at a normal rate', false],
-    ['in a flood', true],
-  ])('rejects forged and replayed messages that arrive %s', async (_, floods) => {
+    ['if they arrive at a steady rate', false],
+    ['even if the attacker floods the network', true],
+  ])('rejects an attacker’s forged and replayed messages %s', async (_, floods) => {
     const run = await simulate({
       expect: 3,
       machines: machines(4),

@@ -79,7 +79,7 @@ describe('a simulated k3s cluster', () => {
     },
   )
 
-  test('stays ready on all other machines if the server that initialised the datastore crashes', async () => {
+  test('keeps its other four machines ready if the server that initialised the datastore crashes', async () => {
     const scenario: Scenario = { ...five, servers: 3 }
     const machine = await initialiserOf(scenario)
     const run = await simulate({
@@ -168,7 +168,7 @@ describe('a simulated k3s rollout', () => {
     },
   )
 
-  test('halts at the first server that does not come up, names it, and leaves the others alone', async () => {
+  test('halts and names the first changed server, without restarting any other, if the new settings crash k3s', async () => {
     const run = await simulate({
       ...five,
       faults: [configure(90_000, { server: CRASHES })],
@@ -185,7 +185,7 @@ describe('a simulated k3s rollout', () => {
     for (const machine of run.machines) expect(problemsOf(machine)).toContain('rollout.halted')
   })
 
-  test('with corrected settings repairs the server on which the previous rollout halted', async () => {
+  test('repairs a crashing server if it corrects the bad settings that halted the previous rollout', async () => {
     const fixed = configure(300_000, { server: { ...plainKubernetes().server, args: ['--fine'] } })
     const run = await simulate({
       ...five,

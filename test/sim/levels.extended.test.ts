@@ -29,15 +29,15 @@ const recovered: Fault[] = [
 
 describe('after an update from muster 0.2.0 and a recovery from the loss of quorum, a cluster', () => {
   test.each([
-    ['keeps a raised format level', [raise(80_000)], LEVEL],
+    ['keeps the format level to which it was raised before the quorum loss', [raise(80_000)], LEVEL],
     [
-      'keeps a raised format level even if the surviving server was temporarily downgraded',
+      'keeps its previously raised format level even if the surviving server briefly ran muster 0.2.0 again',
       [raise(80_000), install(101_000, 2, 'oldest'), install(106_000, 2, 'present')],
       LEVEL,
     ],
     ['can raise its format level', [raise(160_000)], LEVEL],
     [
-      'can still be downgraded if the format level was not raised',
+      'can return to muster 0.2.0 if the format level was never raised',
       [install(160_000, 2, 'oldest')],
       FIRST_LEVEL,
     ],
@@ -53,7 +53,7 @@ describe('after an update from muster 0.2.0 and a recovery from the loss of quor
 
 // In seed 3, an earlier core saves the downtime of a member. Seeds 27 and 35 enable failover.
 test.each([3, 27, 35])(
-  'a simulated cluster of current and earlier releases violates no protocol rule with seed %i',
+  'a simulated cluster with mixed muster releases has no safety violation under random faults (seed %i)',
   async (seed) => {
     expect((await runSchedule(drawMixed(seed), null)).violation).toBeNull()
   },

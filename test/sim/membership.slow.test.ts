@@ -55,7 +55,7 @@ describe('simulated server loss:', () => {
   })
 
   test.each(['etcd', 'k3s'] as const)(
-    'a replaced %s server returns as an agent, and is promoted again when another server is lost',
+    'a lost %s server rejoins as an agent if it was replaced meanwhile, and is promoted again after further server losses',
     async (distribution) => {
       const { servers } = await roles()
       const [away, ...others] = servers
@@ -77,7 +77,7 @@ describe('simulated server loss:', () => {
     },
   )
 
-  test('a server that repeatedly goes down for 14 s is not removed from the cluster', async () => {
+  test('a server is not removed from the cluster if it has repeated outages of only 14 s each', async () => {
     const { servers } = await roles()
     const [flapping] = servers
     if (flapping === undefined) throw new Error('no server')
@@ -88,7 +88,7 @@ describe('simulated server loss:', () => {
     expect(run.count('removals begun')).toBe(0)
   })
 
-  test('muster replaces fewer than five servers in eight days if most machines are switched off every evening', async () => {
+  test('muster starts at most four server replacements in eight days if five of seven machines are switched off every night', async () => {
     const dayMs = 600_000
     // Two machines are always on. The others power off in a different order each evening.
     const faults = [0, 1, 2, 3, 4, 5, 6, 7].flatMap((day) =>
@@ -132,7 +132,7 @@ describe('simulated server loss:', () => {
     expect(plan.voters).not.toContain(run.machine(gone).keys.id)
   })
 
-  test('a server that was offline while the set of servers changed verifies the signatures of each change and catches up', async () => {
+  test('a server catches up with the new set of voters if it was offline while another server was being removed', async () => {
     const { servers } = await roles()
     const [sleeper, gone, giver] = servers
     if (sleeper === undefined || gone === undefined || giver === undefined) throw new Error('no servers')

@@ -24,7 +24,7 @@ import {
 beforeEach(begin)
 
 describe('the simulator’s check that only one cluster is bootstrapped', () => {
-  test('detects a second genesis that a quorum has signed', async () => {
+  test('reports a violation if two machines store different signed versions of the genesis', async () => {
     const world = await history()
     const [a, b] = [world.actor(0), world.actor(1)]
     written(a, { genesis: diskOf(a).genesis })
@@ -34,7 +34,7 @@ describe('the simulator’s check that only one cluster is bootstrapped', () => 
     broken(1, 'two geneses are certified')
   })
 
-  test('is skipped, and states why, if more machines took part in bootstrap than the expected cluster size allows', async () => {
+  test('is skipped, with a stated reason, if more machines take part in bootstrap than the `expect` setting allows for', async () => {
     const world = await createWorld({ count: 5, expect: 9 })
     for (const actor of world.actors) {
       written(actor, { founding: { term: term(1), candidate: world.actor(0).id, accepted: null } })
@@ -75,7 +75,7 @@ describe('the simulator’s check that nodes honour their Paxos messages during 
     broken(2, 'before it was on its disk')
   })
 
-  test('detects a node that forgets a proposal that it accepted, or forgets the genesis', async () => {
+  test('reports a violation if an accepted proposal or the genesis disappears from a node’s disk', async () => {
     const world = await history()
     const a = world.actor(0)
     written(a, { genesis: diskOf(a).genesis })
@@ -212,7 +212,7 @@ describe('the simulator’s check that a cluster has one leader and one plan', (
     broken(3, 'went back from plan 50')
   })
 
-  test('detects two committed plans at the same Raft index, and a plan from which a member vanishes', async () => {
+  test('reports a violation if two different plans are committed at one Raft index, or if a member disappears from the plan without a removal', async () => {
     const world = await history()
     const [a, b, c] = [world.actor(0), world.actor(1), world.actor(2)]
     const { plan } = planIn(a)
@@ -231,7 +231,7 @@ describe('the simulator’s check that a cluster has one leader and one plan', (
     broken(3, 'is lost between')
   })
 
-  test('detects a node that logs that it has seen conflicting plans', async () => {
+  test('reports a violation if a node logs the event plan.conflict', async () => {
     const world = await history()
     oracles.logged(machineOf(world.actor(0)), 'plan.conflict', { message: 'two' })
     broken(3, 'is in conflict')
@@ -292,7 +292,7 @@ describe('the simulator’s datastore safety check', () => {
     broken(4, 'with the permit of 1 only')
   })
 
-  test('detects a node that runs a datastore without being a member', async () => {
+  test('reports a violation if a node runs the datastore although the plan does not list the node as a datastore member', async () => {
     const world = await history()
     const actor = world.actor(0)
     order(actor, { action: 'run' })
@@ -305,13 +305,13 @@ describe('the simulator’s datastore safety check', () => {
     broken(4, 'not a member of')
   })
 
-  test('detects a server that joins a datastore that the cluster’s plan does not record', async () => {
+  test('reports a violation if a server joins a datastore whose ID is in no plan', async () => {
     const world = await history()
     oracles.datastoreJoined(machineOf(world.actor(0)), { id: 'ds-stray' } as Datastore)
     broken(4, 'which no plan records as done')
   })
 
-  test('detects two datastores that are recorded as initialised', async () => {
+  test('reports a violation if two plans of one cluster record different datastore IDs', async () => {
     const world = await history()
     const [a, b] = [world.actor(0), world.actor(1)]
     const { plan } = planIn(a)
@@ -322,7 +322,7 @@ describe('the simulator’s datastore safety check', () => {
     broken(4, 'two datastores are recorded as done')
   })
 
-  test('detects an agent that has the server secret, and a server that lacks it', async () => {
+  test('reports a violation if the secret that only servers may hold is given to an agent or is missing on a server', async () => {
     const world = await formed({ count: 4, cluster: { distribution: 'etcd' } })
     const { voters } = planIn(world.actor(0)).plan
     const agent = world.actors.find(({ id }) => !voters.includes(id))
@@ -339,7 +339,7 @@ describe('the simulator’s datastore safety check', () => {
 })
 
 describe('the simulator’s check of nodes’ gossip records', () => {
-  test('detects a sequence number that is used twice, or used before it was reserved on disk', async () => {
+  test('reports a violation if a node sends two records with one sequence number, or uses a number without first reserving it on disk', async () => {
     const world = await createWorld({ count: 2, expect: 9 })
     const [a, b] = [world.actor(0), world.actor(1)]
     const [message] = sent(a, 'records')
@@ -383,7 +383,7 @@ describe('the simulator’s check that only one server is taken down at a time',
 })
 
 describe('the simulator’s liveness check', () => {
-  test('detects a server that wrongly reports its disk as restored from an old copy', async () => {
+  test('reports a violation if a server logs state.restored although its disk was never restored from a copy', async () => {
     const world = await history()
     oracles.logged(machineOf(world.actor(0)), 'state.restored', {})
     broken(11, 'wrongly reports a copied disk')

@@ -52,7 +52,7 @@ describe('the simulator’s check of the cluster plan detects', () => {
     broken(3, 'change the voters at once')
   })
 
-  test('a change that was ordered with an unauthorized key', async () => {
+  test('a machine removal that no authorized operator key has signed', async () => {
     await changed((plan) => ({
       ...plan,
       history: [
@@ -84,7 +84,7 @@ describe('the simulator’s check of the cluster plan detects', () => {
     broken(3, 'the previous server secret')
   })
 
-  test('a token rotation that does not increase the version of the agents’ join secret by exactly one', async () => {
+  test('a network token rotation that does not increment the plan’s `agentGeneration` counter by exactly one', async () => {
     await changed((plan) => rotated(plan, { secrets: [] }))
     broken(3, "leaves 'agentGeneration' as it was")
     forget()
@@ -121,7 +121,7 @@ describe('the simulator’s check of the cluster plan detects', () => {
     broken(10, 'was revoked, and is in plan 52')
   })
 
-  test('a server removal while the other servers are unreachable', async () => {
+  test('the unsafe removal of a server at a time when no other server is reachable', async () => {
     await changed((plan) => ({
       ...plan,
       act: {
@@ -135,7 +135,7 @@ describe('the simulator’s check of the cluster plan detects', () => {
     broken(6, 'is removed while only 0 of the other')
   })
 
-  test('a plan that claims a quorum of signatures although too few voters have recorded signing it', async () => {
+  test('a committed plan with signatures that the voters never actually made', async () => {
     const world = await history()
     const [a, b] = [world.actor(0), world.actor(1)]
     const { plan } = planIn(a)

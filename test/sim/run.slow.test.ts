@@ -25,7 +25,7 @@ describe('the simulator’s summary', () => {
     failures: [],
   })
 
-  test('reports a failure if no seed exercised a required scenario, such as a bootstrap', () => {
+  test('reports "nothing proven" if a required event, such as a bootstrap, occurred in none of the simulations', () => {
     const moved = new Map(REQUIRED_COUNTERS.map((name) => [name, 1]))
     expect(summaryOf([tally(moved)], 1, REQUIRED_COUNTERS).violations).toEqual([])
     moved.delete('bootstraps')

@@ -34,7 +34,7 @@ describe('the sequence of simulated faults that exposes a deliberately injected 
     small = JSON.parse(readFileSync(path, 'utf8'))
   }, 120_000)
 
-  test('is automatically minimised and printed with a trace', () => {
+  test('is minimised automatically, and the simulator prints a trace and a replay command', () => {
     expect(status).toBe(1)
     expect(stdout).toMatch(/shrunk in \d+ runs: .* → /)
     expect(stdout).toContain(`npm run sim -- --schedule ${path}`)
@@ -54,14 +54,14 @@ describe('the sequence of simulated faults that exposes a deliberately injected 
     expect(replayed.stdout).toContain(`${small.found.split(':')[0]} broke`)
   })
 
-  test('causes no violation without that bug', () => {
+  test('causes no safety violation when it is replayed against the unmodified code', () => {
     const replayed = run(false, '--schedule', path)
     expect(replayed.status).toBe(0)
     expect(replayed.stdout).toMatch(/seed \d+: fine/)
   })
 })
 
-test('the simulator’s --shrink option minimises nothing if the seed causes no safety violation', async () => {
+test('the simulator’s --shrink option exits with 0 and prints "breaks nothing" if the given seed causes no safety violation', async () => {
   expect(await shrink(drawSchedule(5), 10)).toBeNull()
   const { status, stdout } = run(false, '--seed', '5', '--shrink')
   expect(status).toBe(0)

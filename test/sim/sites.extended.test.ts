@@ -9,10 +9,10 @@ const sites = (of: readonly number[], apartMs: number): Pick<Scenario, 'network'
 
 describe('a multi-site bootstrap', () => {
   test.each([
-    ['three machines are at that site and a fourth is elsewhere', [0, 0, 0, 1]],
+    ['one site has three machines and another site has one', [0, 0, 0, 1]],
     ['the first machine’s site has only two machines and the other site has three', [1, 0, 0, 0, 1]],
     ['two sites have three machines each', [0, 1, 0, 1, 0, 1]],
-  ] as const)('places all servers at one site if %s', async (_, of) => {
+  ] as const)('chooses all three servers from the same site if %s', async (_, of) => {
     for (const seed of [1, 2, 3, 4, 5]) {
       const run = await simulate({
         seed,
@@ -31,7 +31,7 @@ describe('a multi-site bootstrap', () => {
 })
 
 describe('servers on three continents', () => {
-  test('form a cluster, raise etcd’s heartbeat interval, and survive a server crash', async () => {
+  test('form a simulated cluster that uses a longer etcd heartbeat interval of 500 ms and survives a server crash', async () => {
     for (const seed of [1, 2, 3]) {
       const run = await simulate({
         seed,

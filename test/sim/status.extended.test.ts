@@ -61,7 +61,7 @@ test('the simulator reports an error if a machine’s status shows a Raft term t
   expect(read().join()).toContain('which nobody ever led')
 })
 
-test('the simulator’s check of status output detects a displayed plan that is not on the node’s disk', async () => {
+test('the simulator reports a violation if a node’s status shows a newer plan than the node has saved to disk', async () => {
   const { actor, read } = await scenario()
   const certified = certifiedOf(actor)
   shows(actor, { ...certified, index: certified.index + 1 })
@@ -78,7 +78,7 @@ test('the simulator’s check of status output detects a node shown with another
   expect(read().join()).toContain(`rule 5: ${actor.id}'s status gives ${two.address} to ${one.id}`)
 })
 
-test('the simulator’s check of status output detects a machine’s local problem that the status omits', async () => {
+test('the simulator reports a violation if a machine has the problem mesh.failed but its status does not show the problem', async () => {
   const failed = {
     code: 'mesh.failed',
     severity: 'error',

@@ -15,7 +15,7 @@ test('comparing simulator runs across Node.js versions lists each seed whose res
   expect(faults).toEqual(['seed 2: v22 ends with b, v24 with c', 'seed 2: v22 ends with b, v26 with nothing'])
 })
 
-test('comparing simulator runs across Node.js versions fails if there is only one version or no seed ran', () => {
+test('the comparison of simulator results across Node.js versions fails if only one version ran, or if a version ran no simulation', () => {
   expect(differing([ending('v24', 'a')])).toEqual(['nothing proven: only one version ran'])
   expect(differing([ending('v22'), ending('v24')])).toEqual(['nothing proven: v22 ran no seed'])
 })

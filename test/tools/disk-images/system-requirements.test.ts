@@ -136,14 +136,14 @@ it('the OS image check rejects a k3s binary for another CPU architecture', async
 })
 
 it.each([
-  ['', DEBIAN, /build accounts and settings into the image$/],
+  [' if no program in the image reads them', DEBIAN, /build accounts and settings into the image$/],
   [
-    ', even if it has cloud-init',
+    ' in an image with cloud-init, which does not read /oem',
     [...DEBIAN, 'usr/bin/cloud-init'],
     /cloud-init does not read \/oem, .*nocloud/,
   ],
 ] as const)(
-  'the OS image check warns about cloud-config keys that nothing in the image reads%s',
+  'the OS image check warns that `users` and `hostname` in the cloud-config would have no effect%s',
   async (_, files, how) => {
     const [errorText] = await checkSystemRequirements(await imageOf(files), {
       ...NOTHING,
@@ -154,7 +154,7 @@ it.each([
   },
 )
 
-it('the OS image check warns about `packages:` but not about `users:` in a cloud-config for muster’s Debian image', async () => {
+it('the OS image check warns that muster’s Debian image ignores `packages:` in a cloud-config, but accepts `users:`', async () => {
   const image = await imageOf([...DEBIAN, 'usr/lib/muster/cloud-config'])
   const wanted = { ...NOTHING, others: ['users', 'packages'], machineErrors: ['a fault'] }
   expect(await checkSystemRequirements(image, wanted)).toEqual([
@@ -163,7 +163,7 @@ it('the OS image check warns about `packages:` but not about `users:` in a cloud
   ])
 })
 
-it('the OS image check rejects a cloud-config that names a file, such as a CA certificate, that is not in the image or is under /usr/local, which the persistent partition hides', async () => {
+it('the OS image check fails if the cloud-config refers to a file that will be missing or hidden by a mount at boot', async () => {
   const image = await imageOf([...DEBIAN, 'etc/muster/password', 'usr/local/password'])
   const naming = (file: string) => checkSystemRequirements(image, { ...NOTHING, files: [file] })
   expect(await naming('/etc/muster/password')).toEqual([])

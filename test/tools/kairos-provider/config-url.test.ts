@@ -59,14 +59,17 @@ it('the Kairos provider fetches `config_url` itself if Kairos failed to fetch it
 })
 
 it.each([
-  ['been unreachable', null],
-  ['returned an HTML login page', '<html>Please log in</html>'],
-  ['returned invalid YAML', '#cloud-config\ntoken: [hunter2'],
-])('the Kairos provider logs an error and starts nothing if `config_url` has so far %s', async (_, page) => {
-  there = page
-  const log = expect.stringMatching(/^(?!.*hunter2).*cannot get `config_url`: (http|the response)/s)
-  expect(await boot()).toMatchObject({ state: '', error: '', log })
-})
+  ['is unreachable', null],
+  ['returns an HTML login page', '<html>Please log in</html>'],
+  ['returns invalid YAML', '#cloud-config\ntoken: [hunter2'],
+])(
+  'the Kairos provider logs an error and does not start muster if no configuration is cached and `config_url` %s',
+  async (_, page) => {
+    there = page
+    const log = expect.stringMatching(/^(?!.*hunter2).*cannot get `config_url`: (http|the response)/s)
+    expect(await boot()).toMatchObject({ state: '', error: '', log })
+  },
+)
 
 it('the Kairos provider does not start muster at later boots once the cluster settings are removed from the `config_url` document', async () => {
   expect(await boot(muster())).toMatchObject({ state: 'success' })

@@ -44,7 +44,7 @@ const ask = (name: string, data: unknown = null): Promise<PluginResponse> =>
 const bootstrap = (config: string): Promise<PluginResponse> =>
   ask('agent.bootstrap', { api: 'http://127.0.0.1:8080', config, logfile: '/tmp/log' })
 
-describe('at boot (the agent.bootstrap event), muster’s Kairos provider plugin', () => {
+describe('at boot, muster’s Kairos provider plugin', () => {
   it.each([
     ['p2p.network_token', WITH_TOKEN],
     ['muster.token', 'muster: {token: muster1abc}'],
@@ -81,7 +81,7 @@ describe('at boot (the agent.bootstrap event), muster’s Kairos provider plugin
     expect(existsSync(dropIn)).toBe(false)
   })
 
-  it('does not override the path of the muster binary in muster’s own systemd unit or OpenRC script', async () => {
+  it('creates no service override if the image has /usr/bin/muster and the standard systemd unit or OpenRC script', async () => {
     make('usr/bin/muster')
     make('run/systemd/system/x')
     make('usr/lib/systemd/system/muster.service', readFileSync('config/muster.service', 'utf8'))
@@ -142,7 +142,7 @@ describe('at boot (the agent.bootstrap event), muster’s Kairos provider plugin
     expect(read).toThrow(/agent-provider-kairos.*use a \*core\* image/s)
   })
 
-  it('reports a configuration error on a new machine if Kairos’ own provider would also start k3s, even with a pinned token', () => {
+  it('rejects `k3s.enabled` on a machine that has not joined yet if agent-provider-kairos is installed, even if the network token is pinned', () => {
     const pinned = encodeToken(pinToken(parseToken(TOKEN), 'ab'.repeat(32)))
     make('system/providers/agent-provider-kairos')
     make('oem/90_custom.yaml', `#cloud-config\nmuster: {token: ${pinned}}\nk3s: {enabled: true}\n`)
@@ -152,7 +152,7 @@ describe('at boot (the agent.bootstrap event), muster’s Kairos provider plugin
     ])
   })
 
-  it('refuses to start if another Kubernetes provider would act on the configuration', async () => {
+  it('returns an error if the RKE2 provider is also installed and the cloud-config has a `cluster:` block', async () => {
     make('run/systemd/system/x')
     make('usr/bin/agent-provider-rke2')
     make('usr/bin/agent-provider-muster')
@@ -206,7 +206,7 @@ describe('at boot (the agent.bootstrap event), muster’s Kairos provider plugin
   )
 
   it.each(['live_mode', 'uki_install_mode', 'autoreset_mode'])(
-    'does not start muster if Kairos has booted in %s',
+    'does not start muster if the boot mode marker /run/cos/%s exists',
     async (mode) => {
       make(`run/cos/${mode}`)
       expect(await bootstrap(WITH_TOKEN)).toMatchObject({ state: '', error: '' })
@@ -214,7 +214,7 @@ describe('at boot (the agent.bootstrap event), muster’s Kairos provider plugin
     },
   )
 
-  it('is not needed to start muster in a systemd recovery system, because the image has a boot stage that starts muster', () => {
+  it('relies on a boot stage in the Kairos image to start muster in the recovery system under systemd', () => {
     const dockerfile = readFileSync('config/kairos/Dockerfile', 'utf8').replaceAll('\\\n', '')
     const command = /^RUN (.*91_muster\.yaml)$/m.exec(dockerfile)?.[1] ?? ''
     execFileSync('sh', ['-c', command.replaceAll('/system/', `${root}/system/`)])
@@ -259,7 +259,7 @@ it('muster’s Kairos provider answers the event agent.install.challenge with th
   expect((await ask('agent.install', { token: 'x', config: '' })).error).toMatch(/does not pair/)
 })
 
-it('during an image build, muster’s Kairos provider handles init.provider.install only if the event names muster as the provider', async () => {
+it('muster’s Kairos provider answers the build event init.provider.install with "success" for the provider muster, and with "non-applicable" for k3s', async () => {
   expect((await ask('init.provider.install', { provider: 'k3s' })).state).toBe('non-applicable')
   expect((await ask('init.provider.install', { provider: 'muster' })).state).toBe('success')
   // The last provider's answer wins, and should name the image's k3s.

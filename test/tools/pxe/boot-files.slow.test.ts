@@ -43,10 +43,10 @@ async function programsOf(files: Files): Promise<BootPrograms> {
 }
 
 it.each([
-  ['the signed Secure Boot shim for Debian 13 with an existing DHCP server', DEBIAN_13, false, null],
-  ['the signed Secure Boot shim for Debian 12 with --dhcp', DEBIAN_12, true, null],
+  ['Debian 13’s Secure Boot shim even if another host is the DHCP server', DEBIAN_13, false, null],
+  ['Debian 12’s Secure Boot shim if it also acts as the DHCP server (--dhcp)', DEBIAN_12, true, null],
   [
-    'an unsigned boot loader for Debian 12 with an existing DHCP server, and says why',
+    'an unsigned boot loader for Debian 12, with an explanation, if another host is the DHCP server',
     DEBIAN_12,
     false,
     /beside a DHCP server.*next-server 192\.0\.2\.1/,
@@ -63,7 +63,7 @@ it.each([
     true,
     /switch Secure Boot off/,
   ],
-])('network boot serves %s', async (_, files, isDhcp, why) => {
+])('the PXE install server offers %s', async (_, files, isDhcp, why) => {
   const [tftp, any] = [join(directory, 'tftp'), join(directory, 'tree', KERNEL)]
   const installer = { kernel: any, initrd: any, mark: '', programs: await programsOf(files) }
   const offer = await writeBootPrograms(tftp, installer, { nic: MAC, isDhcp, isUnsigned: false })

@@ -102,7 +102,7 @@ it('the OS installer finds its installation USB stick even if the kernel detects
   )
 })
 
-it('with `--wipe MAC`, the OS installer selects the disk that its earlier message proposed to erase, even if another disk has appeared since', () => {
+it('if the OS installer suggests `--wipe MAC` to erase sda, that option selects sda even after a second disk has appeared', () => {
   addDisk('sda', 'photos')
   addDisk('nvme0n1', 'letters', { at: 'late' })
   const named = `named=${MAC}; choose && echo "takes $disk"`
@@ -131,19 +131,16 @@ describe('in a network installation', () => {
   })
 
   it.each([
-    [['no'], 'declined'],
-    [['wait', 'wait'], 'unanswered'],
-    [['nobody', 'nobody'], 'asks'],
-    [['wait', ''], 'waits'],
-    [['wait', 'yes, all of them'], 'waits'],
-  ])(
-    'a machine boots its existing OS unless the answer to its disk erase prompt is exactly "yes" (answers received: %j)',
-    (answers, report) => {
-      addWindows('sda')
-      const said = askServer(...answers).filter((line) => line !== WINDOWS)
-      expect(said.slice(-2)).toEqual([report, 'boots what it has'])
-    },
-  )
+    ['is answered with "no"', ['no'], 'declined'],
+    ['stays unanswered', ['wait', 'wait'], 'unanswered'],
+    ['cannot be shown because the install server has no terminal', ['nobody', 'nobody'], 'asks'],
+    ['gets an empty response', ['wait', ''], 'waits'],
+    ['gets a response that only starts with "yes"', ['wait', 'yes, all of them'], 'waits'],
+  ])('a machine boots its existing OS if the disk erase prompt %s', (_, answers, report) => {
+    addWindows('sda')
+    const said = askServer(...answers).filter((line) => line !== WINDOWS)
+    expect(said.slice(-2)).toEqual([report, 'boots what it has'])
+  })
 
   it('if the user declines to erase one disk, the installer offers the next disk, so that Windows can be kept', () => {
     addWindows('nvme0n1')
@@ -170,7 +167,7 @@ it('the installer asks again before erasing a disk if another disk has taken the
   )
 })
 
-it('the OS installer reinstalls exactly once, on the same disk, if --wipe names a machine that is already installed', () => {
+it('the OS installer overwrites an existing muster installation if --wipe has the machine’s MAC address, but not again on the next boot', () => {
   addCopyOfImage('sda')
   addDisk('nvme0n1', '')
   writeFileSync(join(root, 'sys/block/nvme0n1/serial'), 'FAST\n')
@@ -222,7 +219,7 @@ it.each([
   ['btrfs', '_BHRfS_M', 65_600],
   ['swap', 'SWAPSPACE2', 4_086],
   ['no partitions, but not zeros', 'letters', 3],
-])('the installer inspects a non-empty disk and describes its content as "%s"', (name, content, offset) => {
+])('the OS installer correctly identifies a used disk’s content as "%s"', (name, content, offset) => {
   addDisk('sda', content, { offset })
   expect(run('describe sda')).toBe(`${name}\n`)
 })

@@ -89,15 +89,15 @@ it('the install server configures dnsmasq not to lease out the cluster’s share
 })
 
 it.each([
-  ['does not warn about', '192.0.2.10', null],
-  ['does not warn about', '2001:db8::10', null],
-  ['warns that it already uses', '192.0.2.1', expect.stringContaining('is in use by this computer (eth0)')],
+  ['prints no address warning', '192.0.2.10', null],
+  ['skips its IPv4 subnet check', '2001:db8::10', null],
+  ['warns of an IP conflict', '192.0.2.1', expect.stringContaining('is in use by this computer (eth0)')],
   [
-    'warns that its subnet excludes',
+    'warns of a subnet mismatch',
     '192.0.2.130',
     expect.stringContaining('is not in the network of eth0 (192.0.2.1/25)'),
   ],
-])('an install server at 192.0.2.1/25 %s the cluster’s shared address %s', (_, shared, warning) => {
+])('an install server at 192.0.2.1/25 %s if the cluster’s shared address is %s', (_, shared, warning) => {
   const nic = { name: 'eth0', address: '192.0.2.1', netmask: '255.255.255.128' }
   expect(sharedAddressWarning(shared, nic)).toEqual(warning)
 })
@@ -159,7 +159,7 @@ describe('the PXE install server', () => {
     expect(updates.at(-1)?.state).toBe('unfit')
   })
 
-  it('reports a machine if GRUB finds its CPU unsupported, or if the installer sends no status after the initrd was downloaded', () => {
+  it('marks a machine as "unfit" if its CPU is unsupported, and as "silent" if no status follows the initrd download', () => {
     const { updates, machines, hear } = follow()
     hear(0, ...asks('00000'), `dnsmasq-dhcp[7]: 0 PXE(br0) 192.0.2.87 ${MAC} bios.0`)
     hear(1_000, loads('processor.cfg'))
@@ -183,7 +183,7 @@ describe('the PXE install server', () => {
     })
   })
 
-  it('stops offering the installer to a machine if the user declines, but skips only one boot if the user does not answer', () => {
+  it('lets a machine boot from its own disk permanently if the user declines the installation, but only once if the prompt times out', () => {
     const { machines, hear } = follow()
     const leavesAfter = (state: string) => {
       machines.reported({ card: MAC, address: '192.0.2.87', state, text: state }, 0)
@@ -207,7 +207,7 @@ describe('the PXE install server', () => {
   })
 })
 
-it('the install server serves only chunks of its own disk image', async () => {
+it('the install server serves valid ranges of the disk image, and returns HTTP 404 for an invalid range or an unknown path', async () => {
   const bytes = disk(4, [1, 2])
   const reports: unknown[] = []
   const image = {

@@ -59,7 +59,7 @@ it.each([
   ['IP address', { address: '192.0.2.66' }],
   ['MAC address', { card: SECOND.card }],
 ])(
-  'the install server does not reuse a disk erase confirmation if the installer’s next request has a different %s',
+  'the install server does not apply the user’s "yes" for one disk erase request to a request with a different %s',
   async (_, other) => {
     const { answerTo, type } = laptop()
     answerTo(FIRST)
@@ -68,7 +68,7 @@ it.each([
   },
 )
 
-it('the install server does not accept keys that were typed ahead as the answer to the next machine’s disk erase prompt', async () => {
+it('the install server ignores a "y" that the user typed before having time to read the next machine’s disk erase prompt', async () => {
   const { answerTo, type, screen } = laptop()
   for (const question of [FIRST, SECOND]) answerTo(question)
   await type('y\ry\r')
@@ -99,6 +99,6 @@ it('the install server’s disk erase prompt ignores invalid input, exits on Ctr
   expect(answerTo(FIRST)).toBe('no')
 })
 
-it('without a terminal, `image serve` answers an installer’s request to erase a disk by saying that no user can confirm', () => {
+it('`muster image serve` tells the installer that nobody can confirm a disk erase if the command runs without a terminal', () => {
   expect(new Questions(null).answerTo(FIRST, 0)).toBe('nobody')
 })
