@@ -303,26 +303,26 @@ const NOT_RUN: Readonly<Record<string, readonly ProblemRow[]>> = {
 /** Removes the upper-case placeholders, which only a running cluster can fill in. */
 const fixedPartOf = (row: string): string => row.replace(/^(KIND|CODE)\.|\.(NAME|PART)$/g, '')
 
-describe('the index of which test covers each problem code’s hint', () => {
+describe('test coverage of problem hints', () => {
   const listed: readonly string[] = [
     ...Object.keys(SCENARIOS),
     ...Object.values(TESTED_ELSEWHERE).flat(),
     ...Object.values(NOT_RUN).flat(),
   ]
 
-  it('has a test, or a stated reason for having none, for every problem code', () => {
+  it('every problem code has a test of its hint, or a recorded reason why the hint is not tested', () => {
     expect(
       Object.keys(PROBLEMS).filter((row) => !listed.includes(row)),
       'follow its hint in scenarios.ts or config-scenarios.ts, or list it in TESTED_ELSEWHERE or NOT_RUN of this file',
     ).toEqual([])
   })
 
-  it('lists no problem code twice', () => {
+  it('no problem code appears twice in the coverage lists of hints.test.ts', () => {
     expect(listed.filter((row, i) => listed.indexOf(row) !== i)).toEqual([])
   })
 
   it.each(Object.entries(TESTED_ELSEWHERE))(
-    'points to %s only for problem codes that appear in that file',
+    'the file %s mentions every problem code that the TESTED_ELSEWHERE table says it tests',
     (file, rows) => {
       const text = readFileSync(join(ROOT, file), 'utf8')
       expect(rows.filter((row) => !text.includes(fixedPartOf(row)))).toEqual([])

@@ -53,7 +53,7 @@ describe('the table of status problem codes', () => {
     ).toEqual([])
   })
 
-  it('is checked for unused codes by a scan that counts `failure(code)` as a use, but not `code === …`', () => {
+  it('counts a code as used if the source passes it to `failure()`, but not if the source only compares against it', () => {
     expect(valuesIn("failure(\n  'mesh.no-wg',")).toEqual(['mesh.no-wg'])
     expect(valuesIn("code === 'mesh.no-wg' || new Set(['mesh.no-ip']).has(code)")).toEqual([])
   })

@@ -127,7 +127,7 @@ async function setUp(limits: Partial<Limits> = {}) {
 const failure = (code: number, text: RegExp) => ({ code, stderr: expect.stringMatching(text) })
 const SUCCESS = { code: 0, stderr: '' }
 
-it('a CLI context created by `image build` trusts only the cluster’s members after its first connection, not other machines with the network token', async () => {
+it('a CLI context created by `image build` stops trusting non-members that have the network token once the CLI has connected to the cluster', async () => {
   const { startServer, status, context, token } = await setUp()
   expect(await status()).toMatchObject(
     failure(3, /shop is offline or was reinstalled: its known servers are not connected/),
@@ -160,7 +160,7 @@ it('the remote CLI still reaches a cluster after the loss of a server and a rest
   await eventually(async () => expect(await status()).toMatchObject(SUCCESS))
 })
 
-it('the remote CLI prefers a direct connection, falls back to the rendezvous, and connects directly again when it can', async () => {
+it('the remote CLI uses the rendezvous only while it cannot connect directly to a server', async () => {
   const { startServer, status, type, address, me, context } = await setUp()
   const server = await startServer()
   await type(['context', 'add', 'shop', server.address, '--rendezvous', address, '--key', me.file, '--yes'])
@@ -196,7 +196,7 @@ it('the remote CLI prints different errors for an operator key that was removed 
   await eventually(async () => expect(await status()).toMatchObject(failure(3, /have not formed a cluster/)))
 })
 
-it('an unauthorized client of the rendezvous cannot register for a site, accept its connections or exhaust its quota', async () => {
+it('an unauthorized client of the rendezvous cannot pose as a site’s server or use up the site’s connection quota', async () => {
   const { startServer, status, at } = await setUp({ maxConnectionsPerSite: 4 })
   const server = await startServer()
   const { credentials } = await newIdentity()
@@ -266,7 +266,7 @@ it('if a server registers twice at the same rendezvous, the connection of the fi
   expect(await readMessage(first, answerSchema, 60_000)).toEqual({ kind: 'ok' })
 })
 
-it('a server can register at a rendezvous even if clients from another IP network have used up --max-machines', async () => {
+it('a rendezvous registers a new server even if clients from a different IP network have filled its --max-machines limit', async () => {
   const { startServer, status, registerFrom } = await setUp({ maxMachines: 8 })
   const register = () => registerFrom('127.0.0.2')
   for (let i = 0; i < 8; i++) expect(await register()).toEqual({ kind: 'ok' })
@@ -324,7 +324,7 @@ it('the rendezvous refuses a connection if the client’s key has reached --max-
   await eventually(async () => expect(await status()).toMatchObject(SUCCESS))
 })
 
-it('a site stays reachable while another site uses all connections of the rendezvous', async () => {
+it('a rendezvous accepts a connection to one site even if connections to another site have filled its --max-connections limit', async () => {
   const { startServer, connect } = await setUp({ maxConnections: 5 })
   const [greedy, limited] = [await startServer(), await startServer()]
   for (let i = 0; i < 5; i++) await connect(greedy.id)
@@ -332,7 +332,7 @@ it('a site stays reachable while another site uses all connections of the rendez
   expect((await connect(limited.id)).readyState).toBe('open')
 })
 
-it('if the rendezvous refuses to register a server because of a limit, the server reports a problem that names the limit until the limit is raised', async () => {
+it('a server reports the problem remote.rendezvous for as long as the rendezvous refuses to register it because of --max-machines-per-address', async () => {
   const { startServer, stopRendezvous, startRendezvous, connect } = await setUp({ maxMachinesPerAddress: 1 })
   await startServer()
   const { registration, id } = await startServer()
@@ -347,7 +347,7 @@ it('if the rendezvous refuses to register a server because of a limit, the serve
   await eventually(() => expect(registration.problems()).toEqual([]))
 })
 
-it('a rendezvous with --operator registers the servers of that operator’s cluster even if other clusters have used up --max-machines', async () => {
+it('a rendezvous at its --max-machines limit still registers a server that authorizes the key given in the rendezvous’s --operator option', async () => {
   const { startServer, status, registerFrom, operators, me } = await setUp({ maxMachines: 3 })
   for (const host of [1, 2, 3]) expect(await registerFrom(`127.0.0.${host}`)).toEqual({ kind: 'ok' })
   const server = await startServer()
@@ -364,7 +364,7 @@ it('a rendezvous with --operator registers the servers of that operator’s clus
   expect(await status()).toMatchObject(failure(3, /last seen/))
 })
 
-it('a rendezvous at its --max-connections limit disconnects other clients to admit the key given in --operator', async () => {
+it('a rendezvous at its --max-connections limit disconnects other clients to admit a user whose key is listed in its --operator option', async () => {
   const { startServer, connect, at, operators, me } = await setUp({ maxConnections: 5 })
   operators.push(me.id)
   const stranger = await newIdentity()
@@ -388,7 +388,7 @@ it('the rendezvous refuses clients from an IP network that exceeds --max-connect
   ])
 })
 
-it('the rendezvous refuses a registration, citing --max-connection-rate, if the server has submitted too many signatures to verify', async () => {
+it('the rendezvous counts the signatures in a registration towards --max-connection-rate, and refuses a registration that exceeds the limit', async () => {
   const { at } = await setUp({ maxConnectionRate: 1 })
   const stopped = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
   onTestFinished(() => stopped.mockRestore())
@@ -410,7 +410,7 @@ it.each([
   [1, 'warns about but trusts', { code: 0, stderr: expect.stringContaining('now trusts these machines') }],
   [2, 'does not trust', failure(3, /shop is offline/)],
 ])(
-  'after `image serve` has installed %i server(s), its CLI context %s an unknown server that has the network token',
+  'if the number of servers installed by `image serve` is %i, the CLI %s an unknown server that has the network token',
   async (count, _, result) => {
     const { startServer, status, type, person, access } = await setUp()
     await type(['context', 'remove', 'shop'])
@@ -426,7 +426,7 @@ it.each([
   },
 )
 
-it('the remote CLI’s error points to the cluster’s internet connection if the cluster disconnects from the rendezvous during a request', async () => {
+it('the remote CLI suggests checking the cluster’s internet connection if the cluster disconnects from the rendezvous during a request', async () => {
   const { startServer, status, stopRendezvous, at } = await setUp()
   const { registration, credentials } = await startServer()
   expect(await status()).toMatchObject(SUCCESS)

@@ -99,8 +99,8 @@ const lineOf = (world: Fixture, index: number): HistoryEntry => ({
   by: { who: orderedBy(world.resource), where: 'rack-1', why: null },
 })
 
-describe('a new Rollout resource', () => {
-  it('makes the controller send an upgrade request with the spec’s settings and an idempotency key', () => {
+describe('the Rollout controller, given a new Rollout resource,', () => {
+  it('requests an upgrade with the settings in the spec and an idempotency key', () => {
     const world = new Fixture({ version: 'v2', canary: 1, healthDeadline: '90s', why: 'a new kernel' })
     expect(world.step()).toMatchObject({
       status: { phase: 'Pending', order: { generation: 1, index: 40 } },
@@ -120,7 +120,7 @@ describe('a new Rollout resource', () => {
     })
   })
 
-  it('does not start its upgrade again if a previous leader has already started it', () => {
+  it('does not request the upgrade again if a previous leader has already started it', () => {
     const world = new Fixture()
     world.step()
     world.see(rolloutOf(4), lineOf(world, 41))
@@ -130,13 +130,13 @@ describe('a new Rollout resource', () => {
     })
   })
 
-  it('starts its upgrade even if the cluster history records an upgrade by an earlier resource of the same name', () => {
+  it('starts the upgrade even if the cluster history records an upgrade by an earlier resource of the same name', () => {
     const world = new Fixture()
     world.see(null, lineOf(world, 12))
     expect(world.settle().next?.kind).toBe('order')
   })
 
-  it('makes the controller convert a docker:// image in spec.images into an OS image once, before the upgrade starts', () => {
+  it('converts a docker:// image in spec.images into an OS image before it starts the upgrade', () => {
     const world = new Fixture({ images: ['docker://registry.example/os:v2'], architectures: ['arm64'] })
     const { next, status } = world.settle()
     expect(next).toEqual({
@@ -154,13 +154,13 @@ describe('a new Rollout resource', () => {
     })
   })
 
-  it('makes the controller resolve a `ref:` entry in spec.images (a reference for the OS’s own update tool) before upgrading', () => {
+  it('resolves a `ref:` entry in spec.images, which names an image for the OS’s own update tool, before it starts the upgrade', () => {
     const world = new Fixture({ images: ['ref:dup'] })
     const wanted = { source: 'ref:dup', architectures: [], signature: null }
     expect(world.settle().next).toEqual({ kind: 'image', wanted })
   })
 
-  it('stays Pending while an earlier rollout is still changing a machine, or while Kubernetes settings are being rolled out', () => {
+  it('keeps the phase Pending while an earlier rollout is still changing a machine or Kubernetes settings', () => {
     const world = new Fixture()
     world.see(rolloutOf(3, { nodes: [node('rack-1', 'changing')] }))
     expect(world.settle()).toMatchObject({
@@ -174,7 +174,7 @@ describe('a new Rollout resource', () => {
     expect(world.settle().next?.kind).toBe('order')
   })
 
-  it('gets the phase Refused with the reason if muster permanently refuses the upgrade, and the controller does not retry', () => {
+  it('sets the phase Refused and does not retry if the upgrade request fails with a permanent error', () => {
     const world = new Fixture()
     world.settle()
     const answer = {
@@ -199,7 +199,7 @@ describe('a new Rollout resource', () => {
     expect(world.settle().next).toBeNull()
   })
 
-  it('stays Pending if muster temporarily refuses the upgrade, and the controller sends the same upgrade command again', () => {
+  it('keeps the phase Pending and retries if the upgrade request fails with a temporary error', () => {
     const world = new Fixture()
     const first = world.settle().next
     world.known = { ...NOTHING, answer: { ok: false, message: 'no leader', hint: null, later: true } }
@@ -210,17 +210,17 @@ describe('a new Rollout resource', () => {
   it.each([
     ['no images', { images: [] }, /images/],
     ['an image URL without a digest', { images: ['https://files.example/os.img'] }, /images/],
-    ['a one-second health deadline', { healthDeadline: '1s' }, /healthDeadline/],
-    ['an empty maintenance window', { window: '02:00-02:00' }, /must not begin and end.*\n.*window/],
-    ['two container images', { images: ['docker://a/b', 'docker://a/c'] }, /must be the only one/],
+    ['a healthDeadline that is too short', { healthDeadline: '1s' }, /healthDeadline/],
+    ['a zero-length maintenance window', { window: '02:00-02:00' }, /must not begin and end.*\n.*window/],
+    ['more than one docker:// image', { images: ['docker://a/b', 'docker://a/c'] }, /must be the only one/],
     ['more signatures than images', { signatures: ['a', 'b'] }, /one signature per image/],
-  ])('gets the phase Refused and an explanation if its spec has %s', (_, spec, words) => {
+  ])('sets the phase Refused and explains why if the spec has %s', (_, spec, words) => {
     const { status, next } = new Fixture(spec).settle()
     expect(next).toBeNull()
     expect(status).toMatchObject({ phase: 'Refused', message: expect.stringMatching(words) })
   })
 
-  it('starts no upgrade while spec.state is Paused, and starts it once spec.state is Running', () => {
+  it('does not start the upgrade until spec.state changes from Paused to Running', () => {
     const world = new Fixture({ state: 'Paused' })
     expect(world.settle()).toMatchObject({ status: { phase: 'Paused', observedGeneration: 1 }, next: null })
     world.change({ state: 'Running' })
@@ -228,8 +228,8 @@ describe('a new Rollout resource', () => {
   })
 })
 
-describe('a running Rollout resource', () => {
-  it('shows in its status how many machines are upgraded, and lists unfinished machines first', () => {
+describe('the Rollout controller, after starting an upgrade,', () => {
+  it('writes the number of upgraded machines to the resource’s status, and lists unfinished machines first', () => {
     const { status } = begun()
     expect(status).toMatchObject({ phase: 'Running', done: '1/2', rollout: 4, target: 'the image v2' })
     expect(status.nodes).toEqual([
@@ -238,7 +238,7 @@ describe('a running Rollout resource', () => {
     ])
   })
 
-  it('is Ready when all eligible nodes are upgraded, and lists skipped nodes', () => {
+  it('sets the Ready condition once every machine has been upgraded or skipped', () => {
     const world = begun()
     const nodes = [node('rack-1', 'done'), node('rack-2', 'skipped', 'has no A/B slots')]
     world.see(rolloutOf(4, { state: 'done', nodes }))
@@ -248,7 +248,7 @@ describe('a running Rollout resource', () => {
     expect(status.conditions?.[0]).toMatchObject({ type: 'Ready', status: 'True' })
   })
 
-  it('gets a new lastTransitionTime on a status condition only when that condition changes', () => {
+  it('updates a status condition’s lastTransitionTime only when that condition changes', () => {
     const world = begun()
     const since = (): (string | undefined)[] =>
       world.status.conditions?.map(({ lastTransitionTime }) => lastTransitionTime) ?? []
@@ -293,7 +293,7 @@ describe('a running Rollout resource', () => {
     },
   )
 
-  it('shows the reason in its status if the rollout halts, and resumes the rollout when spec.resume is incremented', () => {
+  it('writes the reason for a halt to the resource’s status, and resumes the rollout when spec.resume is incremented', () => {
     const world = begun()
     world.see(rolloutOf(4, { state: 'halted', reason: 'rack-2: died' }))
     expect(world.settle().status).toMatchObject({
@@ -305,7 +305,7 @@ describe('a running Rollout resource', () => {
     expect(world.settle().next).toMatchObject({ command: { verb: 'rollout', to: 'resume' } })
   })
 
-  it('updates the current rollout if spec.maxUnavailable and spec.window change, and starts a new rollout if spec.images changes', () => {
+  it('applies a change of spec.maxUnavailable and spec.window to the running rollout, but starts a new rollout if spec.images changes', () => {
     const world = begun()
     world.change({ maxUnavailable: 3, window: '02:00-05:00' })
     const limits = {
@@ -321,7 +321,7 @@ describe('a running Rollout resource', () => {
     expect(world.settle().next).toMatchObject({ command: { verb: 'upgrade' }, once: { name: 'u-1 3' } })
   })
 
-  it('gets the phase Superseded if another rollout starts, after which changes to spec.state do not affect the other rollout', () => {
+  it('marks the resource as Superseded and ignores changes to its spec.state if a different rollout starts', () => {
     const world = begun()
     world.see(rolloutOf(5))
     expect(world.settle().status).toMatchObject({ phase: 'Superseded', nodes: [] })
@@ -338,7 +338,7 @@ describe('a running Rollout resource', () => {
     expect(world.settle().next).toMatchObject({ command: { verb: 'upgrade' } })
   })
 
-  it('gets the phase Refused if spec.images is changed to an invalid value, while the rollout that already started continues', () => {
+  it('sets the phase Refused but lets the running rollout continue if spec.images is changed to an invalid value', () => {
     const world = begun()
     world.change({ images: ['nonsense'] })
     expect(world.settle().status).toMatchObject({ phase: 'Refused', rollout: 4, done: '1/2' })
@@ -347,7 +347,7 @@ describe('a running Rollout resource', () => {
   })
 })
 
-describe('a halted or paused Rollout resource', () => {
+describe('the Rollout controller', () => {
   const HALTED = { state: 'halted', reason: 'rack-2: died' } as const
   const CANARY = { state: 'paused', reason: 'rack-1 runs it: look at it' } as const
 
@@ -378,7 +378,7 @@ describe('a halted or paused Rollout resource', () => {
     },
   )
 
-  it('suggests `muster lock break` in its status if a requested rollback is waiting for a machine that is down', () => {
+  it('suggests `muster lock break` in the resource’s status if a requested rollback is waiting for a machine that is down', () => {
     const world = begun()
     const nodes = [node('rack-2', 'changing', 'is down: it is rebooting, or does not come up')]
     world.see(rolloutOf(4, { ...HALTED, nodes }))
@@ -386,7 +386,7 @@ describe('a halted or paused Rollout resource', () => {
     expect(world.settle().status.message).toMatch(/^waiting for rack-2 .*`muster lock break`$/)
   })
 
-  it('resumes its rollout when spec.state changes from Paused to Running', () => {
+  it('resumes a paused rollout when spec.state changes from Paused to Running', () => {
     const world = begun()
     expect(orderedBy(world, { state: 'Paused' })).toBe('pause')
     world.applied(rolloutOf(4, { state: 'paused' }))
@@ -394,7 +394,7 @@ describe('a halted or paused Rollout resource', () => {
     expect(orderedBy(world, { state: 'Running' })).toBe('resume')
   })
 
-  it('does not resume a failed rollout when spec.state is set to Paused and back to Running, unless spec.resume is also incremented', () => {
+  it('does not resume a halted rollout if the user sets spec.state to Paused and back to Running without incrementing spec.resume', () => {
     const world = begun()
     world.see(rolloutOf(4, HALTED))
     expect(orderedBy(world, { state: 'Paused' })).toBeNull()
@@ -403,7 +403,7 @@ describe('a halted or paused Rollout resource', () => {
     expect(orderedBy(world, { state: 'Running' })).toBe('resume')
   })
 
-  it('restarts an upgrade that was aborted outside Kubernetes only after spec.state is set to Aborted and back to Running', () => {
+  it('restarts an upgrade that was aborted with the CLI only after the user sets spec.state to Aborted and back to Running', () => {
     const world = begun()
     world.see(rolloutOf(4, { state: 'aborted' }))
     expect(orderedBy(world, { why: 'a better text' })).toBeNull()
@@ -426,7 +426,7 @@ describe('a halted or paused Rollout resource', () => {
   })
 })
 
-it('the cluster history attributes a Rollout resource’s commands to the resource’s name and generation, in at most 64 characters', () => {
+it('the cluster history names a Rollout resource and its metadata.generation as the author of a command, shortened to 64 characters', () => {
   const { resource } = new Fixture()
   expect(orderedBy(resource)).toBe('Kubernetes, Rollout os (1)')
   const long = { ...resource, metadata: { ...resource.metadata, name: 'x'.repeat(253) } }

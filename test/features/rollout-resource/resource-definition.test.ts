@@ -43,11 +43,11 @@ describe('the Rollout CRD', () => {
     ['no images', { images: [] }],
     ['an image without a digest', { images: ['https://files.example.org/os-v2.img'] }],
     ['a local directory as its image', { images: ['dir:/root'] }],
-    ['an unknown state', { state: 'Gone' }],
+    ['an unknown value in `state`', { state: 'Gone' }],
     ['maxUnavailable: 0', { maxUnavailable: 0 }],
     ['a fractional canary count', { canary: 0.5 }],
-    ['a deadline without a unit', { healthDeadline: '90' }],
-  ])('and muster’s own validation both reject a spec with %s', (_, wrong) => {
+    ['a unitless healthDeadline', { healthDeadline: '90' }],
+  ])('rejects a spec that has %s, as does the controller’s validation', (_, wrong) => {
     const spec = { ...example.spec, ...wrong }
     expect(asServer.safeParse(spec).success).toBe(false)
     expect(specSchema.safeParse(spec).success).toBe(false)

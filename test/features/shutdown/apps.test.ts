@@ -27,8 +27,8 @@ function kubernetes(nodes: readonly Partial<KubernetesNode>[], pods: Record<stri
   return { api: api as KubernetesApi, changes }
 }
 
-describe('in a cluster shutdown, apps', () => {
-  it('have their pods deleted after all Nodes are cordoned, but system pods and pods on unreachable machines are not deleted', async () => {
+describe('stopping and restarting apps for a cluster shutdown', () => {
+  it('muster cordons all Nodes and then deletes all pods, except system pods and pods on unreachable machines', async () => {
     const { api, changes } = kubernetes(
       [{ name: 'on' }, { name: 'dead' }, { name: 'kept', isCordoned: true }],
       {
@@ -48,7 +48,7 @@ describe('in a cluster shutdown, apps', () => {
     ])
   })
 
-  it('count as stopped even if a pod that tolerates the cordon is re-created', async () => {
+  it('muster considers the apps stopped even if a deleted pod is re-created on a cordoned Node', async () => {
     const pods = { on: [pod('default', 'web')] }
     const { api } = kubernetes([{ name: 'on' }], pods)
     const asked = new Set<string>()
@@ -57,7 +57,7 @@ describe('in a cluster shutdown, apps', () => {
     expect(await stopApps(api, ['on'], asked)).toEqual([])
   })
 
-  it('are started again after power-on once all previously running machines are ready, or after two minutes of waiting for those machines', () => {
+  it('after power-on, muster restarts the apps once all previously running machines are ready, or after two minutes at most', () => {
     const status = {
       ...readyStatus(),
       nodes: [node(0), node(1, { stage: 'meshing' }), node(2, { alive: false })],
@@ -68,7 +68,7 @@ describe('in a cluster shutdown, apps', () => {
     expect(mayStartApps(['rack-1', 'rack-3'], status, APPS_WAIT_MS)).toBe(true)
   })
 
-  it('stay off a Node after power-on if muster had also cordoned that Node for a drain', async () => {
+  it('after power-on, muster leaves a Node cordoned if the Node was also cordoned for a drain', async () => {
     const { api, changes } = kubernetes(
       [{ name: 'drained', annotations: { [SHUT_DOWN]: 'on', [CORDONED]: '' } }],
       {},

@@ -47,11 +47,11 @@ describe('muster shutdown', () => {
     expect(code).toBe(0)
   })
 
-  it.each(['9s', '2h', 'soon'])('rejects "%s" as the value of --timeout', async (timeout) => {
+  it.each(['9s', '2h', 'soon'])('rejects --timeout %s (valid range: 10s to 1h)', async (timeout) => {
     expect((await type(['--yes', '--timeout', timeout])).code).toBe(2)
   })
 
-  it('exits with code 1 if a machine is known to stay on, but exits with code 0 and a note if a machine is unreachable', async () => {
+  it('exits with code 1 if a machine cannot be powered off, but with code 0 if a machine is merely unreachable', async () => {
     lab().daemon.shutdownProgress = [progress('off', 'older')]
     expect(await type(['--yes'])).toMatchObject({
       code: 1,

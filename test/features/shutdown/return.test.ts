@@ -28,9 +28,12 @@ test('a cluster counts as fully restarted after a shutdown once it has a leader 
   expect(areAllBack(BACK, { ...seeing(), cluster: { ...status.cluster, leader: null } })).toBe(false)
 })
 
-test.each([{ alive: false }, { stage: 'joining' }] as const)(
-  'after a cluster shutdown, muster waits up to two minutes before it restarts the apps if a machine’s status is still %j',
-  (a) => {
+test.each([
+  ['unreachable', { alive: false }],
+  ['still joining', { stage: 'joining' }],
+] as const)(
+  'after a cluster shutdown, restarting the apps is delayed by up to two minutes if a machine is %s',
+  (_, a) => {
     expect(areAllBack(BACK, seeing(a))).toBe(false)
     expect([APPS_WAIT_MS - 1, APPS_WAIT_MS].map((ms) => mayStartApps(['a'], seeing(a), ms))).toEqual([
       false,
@@ -40,24 +43,24 @@ test.each([{ alive: false }, { stage: 'joining' }] as const)(
 )
 
 test.each<[string, string, ShutdownRecord | null, StatusDocument | null]>([
-  ['if no shutdown has happened', '', null, null],
-  ['once the restart is complete', '', { ...BACK, phase: 'over' }, null],
-  ['after the user root has started a shutdown', 'root is shutting the cluster down', GOING, null],
-  ['if root gave the reason "UPS"', 'root is shutting the cluster down: UPS', { ...GOING, why: 'UPS' }, null],
+  ['is empty if no shutdown has happened', '', null, null],
+  ['is empty once the cluster has fully restarted', '', { ...BACK, phase: 'over' }, null],
+  ['names the user who started the shutdown', 'root is shutting the cluster down', GOING, null],
+  ['includes the user’s reason', 'root is shutting the cluster down: UPS', { ...GOING, why: 'UPS' }, null],
   [
-    'if powering off failed with the error "denied"',
+    'includes the error if the local machine failed to power off',
     'this machine did not power off with the cluster: denied',
     { ...BACK, failure: 'denied' },
     null,
   ],
-  ['after power-on', 'the cluster is starting after a shutdown', BACK, null],
+  ['says "starting" after power-on', 'the cluster is starting after a shutdown', BACK, null],
   [
-    'while the machine named "a" is still off',
+    'names a machine that is still off while the cluster restarts',
     'the cluster is starting after a shutdown, and waits for a',
     BACK,
     seeing({ alive: false }),
   ],
-])('%s, the status message about a cluster shutdown is "%s"', (_, text, record, seen) => {
+])('the status message about a cluster shutdown %s', (_, text, record, seen) => {
   expect(
     shutdownProblems(record, seen)
       .map(({ message }) => message)
@@ -66,9 +69,9 @@ test.each<[string, string, ShutdownRecord | null, StatusDocument | null]>([
 })
 
 test.each([
-  ['the state of the other machines is unknown', null, 'power on the other machines;'],
-  ['the machine named "a" is still off', seeing({ alive: false }), 'power on a;'],
-  ['the last machine is still joining', seeing({ stage: 'joining' }), 'all machines are on'],
-])('when a cluster starts after a shutdown and %s, the status hint contains "$2"', (_, seen, hint) => {
+  ['to power on the other machines if their state is unknown', null, 'power on the other machines;'],
+  ['which machine to power on if one is still off', seeing({ alive: false }), 'power on a;'],
+  ['that all machines are on if one is still joining', seeing({ stage: 'joining' }), 'all machines are on'],
+])('while a cluster restarts after a shutdown, the status hint tells the user %s', (_, seen, hint) => {
   expect(shutdownProblems(BACK, seen)[0]?.hint).toContain(hint)
 })

@@ -140,7 +140,7 @@ async function untilBackupHangs(): Promise<void> {
 }
 
 describe('a cluster shutdown', () => {
-  it('stops the apps only after the coordinating server has heard from every machine', async () => {
+  it('does not stop the apps while an agent has yet to acknowledge the shutdown request', async () => {
     cluster('k3s')
     const way = Promise.withResolvers<void>()
     at(0).wayToAgent = way.promise
@@ -151,7 +151,7 @@ describe('a cluster shutdown', () => {
     await expect.poll(() => happened).toContain('apps')
   })
 
-  it('powers off the agents, makes one backup, and powers off the servers', async () => {
+  it('first powers off the agents, then backs up the datastore once, and finally powers off the servers', async () => {
     cluster()
     expect(await shutDown(at(1))).toMatchObject({
       stage: 'off',
@@ -162,7 +162,7 @@ describe('a cluster shutdown', () => {
     expect(happened).toHaveLength(5)
   })
 
-  it('makes one backup and powers off each machine once if all three servers request the shutdown at the same time', async () => {
+  it('runs only once if all three servers request it at the same time', async () => {
     cluster()
     await Promise.all([0, 1, 2].map((index) => shutDown(at(index))))
     await expect.poll(isAllOff).toBe(true)
@@ -185,7 +185,7 @@ describe('a cluster shutdown', () => {
     expect(at(0).disk?.remarks.backup).toBe('no backup was complete in time')
   })
 
-  it('adopts the shorter timeout if a second shutdown request with a shorter timeout arrives', async () => {
+  it('switches to the timeout of a second shutdown request if that timeout is shorter', async () => {
     cluster()
     await untilBackupHangs()
     void shutDown(at(2), 10_000)
@@ -204,7 +204,7 @@ describe('a cluster shutdown', () => {
     expect(at(2).disk?.remarks.backup).toBe('the backup is the-second')
   })
 
-  it('lists a machine that fails to power off as staying on, together with that machine’s error', async () => {
+  it('includes a machine’s error in its final report if that machine fails to power off', async () => {
     cluster()
     at(0).fault = 'Access denied'
     expect((await shutDown(at(0)))?.machines).toMatchObject([
@@ -258,10 +258,10 @@ describe('an outdated cluster shutdown request', () => {
   })
 })
 
-describe('the suppression of alerts that a cluster shutdown triggers', () => {
+describe('alert suppression after a cluster shutdown', () => {
   const areQuiet = (): boolean[] => machines.flatMap(({ daemon }) => daemon?.isQuiet('machines') ?? [])
 
-  it('ends for machine alerts once all machines are back, and for app alerts only after a further grace period', async () => {
+  it('ends for alerts about machines once all machines are running again, but lasts longer for alerts about apps', async () => {
     cluster()
     await shutDown(at(0))
     await expect.poll(isAllOff).toBe(true)
@@ -272,7 +272,7 @@ describe('the suppression of alerts that a cluster shutdown triggers', () => {
     expect(at(0).daemon?.isQuiet('apps')).toBe(false)
   })
 
-  it('ends after ten minutes if some machines do not return', async () => {
+  it('ends ten minutes after power-on if some machines are still off', async () => {
     cluster()
     await shutDown(at(0))
     await expect.poll(isAllOff).toBe(true)

@@ -35,24 +35,24 @@ const from = (stage: ShutdownStage, seconds: number, ...view: Parameters<typeof 
   advance({ ...GOING, stage }, viewOf(...view), 1_000 * seconds)
 
 test.each<[string, string, Partial<ShutdownPeer>]>([
-  ['has yet to reply to the request', 'on', UNTOLD],
+  ['has not yet acknowledged the shutdown request', 'on', UNTOLD],
   ['has stopped replying but still sends heartbeats', 'going', { answer: 'none' }],
-  ['has replied but sends no more heartbeats', 'going', { alive: false }],
+  ['still replies to requests but sends no heartbeats', 'going', { alive: false }],
   ['has stopped both its replies and its heartbeats', 'off', GONE],
   ['never replied and sends no heartbeats', 'silent', { ...GONE, reported: null }],
   ['reports that it cannot power off', 'stays', STAYS],
-])('if a machine %s, the progress report of a cluster shutdown labels it "%s"', (_, state, changes) => {
+])('if a machine %s, its state in the cluster shutdown report is "%s"', (_, state, changes) => {
   expect(stateOfPeer(server(changes))).toBe(state)
 })
 
-describe('during a cluster shutdown (phases: announce, apps, agents, backup, servers, off), a server', () => {
+describe('during a cluster shutdown, a server', () => {
   test.each<[string, ShutdownStage, number, ShutdownPeer]>([
-    ['an agent to acknowledge the request', 'announce', 10, agent(UNTOLD)],
+    ['an agent to acknowledge the shutdown', 'announce', 10, agent(UNTOLD)],
     ['the apps to stop', 'apps', 40, server()],
     ['the agents to power off', 'agents', 55, agent()],
     ['the datastore backup', 'backup', 70, server()],
-    ['a server that is still in an earlier phase', 'servers', 75, server()],
-    ['a server that has not acknowledged the request', 'servers', 75, server(UNTOLD)],
+    ['a slower server to become ready to power off', 'servers', 75, server()],
+    ['another server to acknowledge the shutdown', 'servers', 75, server(UNTOLD)],
   ])('stops waiting for %s once $2 s of a 100 s shutdown timeout have passed', (_, stage, seconds, peer) => {
     expect(from(stage, seconds - 0.01, [peer]).stage).toBe(stage)
     expect(from(stage, seconds + 0.01, [peer]).stage).not.toBe(stage)
@@ -63,13 +63,13 @@ describe('during a cluster shutdown (phases: announce, apps, agents, backup, ser
     ['agents', 'backup', server()],
     ['servers', 'off', server(reported('servers'))],
   ])(
-    'proceeds from the "%s" phase to "%s" without waiting for machines that are unreachable or refuse to power off',
+    'moves from the "%s" phase to the "%s" phase without waiting for agents that are unreachable or cannot power off',
     (stage, next, peer) => {
       expect(from(stage, 0, [peer, agent(GONE), agent(STAYS)]).stage).toBe(next)
     },
   )
 
-  test('neither stops the apps nor backs up the datastore if no majority of the servers is reachable', () => {
+  test('neither stops the apps nor backs up the datastore if the cluster has no quorum', () => {
     expect(from('apps', 0, [server(GONE), server()]).stage).toBe('apps')
     expect(from('apps', 0, [server(GONE), agent(STAYS)])).toMatchObject({
       stage: 'off',
@@ -82,7 +82,7 @@ describe('during a cluster shutdown (phases: announce, apps, agents, backup, ser
   })
 
   test.each([0, 90])(
-    'skips straight to powering off if there are no apps and no datastore (checked %i s after the shutdown began)',
+    'skips straight to powering off, %i s into the shutdown, if there are no apps to stop and no datastore to back up',
     (seconds) => {
       expect(from('announce', seconds, [], { hasApps: false, hasDatastore: false })).toEqual({
         ...GOING,
@@ -102,15 +102,15 @@ test('in a cluster shutdown, an agent powers off once the phase that stops the a
   expect(records.map(({ stage }) => stage)).toEqual(['apps', 'off', 'off'])
 })
 
-describe('in a cluster shutdown, the apps are stopped', () => {
-  test('by the server with the lowest ID among those that have accepted the shutdown request and serve the Kubernetes API', () => {
+describe('in a cluster shutdown,', () => {
+  test('the task of stopping the apps goes to the participating server with the lowest ID whose Kubernetes API is up', () => {
     const unfit = [{ id: 'z' }, { answer: 'none' } as const, STAYS, reported('apps', { isServing: false })]
     expect(isWorker(viewOf(unfit.map(server)))).toBe(true)
     expect(isWorker(viewOf([server()]))).toBe(false)
     expect(isWorker(viewOf([], { self: { id: 'm', role: 'server', isServing: false } }))).toBe(false)
   })
 
-  test('only once all machines have acknowledged the shutdown request, or a tenth of the shutdown timeout has passed', () => {
+  test('the apps keep running until all machines have acknowledged the shutdown request or a tenth of the shutdown timeout has passed', () => {
     const may = (peer: ShutdownPeer, now: number): boolean => mayStopApps(GOING, viewOf([peer]), now)
     expect([may(agent(), 0), may(agent(UNTOLD), 10_000)]).toEqual([true, true])
     expect([may(server(), 0), may(agent(UNTOLD), 9_999)]).toEqual([false, false])

@@ -32,15 +32,15 @@ const volumeWith = (outcome: { id: string; ok: boolean } | null): LocalVolume =>
 })
 
 it.for([
-  ['would be destroyed by', 'PersistentVolumeClaim', 'shop', 'books', true],
-  ['would not be affected by', 'PersistentVolumeClaim', null, 'books', false],
-  ['would be destroyed by', 'Namespace', null, 'shop', true],
-  ['would be destroyed by', 'HelmChart', 'kube-system', 'till', true],
-  ['would be destroyed by', 'Cluster', 'shop', 'db', true],
-  ['would be destroyed by', 'CustomResourceDefinition', null, 'clusters.postgresql.cnpg.io', true],
-  ['would not be affected by', 'Deployment', 'shop', 'db', false],
+  ['is lost if the PVC itself', 'PersistentVolumeClaim', 'shop', 'books', true],
+  ['survives if a same-named PVC elsewhere', 'PersistentVolumeClaim', null, 'books', false],
+  ['is lost if its namespace', 'Namespace', null, 'shop', true],
+  ['is lost if the database’s HelmChart', 'HelmChart', 'kube-system', 'till', true],
+  ['is lost if the custom resource that owns the database', 'Cluster', 'shop', 'db', true],
+  ['is lost if the database’s CRD', 'CustomResourceDefinition', null, 'clusters.postgresql.cnpg.io', true],
+  ['survives if an unrelated Deployment', 'Deployment', 'shop', 'db', false],
 ] as const)(
-  'muster predicts that the PVC shop/books (of the PostgreSQL Cluster "db" in the Helm release "till") %s deleting the %s "$3" (namespace: %s)',
+  'muster predicts that the data in a database’s PVC %s is deleted',
   async ([_, kind, namespace, name, isDeleted]) => {
     const ownerReferences = [{ apiVersion: 'postgresql.cnpg.io/v1', kind: 'Cluster', name: 'db' }]
     const metadata = {
@@ -84,7 +84,7 @@ it('a PVC that is being deleted is kept until its final backup has succeeded, ev
   ])
 })
 
-it('a volume restore ignores the automatic backups of a re-created PVC during that PVC’s first hour', () => {
+it('a volume restore ignores the automatic backups of a re-created PVC until those backups span more than an hour', () => {
   const backup = (volume: string, minute: number): Snapshot => ({
     id: '',
     at: minute * 60_000,

@@ -68,7 +68,7 @@ it('`volume restore` shows a backup’s age in the confirmation prompt, and rest
   expect(ordered).toMatchObject([{ at: BACKUP.at, to: 'rack-3' }])
 })
 
-it('`node remove` offers to move the machine’s volumes elsewhere, and does not remove the machine if the move fails', async () => {
+it('`node remove` keeps a machine in the cluster if moving the machine’s volumes elsewhere fails', async () => {
   till = { ...till, outcome: { id: '1', ok: false, message: 'there is no room', hint: 'make some' } }
   expect((await muster('node remove rack-2', 'y\n')).stderr).toMatch(
     /Move it to another machine first.*there is no room/s,

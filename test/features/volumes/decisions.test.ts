@@ -86,7 +86,7 @@ describe('a volume backup', () => {
     ])
   })
 
-  it('goes to the same server as the previous backup while that server is reachable, and to the volume’s own machine only if no other server is reachable', () => {
+  it('is stored on the same server as the previous backup if possible, and on the volume’s own machine only as a last resort', () => {
     expect(
       ['', 'b', 'ab'].map((unreachable) => backupServerOf(on('c', savedAgo(1)), view('c', unreachable))?.id),
     ).toEqual(['b', 'a', 'c'])
@@ -114,7 +114,7 @@ describe('a volume backup', () => {
     ).toBe('')
   })
 
-  it('is not made of a lost cluster’s volume that disaster recovery has yet to restore', () => {
+  it('is not scheduled for a volume that is still waiting to be restored during disaster recovery', () => {
     expect(jobs(on('a', { cluster: 'burnt' }), '', { everyMs: null })).toBe('a: recover')
     expect(jobs(on('a', { cluster: 'burnt' }))).toBe('a: recover')
   })
@@ -123,28 +123,28 @@ describe('a volume backup', () => {
 it.each([
   ['is started only by the server to which it is assigned', 'ordered', 0, '', 'b: carry out'],
   [
-    'may be cancelled by any server if it has not begun after an hour',
+    'that has not begun within an hour may be cancelled by any server',
     'ordered',
     1,
     '',
     'a: undo, b: undo, c: undo',
   ],
-  ['is undone by the server running it if interrupted while preparing', 'prepare', 0, '', 'b: undo'],
+  ['that was interrupted during preparation is undone by its assigned server', 'prepare', 0, '', 'b: undo'],
   [
-    'is undone by other servers if its server fails while stopping the app',
+    'is undone by other servers if the assigned server fails while stopping the app',
     'stop',
     0,
     'b',
     'a: undo, c: undo',
   ],
   [
-    'is finished by other servers if the server running it fails while replacing the data',
+    'is finished by other servers if the assigned server fails while replacing the data',
     'swap',
     0,
     'b',
     'a: finish, c: finish',
   ],
-  ['is finished by the server running it if interrupted after the data swap', 'bind', 0, '', 'b: finish'],
+  ['is finished by its server if interrupted after the data was replaced', 'bind', 0, '', 'b: finish'],
 ] as const)('a volume restore %s', (_, step, hours, unreachable, expected) => {
   const order: Order = {
     id: '',
@@ -184,10 +184,10 @@ it('when muster restores the volumes of lost machines, volumes that shared a mac
 })
 
 it.each([
-  ['pause the app for up to 2 s for', {}, { kind: 'paused', pauseMs: 2_000 }, false],
+  ['pause the app for the default of at most 2 s for', {}, { kind: 'paused', pauseMs: 2_000 }, false],
   ['pause the app for up to 10 s for', { [PAUSE]: '10s' }, { kind: 'paused', pauseMs: 10_000 }, false],
-  ['report an error and use the defaults for', { [PAUSE]: '1h' }, { kind: 'paused', pauseMs: 2_000 }, true],
-  ['report an error and use the defaults for', { [HOW]: 'false' }, { kind: 'paused', pauseMs: 2_000 }, true],
+  ['report an overlong pause setting for', { [PAUSE]: '1h' }, { kind: 'paused', pauseMs: 2_000 }, true],
+  ['report an unknown backup mode for', { [HOW]: 'false' }, { kind: 'paused', pauseMs: 2_000 }, true],
   ['do not pause the app for', { [HOW]: 'Live\n' }, { kind: 'live' }, false],
   ['run the dump command for', { [COMMAND]: 'dump' }, { kind: 'dump', command: 'dump' }, false],
   ['skip', { [COMMAND]: 'dump', [HOW]: 'none' }, null, false],
@@ -236,7 +236,7 @@ describe('if a volume has several backups,', () => {
 
   it.each([
     [
-      'this cluster’s inconsistent backup over another cluster’s backup, without a warning',
+      'a backup from the current cluster, even an inconsistent one, over a newer backup from another cluster',
       made(2, { kind: 'unfit' }),
       made(1, { cluster: 'test' }),
       null,
@@ -254,13 +254,13 @@ describe('if a volume has several backups,', () => {
       '--live --at',
     ],
     [
-      'this cluster’s old backup over another cluster’s much newer backup, and prints a warning',
+      'the current cluster’s backup, but warns if another cluster made a much newer one',
       made(48),
       made(1, { cluster: 'test' }),
       'much newer backup from another',
     ],
     [
-      'another cluster’s backup if this cluster has none, with a warning',
+      'another cluster’s backup, and warns, if the current cluster has made none',
       made(1, { cluster: 'test' }),
       made(2, { cluster: 'test' }),
       'made by another cluster',
@@ -285,7 +285,7 @@ describe('if a volume has several backups,', () => {
     expect(alternativesTo(good, [odd, good]).doubts).toEqual([expect.stringContaining(doubt)])
   })
 
-  it('a restore of a nearly empty backup warns that a much larger backup exists from an earlier PVC of the same name', () => {
+  it('a restore warns if the chosen backup is nearly empty and an earlier PVC of the same name has a much larger backup', () => {
     const [former, fresh] = [made(1, large), made(0, { volume: 'pvc-2' })]
     expect(alternativesTo(fresh, [former, fresh])).toEqual({
       doubts: ['there is a much larger backup, which --at 2026-12-20T11:00:00Z restores'],
@@ -328,7 +328,7 @@ it('each volume backup problem is reported in the status with its own problem co
   expect(volumeProblems([], view('a', '', { everyMs: null }))).toEqual([])
 })
 
-it('the status reports volume.not-off-site unless one off-site destination has intact backups of both a volume and its app', () => {
+it('the status reports volume.not-off-site unless the same off-site destination holds intact backups of a volume and of the app that uses the volume', () => {
   const copy = (place: string, damage: string | null = null) => ({
     place,
     fault: null,
@@ -367,7 +367,7 @@ it('the status reports volume.same-machine if a volume’s only backup is on the
   expect(['', 'b'].map((off) => otherServerOf(storedOn('b', 1), view('a', off)))).toEqual(['b', null])
 })
 
-describe('a volume operation in progress', () => {
+describe('a running volume job', () => {
   const running = (kind: Order['kind'], step: Order['step']): LocalVolume => {
     const backup = { id: '', at: 0, kind: 'live', bytes: 1, machine: 'd', volume: '', cluster: '' } as const
     const snapshot =
@@ -377,24 +377,24 @@ describe('a volume operation in progress', () => {
   }
 
   it.each([
-    ['blocks removing the source or target machine while a move stops the app', 'move', 'stop', '', 'cd'],
-    ['blocks removing the source machine of a move, even if it is unreachable', 'move', 'stop', 'd', 'cd'],
+    ['that moves a volume blocks the removal of its source and target machines', 'move', 'stop', '', 'cd'],
+    ['that moves a volume blocks the removal of an unreachable source machine', 'move', 'stop', 'd', 'cd'],
     [
-      'allows removing the unreachable target machine of a move that is putting the data in place',
+      'that is putting a moved volume’s data in place allows the removal of an unreachable target machine',
       'move',
       'swap',
       'c',
       'd',
     ],
-    ['blocks removing the backup server, source or target of a restore', 'restore', 'prepare', '', 'bcd'],
+    ['that restores a volume blocks the removal of the machines involved', 'restore', 'prepare', '', 'bcd'],
     [
-      'allows removing the volume’s old machine during a restore if that machine is unreachable',
+      'that restores a volume allows the removal of the volume’s old machine if that machine is unreachable',
       'restore',
       'prepare',
       'd',
       'bc',
     ],
-    ['does not block removing a machine if the operation is only a backup', 'save', 'prepare', '', ''],
+    ['that only backs up a volume does not block the removal of any machine', 'save', 'prepare', '', ''],
   ] as const)('%s', (_, kind, step, off, blocked) => {
     const isBlocked = (node: string) =>
       jobsNeedingDisk(node, [running(kind, step)], view('a', off)).length > 0

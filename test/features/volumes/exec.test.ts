@@ -56,20 +56,20 @@ it('muster’s pod exec client runs a shell command with pipefail, and returns t
   expect([printed, run('false | true'), run('true | true')]).toEqual([10, 1, 0])
 })
 
-it('a failed pod exec reports the exit code, but not the command line', async () => {
+it('muster’s pod exec client reports a failed command’s exit code without revealing the command line', async () => {
   const failure = result('Failure', 'error executing command [dump --password=x], exit code 3')
   await expect(exec((socket) => socket.send(failure))).rejects.toThrow(/in db: exit code 3$/)
 })
 
-it('pod exec fails if the connection closes without a result', async () => {
+it('muster’s pod exec client fails if the connection closes before the command’s exit status arrives', async () => {
   await expect(exec((socket) => socket.close())).rejects.toThrow('the connection')
 })
 
-it('pod exec reports the HTTP status of a rejected request', async () => {
+it('muster’s pod exec client reports the HTTP status if the API server rejects the request', async () => {
   await expect(exec(() => undefined, { name: 'other' })).rejects.toThrow('status 400')
 })
 
-it('pod exec rejects an oversized WebSocket message', async () => {
+it('muster’s pod exec client rejects an oversized WebSocket message', async () => {
   await expect(exec((socket) => socket.send(Buffer.alloc(1024 ** 2 + 1)))).rejects.toThrow('payload size')
 })
 

@@ -25,7 +25,7 @@ it('volume backups in an S3 bucket are recorded as damaged if restic finds corru
   await expect(failingWith(new Error('connection refused'))).rejects.toThrow('could not be checked')
 })
 
-it('a recovered cluster prunes its own volume backups in the bucket, and never those of the lost cluster', async () => {
+it('after disaster recovery, the new cluster prunes only its own volume backups in the S3 bucket, and keeps those of the lost cluster', async () => {
   const daily = Array.from({ length: 200 }, (_, day): Snapshot => {
     const cluster = day < 100 ? 'lost' : 'first'
     return {

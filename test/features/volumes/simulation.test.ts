@@ -18,7 +18,7 @@ it.each([
 )
 
 it.each(volumeMutants.map((mutant) => [mutant.name, mutant] as const))(
-  'the mutation-testing patch that injects the bug "%s" applies to exactly one place in the source',
+  'the patch for the mutation test named "%s" matches exactly one place in the source code',
   (_, { file, from }) => {
     expect(
       readFileSync(new URL(`../../../src/core/${file}`, import.meta.url), 'utf8').split(from),

@@ -208,7 +208,7 @@ describe('the daemon’s local API', () => {
   })
 })
 
-describe('when it handles errors, the daemon’s local API', () => {
+describe('the daemon’s local API server', () => {
   it('returns 404 for an unknown path or method', async () => {
     await start()
     for (const [method, path] of [
@@ -237,7 +237,7 @@ describe('when it handles errors, the daemon’s local API', () => {
     expect(daemon.commands).toEqual([])
   })
 
-  it('keeps serving after it receives random bytes', async () => {
+  it('still answers requests after a client sends random bytes', async () => {
     await start()
     await fc.assert(
       fc.asyncProperty(fc.uint8Array({ maxLength: 400 }), async (junk) => {
@@ -299,7 +299,7 @@ describe('the Unix socket of the daemon’s local API', () => {
     expect((await connectTo(socketPath).status()).self.name).toBe('rack-1')
   })
 
-  it('cannot be taken over while its daemon is running', async () => {
+  it('cannot be taken over by a second daemon while the first is running', async () => {
     await start()
     await expect(start()).rejects.toMatchObject({
       code: 'MUSTER_E_SOCKET_IN_USE',

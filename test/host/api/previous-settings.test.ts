@@ -48,7 +48,7 @@ it('the cluster settings from before the last change, which a rollback needs, su
   expect(remember()()).toEqual(first)
 })
 
-it('a settings rollback targets the last fully rolled-out settings, not those of a halted rollout', () => {
+it('a rollback of the cluster settings returns to the last settings that were fully rolled out, and skips those of a halted rollout', () => {
   const before = remember()
   planned(first)
   before()

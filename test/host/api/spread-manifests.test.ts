@@ -25,12 +25,13 @@ function spreadTo(others: readonly Other[], role: 'server' | 'agent' = 'server')
   return spreadManifest(SHOP, { status, ask: async (id) => answer(id) })
 }
 
-test.each<[readonly Other[]]>([[[]], [['hangs', 'stores']], [['is silent', 'stores']]])(
-  'a Kubernetes manifest is accepted once a majority of the servers, counting the local one, stores it (list of what each other server does: %j)',
-  async (others) => {
-    expect(await spreadTo(others)).toEqual({ ok: true, sha256: SHOP.sha256 })
-  },
-)
+test.each<[string, readonly Other[]]>([
+  ['the cluster’s only server has stored it', []],
+  ['two of three servers have stored it, even if the third hangs', ['hangs', 'stores']],
+  ['two of three servers have stored it, even if the third is unreachable', ['is silent', 'stores']],
+])('a submitted Kubernetes manifest is accepted once %s', async (_, others) => {
+  expect(await spreadTo(others)).toEqual({ ok: true, sha256: SHOP.sha256 })
+})
 
 test('a manifest that is not stored on a majority of the servers is rejected, and the error names the unreachable servers', async () => {
   expect(await spreadTo(['stores', 'is silent', 'is silent', 'is silent'])).toMatchObject({

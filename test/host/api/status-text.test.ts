@@ -13,30 +13,34 @@ const relayed = (relay: StatusRelay): StatusNode => ({
 })
 
 it.for<[string, string, StatusNode]>([
-  ['a directly connected peer', 'direct', node('direct')],
-  ['a direct peer with a known latency', 'direct, 2 ms', { ...node('direct'), rttMs: 2 }],
-  ['a peer without a connection', '', node('none')],
-  ['the local machine', '', node('self')],
-  ['an unreachable peer', '', node('direct', undefined, false)],
-  ['a peer tunnelled over TCP', 'over TCP', node('relayed', { via: null, rttMs: null, obstacle: null })],
+  ['shows "direct" for a directly connected peer', 'direct', node('direct')],
+  ['includes the latency of a direct connection', 'direct, 2 ms', { ...node('direct'), rttMs: 2 }],
+  ['is blank for a peer without a connection', '', node('none')],
+  ['is blank for the local machine', '', node('self')],
+  ['is blank for an unreachable peer', '', node('direct', undefined, false)],
+  ['indicates a TCP tunnel', 'over TCP', node('relayed', { via: null, rttMs: null, obstacle: null })],
   [
-    'a peer tunnelled over TCP because a firewall blocks UDP',
+    'says "UDP blocked" if a firewall forces the connection through a TCP tunnel',
     'over TCP, 12 ms, UDP blocked',
     relayed({ via: null, rttMs: 12, obstacle: 'blocked' }),
   ],
   [
-    'a peer relayed due to NAT',
+    'says "symmetric NAT" if that is why the connection needs a relay',
     'via rack-3, 34 ms, symmetric NAT',
     relayed({ via: 'rack-3', rttMs: 34, obstacle: 'symmetric-nat' }),
   ],
-  ['a UDP relay', 'via rack-3, 34 ms', relayed({ via: 'rack-3', udp: true, rttMs: 34, obstacle: null })],
   [
-    'a peer relayed over TCP',
+    'names the relaying machine if the connection is relayed over UDP',
+    'via rack-3, 34 ms',
+    relayed({ via: 'rack-3', udp: true, rttMs: 34, obstacle: null }),
+  ],
+  [
+    'names the relay and says "over TCP" for a peer that is relayed over TCP',
     'via rack-3, over TCP, 34 ms',
     relayed({ via: 'rack-3', udp: false, rttMs: 34, obstacle: null }),
   ],
   // A daemon that reports no details about the relay.
-  ['a peer whose relay is unknown', 'relayed', node('relayed')],
-])('for %s, `muster status` shows the network path as "%s"', ([_, words, shown]) => {
+  ['shows only "relayed" if the daemon does not name the relay', 'relayed', node('relayed')],
+])('the network path that `muster status` prints for a machine %s', ([_, words, shown]) => {
   expect(pathText(shown)).toBe(words)
 })

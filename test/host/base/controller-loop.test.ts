@@ -5,7 +5,10 @@ import { type Controller, ControllerLoop } from '../../../src/host/base/controll
 
 const HOUR_MS = 3_600_000
 
-describe.each([false, true])('a periodic reconciliation loop (shared timer enabled: %s)', (isCoalesced) => {
+describe.each([
+  ['its own', false],
+  ['a shared', true],
+])('a periodic reconciliation loop that uses %s timer', (_, isCoalesced) => {
   const loops: ControllerLoop[] = []
   afterEach(() => Promise.allSettled(loops.splice(0).map((loop) => loop.stop())))
 
@@ -63,7 +66,7 @@ describe.each([false, true])('a periodic reconciliation loop (shared timer enabl
     expect(counts).toEqual([1, 2, 1, 1])
   })
 
-  it('does not count an error as a failure if the reconciliation that threw it had been interrupted', async () => {
+  it('does not count an error from an interrupted reconciliation as a failure', async () => {
     const onError = vi.fn(() => HOUR_MS)
     const { loop, pass } = start({ onError })
     const first = await pass(1)

@@ -9,9 +9,9 @@ const FEDORA = { ...ROOT, '/sys/fs/selinux/enforce': '1' }
 const [EACCES, EPERM] = ['fopen: Permission denied', 'Cannot mknod: Operation not permitted']
 
 it.each<[string, string, string, string, Record<string, string>]>([
-  ['AppArmor', 'EACCES under an enforced profile', '/usr/bin/wg', EACCES, UBUNTU],
-  ['AppArmor', 'EPERM under an enforced profile', 'tar', EPERM, UBUNTU],
-  ['AppArmor', 'EACCES from wg in a container', 'wg', EACCES, CONTAINER],
+  ['AppArmor', 'EACCES under an enforced AppArmor profile', '/usr/bin/wg', EACCES, UBUNTU],
+  ['AppArmor', 'EPERM under an enforced AppArmor profile', 'tar', EPERM, UBUNTU],
+  ['AppArmor', 'EACCES and that program is `wg` in a container', 'wg', EACCES, CONTAINER],
   [
     'AppArmor',
     'EACCES while muster itself runs under an enforced profile',
@@ -21,7 +21,7 @@ it.each<[string, string, string, string, Record<string, string>]>([
   ],
   ['SELinux', 'EACCES on spawn in enforcing mode', 'etcd', 'spawn etcd EACCES', FEDORA],
   ['no module', 'EACCES under an AppArmor profile in complain mode', 'curl', EACCES, UBUNTU],
-  ['no module', 'EACCES from a program without an AppArmor profile', 'ip', EACCES, UBUNTU],
+  ['no module', 'EACCES but has no AppArmor profile', 'ip', EACCES, UBUNTU],
   ['no module', 'EPERM in a container', 'wg', EPERM, CONTAINER],
   ['no module', 'an error that is not about permissions', 'wg', 'No such device', UBUNTU],
   [
@@ -31,10 +31,10 @@ it.each<[string, string, string, string, Record<string, string>]>([
     EACCES,
     { ...UBUNTU, '/proc/self/status': 'Uid:\t1000\t1000\t1000\t1000' },
   ],
-  ['no module', 'EACCES in permissive mode', 'wg', EACCES, { ...FEDORA, '/sys/fs/selinux/enforce': '0' }],
+  ['no module', 'EACCES (permissive SELinux)', 'wg', EACCES, { ...FEDORA, '/sys/fs/selinux/enforce': '0' }],
   ['no module', 'EACCES on a kernel with neither AppArmor nor SELinux', 'wg', EACCES, ROOT],
 ])(
-  'when a program fails, muster’s diagnosis of Linux security modules (AppArmor, SELinux) blames %s for %s',
+  'muster’s check of Linux security modules blames %s if a program fails with %s',
   (module, _, program, error, files) => {
     expect(likelyDenial(program, error, (path) => files[path] ?? null)?.module ?? 'no module').toBe(module)
   },

@@ -24,7 +24,7 @@ describe('the timer that batches the daemon’s periodic polls', () => {
     expect(often.times()).toEqual(expect.arrayContaining(seldom.times()))
   })
 
-  it('runs a poll slightly early, instead of at its scheduled time, if the daemon is already awake', async () => {
+  it('runs a poll that is almost due ahead of time if the daemon is already awake', async () => {
     const { look } = counted(1_000)
     vi.advanceTimersByTime(1_000)
     runDuePolls()
@@ -50,7 +50,7 @@ describe('the timer that batches the daemon’s periodic polls', () => {
     expect(vi.getTimerCount()).toBe(0)
   })
 
-  it('is cleared if the only caller that waits on it aborts the wait', async () => {
+  it('is cancelled if the only pending sleep is aborted', async () => {
     const ending = new AbortController()
     const sleeping = coalescedSleep(60_000, ending.signal)
     ending.abort()

@@ -32,7 +32,7 @@ it.each(CODES)(
 )
 
 it.each(CODES)(
-  'a daemon that stops with the reason "%s" exits with code %i within seconds if its start-up hangs',
+  'the daemon, if told to stop for the reason "%s" while its start-up hangs, exits with code %i within seconds',
   async (ending, code) => {
     const ended = run(never, Promise.resolve(ending))
     await vi.advanceTimersByTimeAsync(STOP_MS)

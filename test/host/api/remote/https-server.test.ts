@@ -56,8 +56,8 @@ async function post(socket: TLSSocket, path: string, body: object) {
   return { status: answer.statusCode, body: JSON.parse(text) }
 }
 
-describe('the remote API’s TLS certificate, which is derived from a private key,', () => {
-  it('is self-signed, deterministic and readable by OpenSSL', async () => {
+describe('the remote API’s TLS identity', () => {
+  it('the certificate generated from a private key is self-signed, identical each time, and readable by OpenSSL', async () => {
     const { privateKey } = generateKeyPairSync('ed25519')
     const { cert } = await credentialsOf(privateKey)
     const read = new X509Certificate(cert)
@@ -66,13 +66,13 @@ describe('the remote API’s TLS certificate, which is derived from a private ke
     expect((await credentialsOf(privateKey)).cert).toBe(cert)
   })
 
-  it('yields no libp2p peer ID if its key is Ed448 instead of Ed25519', () => {
+  it('no libp2p peer ID is derived from an Ed448 key, because only Ed25519 is supported', () => {
     expect(peerIdOf(generateKeyPairSync('ed448').publicKey)).toBeNull()
   })
 })
 
-describe('remote API clients', () => {
-  it('get a response even if the TLS handshake takes several seconds', async ({ onTestFinished }) => {
+describe('the remote API server', () => {
+  it('responds even if the client’s TLS handshake takes several seconds', async ({ onTestFinished }) => {
     const [member, me] = [await startMember(), await newKey()]
     member.lets({ operators: [me.id] })
     // Advance the client's timers by exactly six seconds after it sends its first bytes.
@@ -103,7 +103,7 @@ describe('remote API clients', () => {
     expect(await clientOver(way).routes(APP_ROUTES).apps({})).toEqual([])
   })
 
-  it('get HTTP 401 with a reason right after the TLS handshake if the client’s key is not authorized', async () => {
+  it('sends HTTP 401 with a reason right after the TLS handshake if the client’s key is not authorized', async () => {
     const member = await startMember()
     const stranger = await newKey()
     // The client gets a response although it sends nothing.
@@ -112,12 +112,12 @@ describe('remote API clients', () => {
     expect(text).toContain('is not authorized for the cluster')
   })
 
-  it('get 401 without a client certificate', async () => {
+  it('returns HTTP 401 if the client presents no certificate', async () => {
     const member = await startMember()
     expect(await readAll(await secured(member, {}))).toMatch(/ 401 /)
   })
 
-  it('are rejected if they use plain HTTP or TLS 1.2 instead of TLS 1.3', async () => {
+  it('rejects clients that use plain HTTP or TLS 1.2 instead of TLS 1.3', async () => {
     const member = await startMember()
     const plain = connectPlainly(portOf(member), '127.0.0.1')
     sockets.push(plain)
@@ -126,7 +126,7 @@ describe('remote API clients', () => {
     await expect(secured(member, { maxVersion: 'TLSv1.2' })).rejects.toThrow()
   })
 
-  it('get 403 for commands that no operator has signed', async () => {
+  it('returns HTTP 403 for a command that no operator has signed', async () => {
     const member = await startMember()
     const operator = await newKey()
     member.lets({ operators: [operator.id] })
@@ -142,14 +142,14 @@ describe('remote API clients', () => {
     expect([member.daemon.orders, member.daemon.commands]).toEqual([[], []])
   })
 
-  it('are disconnected if they never start the TLS handshake', async () => {
+  it('disconnects a client that never starts the TLS handshake', async () => {
     const member = await startMember(undefined, undefined, { handshakeMs: 200 })
     const silent = connectPlainly(portOf(member), '127.0.0.1')
     sockets.push(silent)
     expect(await readAll(silent)).toBe('')
   })
 
-  it('are disconnected if they send no request or an incomplete request', async () => {
+  it('disconnects a client that sends no request or an incomplete request', async () => {
     const member = await startMember(undefined, undefined, { firstRequestMs: 500 })
     const operator = await newKey()
     member.lets({ operators: [operator.id] })
@@ -160,7 +160,7 @@ describe('remote API clients', () => {
     expect(member.daemon.backupsAsked).toEqual([])
   })
 
-  it('can connect with an operator key even if other IP addresses have used up the limit on unauthenticated connections', async () => {
+  it('accepts a client with an operator key even if other IP addresses have filled the limit on unauthenticated connections', async () => {
     const [member, me] = [await startMember(), await newKey()]
     member.lets({ operators: [me.id] })
     for (let i = 0; i < 256; i++) {
@@ -178,7 +178,7 @@ describe('remote API clients', () => {
     await eventually(() => expect(sockets[0]?.closed).toBe(true))
   })
 
-  it('have their excess connections closed if they open more than 64 unauthenticated connections from one IP address', async () => {
+  it('keeps at most 64 unauthenticated connections from one IP address open', async () => {
     const member = await startMember()
     const opened = Array.from({ length: 100 }, () => connectPlainly(portOf(member), '127.0.0.1'))
     sockets.push(...opened)
@@ -187,7 +187,7 @@ describe('remote API clients', () => {
     expect(opened.some(({ closed }) => !closed)).toBe(true)
   })
 
-  it('can keep 80 connections open from one IP address if they authenticate with an operator key', async () => {
+  it('keeps 80 connections from one IP address open if they are authenticated with an operator key', async () => {
     const member = await startMember()
     const operator = await newKey()
     member.lets({ operators: [operator.id] })
@@ -198,7 +198,7 @@ describe('remote API clients', () => {
     expect(opened.filter(({ closed }) => closed)).toEqual([])
   })
 
-  it('can connect to the cluster’s shared address if it is assigned to a network interface on which the API listens', async () => {
+  it('accepts connections to the cluster’s shared address if that address is on a network interface on which the API listens', async () => {
     const { daemon: view } = await startMember()
     const planned = defined(view.planSettings)
     const [{ credentials }, port] = [await newKey(), await freePort()]
@@ -220,7 +220,7 @@ describe('remote API clients', () => {
     await remote.close()
   })
 
-  it('see no remote.address problem in the status if the API is set to listen on the shared address while this machine does not hold it', async () => {
+  it('reports the problem remote.address for a listen address that the machine lacks, unless that address is the cluster’s shared address', async () => {
     const { daemon: view } = await startMember()
     const planned = defined(view.planSettings)
     const [{ credentials }, port] = [await newKey(), await freePort()]
@@ -233,7 +233,7 @@ describe('remote API clients', () => {
     await remote.close()
   })
 
-  it('are not served while another program uses the port, and the status reports the conflict', async () => {
+  it('reports the problem remote.address for as long as another program occupies the API’s port', async () => {
     const other = createServer()
     const port = await listenOnLoopback(other)
     const view = new FakeDaemon()

@@ -27,7 +27,7 @@ describe('makeDirectoryDurably', () => {
     await expect(makeDirectoryDurably(join(file, 'below/it'))).rejects.toMatchObject({ code: 'ENOTDIR' })
   })
 
-  it('fails under /proc instead of retrying forever', async () => {
+  it('fails with ENOENT instead of retrying forever if the path is under /proc', async () => {
     await expect(makeDirectoryDurably('/proc/muster/state')).rejects.toMatchObject({ code: 'ENOENT' })
   })
 })

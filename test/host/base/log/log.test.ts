@@ -40,7 +40,7 @@ describe('a log line', () => {
     expect(line).toMatch(/^\d\d:\d\d:\d\d\.\d{3} warn {2}store\.failed message="no space left" tries=2\n$/)
   })
 
-  it('contains no embedded newline or control character, whichever characters a logged peer name contains', () => {
+  it('contains no raw newline or control character, even if a logged peer name does', () => {
     fc.assert(
       fc.property(fc.string({ unit: 'binary' }), (name) => {
         for (const format of ['json', 'text'] as const) {

@@ -39,7 +39,7 @@ it('a proxy URL without a scheme defaults to http://', () => {
   )
 })
 
-it('each proxy or CA variable comes from the environment, or else from /etc/default/muster, or else from /etc/environment', () => {
+it('muster looks up proxy and CA variables first in its environment, then in /etc/default/muster, and last in /etc/environment', () => {
   const root = testDirectory()
   mkdirSync(`${root}/etc/default`, { recursive: true })
   writeFileSync(
@@ -54,7 +54,7 @@ it('each proxy or CA variable comes from the environment, or else from /etc/defa
   })
 })
 
-it('muster replaces a malformed proxy URL with an unresolvable one for Go programs, so that they fail instead of connecting directly', () => {
+it('muster passes an unresolvable proxy URL to Go programs if the configured URL is malformed, so that they cannot bypass the proxy', () => {
   expect(goVariables({ all_proxy: 'me:50%@proxy:1', http_proxy: 'proxy:x', no_proxy: '.a b' })).toEqual({
     HTTPS_PROXY: 'http://me:50%25@proxy:1/',
     HTTP_PROXY: 'http://malformed-proxy-setting.invalid',

@@ -23,7 +23,7 @@ it('an AWS S3 URL is parsed into its endpoint, bucket, prefix and region', () =>
   ).toEqual(['eu-central-1', 'us-gov-west-1', null])
 })
 
-it('parsing a non-AWS S3 URL returns the path-style interpretation first, followed by the virtual-hosted-style interpretations', () => {
+it('the S3 URL parser lists the possible buckets of a non-AWS URL, with path-style addressing before virtual-hosted-style addressing', () => {
   expect(readings('https://s3.example.org:9000/backups/shop%2012')).toEqual([
     'path https://s3.example.org:9000 backups shop 12/',
     'host https://s3.example.org:9000 backups shop 12/',

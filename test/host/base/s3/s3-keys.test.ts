@@ -12,7 +12,7 @@ const TOKEN = 'IQoJb3JpZ2luX2VjEXAMPLE=='
 const WITH_TOKEN = { ...KEYS, sessionToken: TOKEN }
 const plain = `aws_access_key_id = ${ID}\naws_secret_access_key = ${SECRET}\n`
 
-describe('an S3 credentials file', () => {
+describe('the parser of S3 credentials files', () => {
   it.each([
     ['has two `name = value` lines', plain, KEYS],
     ['uses AWS_* variable names', `AWS_ACCESS_KEY_ID=${ID}\nAWS_SECRET_ACCESS_KEY=${SECRET}`, KEYS],
@@ -63,14 +63,14 @@ describe('an S3 credentials file', () => {
       'aws_access_key_id = shop\naws_secret_access_key = a;b#c,d"e\n',
       { id: 'shop', secret: 'a;b#c,d"e', sessionToken: null },
     ],
-  ])('yields its access key and secret key if it %s', (_, text, keys) => {
+  ])('finds the access key and secret key in a file that %s', (_, text, keys) => {
     const path = file(text)
     expect(readKeys(path)).toEqual(keys)
     expect(keysWarning(path)).toBeNull()
   })
 })
 
-describe('an unusable S3 credentials file', () => {
+describe('loading S3 credentials', () => {
   it.each([
     ['lacks the secret key', `aws_access_key_id = ${ID}\n`, /lacks aws_secret_access_key$/],
     ['is empty', '', /lacks aws_access_key_id and aws_secret_access_key$/],
@@ -85,13 +85,13 @@ describe('an unusable S3 credentials file', () => {
       /configures SSO, .* needs a static access key/,
     ],
     ['is not valid text', Buffer.from([0xc3, 0x28, 0x0a]), /is not a text file/],
-  ])('is rejected with an error that names the cause if it %s', (_, text, cause) => {
+  ])('fails with an error that names the cause if the file %s', (_, text, cause) => {
     const path = file(text)
     expect(() => readKeys(path)).toThrow(cause)
     expect(() => keysWarning(path)).toThrow(cause)
   })
 
-  it('is rejected with the cause if it is missing or not a regular file', () => {
+  it('fails with an error that names the cause if the path is missing or is not a regular file', () => {
     expect(() => readKeys('/nowhere/keys')).toThrow(/cannot be read: ENOENT/)
     expect(() => readKeys('/dev')).toThrow(/not an S3 credentials file/)
   })

@@ -99,21 +99,21 @@ it('the etcd client returns 64-bit cluster and member IDs without losing precisi
   })
 })
 
-describe.concurrent('muster’s etcd client fails with MUSTER_E_ETCD_UNREACHABLE if it encounters', () => {
+describe.concurrent('muster’s etcd client', () => {
   const hello = Buffer.from([0, 0, 0, 4, 0, 0, 0, 0, 0])
   it.each<[string, () => Server, string]>([
-    ['a frozen process', () => createServer(() => undefined), 'no answer in time'],
+    ['a server that never responds', () => createServer(() => undefined), 'no answer in time'],
     ['a server that stalls after the TLS handshake', () => withTls(() => undefined), 'no answer in time'],
     ['a server that closes the connection', () => withTls((socket) => socket.destroy()), ''],
     ['an HTTP/1 server', () => withTls((socket) => socket.end('HTTP/1.1 400 no\r\n\r\n')), 'Protocol error'],
     [
-      'a server that sends garbage after a valid start',
+      'a server that sends garbage after a valid HTTP/2 preface',
       () => withTls((socket) => socket.write(Buffer.concat([hello, Buffer.alloc(9_000, 255)]))),
       '',
     ],
     ['a malformed gRPC response', () => etcd(() => Buffer.alloc(50, 255)), ''],
     ['an oversized response', () => etcd(() => Buffer.alloc(2 * 1024 * 1024)), 'larger than'],
-  ])('%s', async (_, made, expected) => {
+  ])('fails with MUSTER_E_ETCD_UNREACHABLE when it encounters %s', async (_, made, expected) => {
     await asking(made(), async (client, url) => {
       const error = await client.status(url).catch((error: unknown) => error)
       expect(error).toMatchObject({
@@ -124,7 +124,7 @@ describe.concurrent('muster’s etcd client fails with MUSTER_E_ETCD_UNREACHABLE
     })
   })
 
-  it('a closed port', async () => {
+  it('fails with MUSTER_E_ETCD_UNREACHABLE if nothing listens on the port', async () => {
     const client = connectEtcd(keys)
     await expect(client.status('https://127.0.0.1:1')).rejects.toMatchObject({
       code: 'MUSTER_E_ETCD_UNREACHABLE',
