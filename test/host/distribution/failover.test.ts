@@ -54,28 +54,48 @@ describe('a pod on a failed machine', () => {
     )
 
   it.each(['projected', 'secret', 'configMap', 'emptyDir'])(
-    'is moved to another machine by muster’s failover if it has a volume of type %s',
+    'is moved by failover if the pod’s only volume has the stateless type "%s"',
     (type) => {
       expect(moves({ volumes: [{ name: 'v', [type]: {} }] })).toBe(true)
     },
   )
 
   it.each(['hostPath', 'ephemeral', 'nfs', 'csi', 'oneOfTomorrow'])(
-    'is not moved by muster’s failover if it has a volume of type %s',
+    'is not moved by failover if the pod has a volume of type "%s", which is not on muster’s list of stateless volume types',
     (type) => {
       expect(moves({ volumes: [{ name: 'v', [type]: {} }] })).toBe(false)
     },
   )
 
   it.each([
-    ['is not', { operator: 'Exists' }, false],
-    ['is not', { operator: 'Exists', effect: 'NoExecute', tolerationSeconds: 300 }, false],
-    ['is not', { key: UNREACHABLE, effect: 'NoExecute' }, false],
-    ['is not', { key: UNREACHABLE, effect: 'NoExecute', tolerationSeconds: 30 }, false],
-    ['is', { key: UNREACHABLE, effect: 'NoExecute', tolerationSeconds: 300 }, true],
-    ['is', { operator: 'Exists', effect: 'NoSchedule' }, true],
-    ['is', { key: 'CriticalAddonsOnly', operator: 'Exists' }, true],
-  ])('%s moved by muster’s failover if it has the toleration %j', (_, toleration, may) => {
+    ['is not failed over if the pod tolerates all taints', { operator: 'Exists' }, false],
+    [
+      'is not failed over if the pod tolerates all NoExecute taints for 300 s',
+      { operator: 'Exists', effect: 'NoExecute', tolerationSeconds: 300 },
+      false,
+    ],
+    [
+      'is not failed over if the pod tolerates an unreachable Node indefinitely',
+      { key: UNREACHABLE, effect: 'NoExecute' },
+      false,
+    ],
+    [
+      'is not failed over if the pod tolerates an unreachable Node for a custom time',
+      { key: UNREACHABLE, effect: 'NoExecute', tolerationSeconds: 30 },
+      false,
+    ],
+    [
+      'is failed over if the pod tolerates an unreachable Node for the default 300 s',
+      { key: UNREACHABLE, effect: 'NoExecute', tolerationSeconds: 300 },
+      true,
+    ],
+    ['is failed over despite a NoSchedule toleration', { operator: 'Exists', effect: 'NoSchedule' }, true],
+    [
+      'is failed over despite an unrelated toleration',
+      { key: 'CriticalAddonsOnly', operator: 'Exists' },
+      true,
+    ],
+  ])('%s', (_, toleration, may) => {
     expect(moves({ tolerations: [toleration] })).toBe(may)
   })
 })
@@ -87,19 +107,16 @@ describe('the failover of an unreachable machine’s workloads', () => {
   })
 
   it.each([
-    ['releases', 'rack-1_5c2f', 'rack-1', true],
-    ['releases', 'Rack-1.shop.example_5c2f', 'rack-1', true],
-    ['does not release', 'rack-10_5c2f', 'rack-1', false],
-    ['does not release', 'rack-1_b_5c2f', 'rack-1', false],
-    ['does not release', 'rack-1_5c2f', null, false],
-  ])(
-    '%s a leader election Lease held by "%s" if that machine’s reported host name is %j',
-    async (_, holder, hostName, isFreed) => {
-      const api = kubernetes(heldBy(holder))
-      await markAsFailed(api, { ...machine, hostName }, false, noVolumes)
-      expect(api.changes).toEqual(isFreed ? ['PATCH kube-scheduler'] : [])
-    },
-  )
+    ['releases a leader election Lease held under the machine’s host name', 'rack-1_5c2f', 'rack-1', true],
+    ['releases a Lease held under the machine’s FQDN', 'Rack-1.shop.example_5c2f', 'rack-1', true],
+    ['keeps a Lease of the host rack-10 if the failed host is rack-1', 'rack-10_5c2f', 'rack-1', false],
+    ['keeps a Lease of the host rack-1_b if the failed host is rack-1', 'rack-1_b_5c2f', 'rack-1', false],
+    ['releases no leader election Lease if the machine’s host name is unknown', 'rack-1_5c2f', null, false],
+  ])('%s', async (_, holder, hostName, isFreed) => {
+    const api = kubernetes(heldBy(holder))
+    await markAsFailed(api, { ...machine, hostName }, false, noVolumes)
+    expect(api.changes).toEqual(isFreed ? ['PATCH kube-scheduler'] : [])
+  })
 
   const TAINTED = {
     metadata: metadata('rack-1'),
@@ -109,7 +126,7 @@ describe('the failover of an unreachable machine’s workloads', () => {
     'kube-node-lease/leases/rack-1': { metadata: { name: 'rack-1', resourceVersion } },
   })
 
-  it('is not repeated if the machine’s kubelet has renewed its Node Lease since the first failover', async () => {
+  it('changes nothing on a second run if the machine’s kubelet has renewed its Node Lease since the first run', async () => {
     const api = kubernetes({ 'rack-1': TAINTED, ...leased('8'), ...heldBy('rack-1_5c2f') })
     await markAsFailed(api, machine, true, noVolumes)
     expect(api.changes).toEqual([])
@@ -149,10 +166,10 @@ describe('the failover of an unreachable machine’s workloads', () => {
   const HELM = { labels: { 'helmcharts.helm.cattle.io/chart': 'till' } }
   const HOOK = { ownerReferences: [], annotations: { 'helm.sh/hook': 'pre-upgrade' } }
   it.each([
-    ['force-deletes the pod of a Helm install Job on that machine', HELM, UNREACHABLE, 0],
-    ['force-deletes the pod of a Helm hook on that machine', HOOK, UNREACHABLE, 0],
+    ['force-deletes the pod of a Helm install Job', HELM, UNREACHABLE, 0],
+    ['force-deletes the pod of a Helm hook', HOOK, UNREACHABLE, 0],
     [
-      'keeps the pod of a Helm install Job until Kubernetes also taints the Node as unreachable',
+      'keeps the pod of a Helm install Job if Kubernetes has not yet tainted the Node as unreachable',
       HELM,
       LOST,
       undefined,
@@ -226,7 +243,7 @@ describe('the failover of an unreachable machine’s workloads', () => {
       [],
     ],
     [
-      'marks a primary database pod as not ready, so that its operator promotes a replica',
+      'marks a primary database pod as not ready, so that the database’s controller can promote a replica',
       'Cluster',
       { rw: ALONE, r: BOTH },
       ['PATCH pod/status', 'PATCH rw', 'PATCH r'],
@@ -250,7 +267,7 @@ describe('the failover of an unreachable machine’s workloads', () => {
   })
 
   it.each([
-    ['when muster repeats the failover because the kubelet is still unreachable', '7', true],
+    ['on a repeated run if the kubelet is still unreachable', '7', true],
     ['even if the Node still has the taint of an earlier failure', '8', false],
   ])('releases the machine’s leader election Lease %s', async (_, lease, isAgain) => {
     const api = kubernetes({ 'rack-1': TAINTED, ...leased(lease), ...heldBy('rack-1_5c2f') })
@@ -258,7 +275,7 @@ describe('the failover of an unreachable machine’s workloads', () => {
     expect(api.changes).toContain('PATCH kube-scheduler')
   })
 
-  it('sets a pod’s Ready condition from True to False, keeps the other conditions, and does not patch a pod that is already not ready', async () => {
+  it('changes a ready pod’s Ready condition to False, and leaves the pod’s other conditions unchanged', async () => {
     const ready = (status: string) => ({
       status: {
         conditions: [
@@ -278,7 +295,7 @@ describe('the failover of an unreachable machine’s workloads', () => {
 
   const STEPS = ['DELETE pod', 'PATCH pod/status', 'PATCH rack-1', 'PATCH web']
   it.each(STEPS)(
-    'still sends its other Kubernetes API requests if the request "%s" is rejected, and then throws the error',
+    'completes its other Kubernetes API requests before failing if an admission webhook rejects one request ("%s")',
     async (refused) => {
       const api = kubernetes(serving(podOf('ReplicaSet'), { web: BOTH }), refused)
       await expect(markAsFailed(api, machine, false, noVolumes)).rejects.toThrow('webhook')
@@ -287,33 +304,45 @@ describe('the failover of an unreachable machine’s workloads', () => {
   )
 
   it.each([
-    ['is kept while its Service has no other endpoint', ALONE, false, 'web-c84', []],
-    ['is deleted once its Service has another endpoint', BOTH, false, 'web-c84', ['DELETE pod']],
     [
-      'returns to its ReplicaSet if its kubelet is back before a replacement pod is ready',
+      'keeps a pod that was detached from its ReplicaSet while the pod is its Service’s only endpoint',
+      ALONE,
+      false,
+      'web-c84',
+      [],
+    ],
+    [
+      'deletes a pod that was detached from its ReplicaSet once the pod’s Service has another endpoint',
+      BOTH,
+      false,
+      'web-c84',
+      ['DELETE pod'],
+    ],
+    [
+      'returns a detached pod to its ReplicaSet if the kubelet recovers before a replacement pod is ready',
       ALONE,
       true,
       'web-c84',
       ['PATCH pod'],
     ],
-    ['is deleted if the ReplicaSet no longer exists', ALONE, true, 'another', ['DELETE pod']],
-  ])(
-    'cleans up after detaching a pod from its ReplicaSet: the pod %s',
-    async (_, web, isBack, replicaSet, changes) => {
-      const marks = {
-        labels: { 'muster.dev/released': 'c84' },
-        annotations: { 'muster.dev/released': 'web-c84' },
-      }
-      const api = kubernetes({ ...serving(podOf('ReplicaSet', marks), { web }), [replicaSet]: {} })
-      expect([await resolveReleasedPods(api, () => isBack), api.changes]).toEqual([
-        1 - changes.length,
-        changes,
-      ])
-    },
-  )
+    [
+      'deletes a pod that was detached from its ReplicaSet if the ReplicaSet no longer exists',
+      ALONE,
+      true,
+      'another',
+      ['DELETE pod'],
+    ],
+  ])('%s', async (_, web, isBack, replicaSet, changes) => {
+    const marks = {
+      labels: { 'muster.dev/released': 'c84' },
+      annotations: { 'muster.dev/released': 'web-c84' },
+    }
+    const api = kubernetes({ ...serving(podOf('ReplicaSet', marks), { web }), [replicaSet]: {} })
+    expect([await resolveReleasedPods(api, () => isBack), api.changes]).toEqual([1 - changes.length, changes])
+  })
 })
 
-it('the TCP probe before a failover treats a machine as reachable even if the kubelet’s port refuses the connection', async () => {
+it('muster’s TCP probe of the kubelet port treats a refused connection as proof that the machine is reachable', async () => {
   const server = createServer((socket) => socket.destroy()).listen(0, '127.0.0.1')
   onTestFinished(() => void server.close())
   await once(server, 'listening')

@@ -4,7 +4,7 @@ import { startDistribution } from '../../../src/host/distribution/distribution.t
 import { distributionPaths } from '../../../src/host/observe/left-running.ts'
 import { testDirectory } from '../../directories.ts'
 
-it('a kubeconfig request on a mesh-only cluster explains that there is no Kubernetes', async () => {
+it('a kubeconfig request fails with datastore.no-kubernetes if the cluster runs only the mesh', async () => {
   const directory = testDirectory()
   const distribution = startDistribution({
     expected: 'none',
@@ -22,7 +22,7 @@ it('a kubeconfig request on a mesh-only cluster explains that there is no Kubern
   })
 })
 
-it('a cluster without Kubernetes marks no downloaded file as in use, so that old downloads can be deleted', async () => {
+it('a machine that runs only the mesh tells the download cache that no Kubernetes download needs to be kept', async () => {
   const directory = testDirectory()
   const kept: (readonly string[])[] = []
   const report = { onFacts: () => undefined, log: () => undefined, count: () => undefined }

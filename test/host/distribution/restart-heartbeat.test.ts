@@ -40,7 +40,7 @@ it.each([
   'E1226 10:00:00.000000 7 server.go:326] "Leaderelection lost"',
   'time="x" level=fatal msg="leaderelection lost for k3s-etcd"',
 ])(
-  'muster refreshes the local Node’s lastHeartbeatTime through another server after k3s exits with the log line: %s',
+  'muster sends a Node heartbeat on the kubelet’s behalf if k3s exits after logging a lost leader election as `%s`',
   async (output) => {
     const { writes, exitAndWait } = setUp()
     await exitAndWait(output, 1)
@@ -53,7 +53,7 @@ it.each([
   },
 )
 
-it('while k3s restarts, muster tries the other servers in turn to send Node heartbeats on behalf of the kubelet', async () => {
+it('while k3s restarts, muster retries the kubelet’s Node heartbeat through the other servers until one server answers', async () => {
   const { cluster, writes, exitAndWait } = setUp()
   cluster.reachable = []
   await exitAndWait(LOST, 5)

@@ -51,7 +51,7 @@ async function member(name: string) {
 }
 
 describe('an etcd member that is restored from a snapshot', () => {
-  it('needs a new etcd cluster ID to keep its still-running former peers from overwriting the restored data', async () => {
+  it('is not overwritten by its still-running former peers if muster gives the member a new etcd cluster ID', async () => {
     const [a, b, c] = [await member('a'), await member('b'), await member('c')]
     await a.start(`--initial-cluster=${a.entry}`)
     await a.ctl('put', 'version', 'backup')
@@ -87,7 +87,7 @@ describe('an etcd member that is restored from a snapshot', () => {
     await eventually(() => expect(a.output).toMatch(/became follower at term ([3-9]|\d\d)|out of range/))
   })
 
-  it('gets no new etcd cluster ID if its write-ahead log has a bad checksum, and muster leaves the log unchanged', async () => {
+  it('keeps its old etcd cluster ID if the member’s write-ahead log has a bad checksum', async () => {
     const d = await member('d')
     await d.restore()
     const wal = join(d.data, 'member/wal')

@@ -8,7 +8,7 @@ import { useEmptyDirectory } from '../../../directories.ts'
 const logLine = (level: string, msg: string, error?: string): string =>
   `${JSON.stringify({ level, ts: '2026-11-25T00:00:00Z', caller: 'x.go:1', msg, error })}\n`
 
-describe('the reason that muster reports for an exit of etcd', () => {
+describe('the reported cause of an etcd exit', () => {
   it.each([
     [
       'port-taken',
@@ -91,7 +91,7 @@ describe('the reason that muster reports for an exit of etcd', () => {
 describe('the etcd log file', () => {
   const directory = useEmptyDirectory()
 
-  it('is rotated while etcd holds it open, and the previous part is kept', () => {
+  it('is rotated to etcd.log.1 when the size limit is exceeded, even while etcd has the file open', () => {
     const log = new OutputLog(join(directory, 'etcd.log'))
     const file = log.open()
     writeSync(file, 'old '.repeat(100))
@@ -113,7 +113,7 @@ describe('the etcd log file', () => {
     expect(log.size()).toBe(0)
   })
 
-  it('is read only from the latest start of etcd onwards when muster looks for the reason why etcd exited', () => {
+  it('is searched for an exit reason only in the lines that were written since etcd last started', () => {
     const log = new OutputLog(join(directory, 'etcd.log'))
     const lastWords = (since: number): string => exitReason(log.tail(since)).text
     expect(lastWords(0)).toBe('nothing')

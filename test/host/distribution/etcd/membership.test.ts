@@ -57,13 +57,13 @@ describe('a machine that joins the etcd cluster', () => {
     expect(done).toEqual(['add https://10.86.0.3:2380'])
   })
 
-  it('adds no second learner entry if an earlier join attempt left an entry that never started', async () => {
+  it('reuses the unstarted learner entry from an earlier join attempt instead of adding a second learner', async () => {
     const { api, done } = cluster([member(1), member(3, { name: '', isLearner: true })])
     expect(await addAsLearner(api, joining(3))).toEqual(['https://10.86.0.1:2380'])
     expect(done).toEqual([])
   })
 
-  it('replaces its old member entry if the entry is a learner that lost its data, but fails with datastore.stale-member if the entry is a voter', async () => {
+  it('replaces its stale member entry if the entry is a learner, but fails with datastore.stale-member if the entry is a voter', async () => {
     const { api, done } = cluster([member(1), member(3, { isLearner: true })])
     await addAsLearner(api, joining(3))
     expect(done).toEqual(['remove 3', 'add https://10.86.0.3:2380'])
@@ -98,17 +98,17 @@ describe('a machine that joins the etcd cluster', () => {
   })
 })
 
-describe('before it joins etcd, a k3s server with no etcd data', () => {
+describe('a k3s server that rejoins etcd with an empty data directory', () => {
   const remove = (api: EtcdClient) => removeStaleLearner(api, 'https://10.86.0.1:2379', '10.86.0.3')
 
   it.each([
     [
-      'removes its old etcd learner entry if that learner had already started',
+      'removes its old learner from the etcd member list if the learner has run before',
       member(3, { isLearner: true }),
       ['remove 3'],
     ],
     [
-      'keeps its old etcd learner entry if that learner never started',
+      'leaves its old learner in the etcd member list if the learner has never run',
       member(3, { isLearner: true, name: '' }),
       [],
     ],
@@ -124,7 +124,7 @@ describe('before it joins etcd, a k3s server with no etcd data', () => {
     expect(done).toEqual(changes)
   })
 
-  it('removes no etcd member if the member list may be outdated', async () => {
+  it('removes no etcd member if etcd has no leader to confirm that the member list is current', async () => {
     const { api, done } = cluster([member(1), member(3, { isLearner: true })])
     const linearizableRead = () => Promise.reject(new EtcdError('MUSTER_E_ETCD_REFUSED', 'no leader'))
     expect(await remove({ ...api, linearizableRead })).toBe(false)
@@ -132,7 +132,7 @@ describe('before it joins etcd, a k3s server with no etcd data', () => {
   })
 })
 
-describe('the clean-up of etcd members that are not in the plan', () => {
+describe('the clean-up of stale etcd members', () => {
   const known: DatastoreMember[] = [1, 2].map((n) => ({
     id: nodeId(`id-${n}`),
     name: `node-${n}`,
@@ -170,7 +170,7 @@ describe('the clean-up of etcd members that are not in the plan', () => {
     return removed
   }
 
-  it('removes a learner only after it has been listed continuously for ten seconds', async () => {
+  it('removes an unknown learner only after the learner has been in the member list for ten seconds without a break', async () => {
     const members = [member(1), unstarted]
     const evicted = 'datastore.evicted 10.86.0.4'
     expect(
@@ -195,14 +195,14 @@ describe('the clean-up of etcd members that are not in the plan', () => {
     ).toEqual([])
   })
 
-  it('never removes the local member, a member that the plan lists, or a voter whose machine has not left the cluster', async () => {
+  it('keeps the local member, the members in the plan, and voters whose machines have not left the cluster', async () => {
     const members = [1, 2, 4].map((n) => member(n, { isLearner: n < 3 }))
     const evict = ['node-1', 'node-2', 'node-4']
     const hour = [0, 3_600_000].map((now) => [now, members] as const)
     expect(await watch(hour, { evict })).toEqual([])
   })
 
-  it('removes the voter of a machine that has left the cluster, but keeps a new member that has the same name', async () => {
+  it('removes the voter of a departed machine, but not a current machine’s voter with the same name', async () => {
     const others = [{ id: nodeId('id-2'), name: 'node-3', address: '10.86.0.2' }]
     const members = [member(1), member(2, { name: 'node-3' }), member(3), member(4)]
     const removed = await watch([[0, members]], { gone: ['node-1', 'node-3'], known: others })

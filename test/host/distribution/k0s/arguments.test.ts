@@ -40,8 +40,8 @@ const withArgs = (...args: string[]): KubernetesOrder<'k0s'> => {
   return orderOf({ settings: { ...plain, server: { ...plain.server, args } } })
 }
 
-describe('the command line of k0s', () => {
-  it('contains --token-file unless k0s is started to initialise the cluster', () => {
+describe('muster’s handling of k0s arguments', () => {
+  it('adds --token-file unless k0s is started to initialise the cluster', () => {
     const order = orderOf({ action: 'initialise' })
     expect(k0sArguments(order, paths, true)).not.toContain('--token-file')
     expect(k0sArguments(order, paths, false)).toContain('--token-file')
@@ -63,7 +63,7 @@ describe('the command line of k0s', () => {
     }
   })
 
-  it('counts as unchanged, so k0s is not restarted, if only the join tokens or the list of servers change', () => {
+  it('does not trigger a k0s restart if only the join tokens or the list of servers change', () => {
     const text = (order: KubernetesOrder): string => restartFingerprint(order, paths, '/bin')
     const more = { secret: new Uint8Array(32).fill(8), servers: [member('bob', '10.86.0.2')] }
     expect(text(orderOf(more))).toBe(text(orderOf()))
@@ -71,20 +71,24 @@ describe('the command line of k0s', () => {
   })
 
   it.each([
-    ['must not contain', '--single', 'single'],
-    ['must not contain', '--config=/etc/k0s.yaml', 'config'],
-    ['must not contain', '-c', 'config'],
-    ['must not contain', '--kubelet-extra-args=--max-pods=64 --node-ip=10.0.0.1', 'node-ip'],
-    ['may contain', '--kubelet-extra-args=--config=/etc/kubelet', null],
-    ['may contain', '--disable-components=metrics-server', null],
-    ['must not contain', '--disable-components=metrics-server,control-api', 'disable-components=control-api'],
+    ['rejects the user’s reserved flag', '--single', 'single'],
+    ['rejects the user’s reserved flag', '--config=/etc/k0s.yaml', 'config'],
+    ['rejects the user’s reserved flag', '-c', 'config'],
+    ['rejects the reserved --node-ip in', '--kubelet-extra-args=--max-pods=64 --node-ip=10.0.0.1', 'node-ip'],
+    ['accepts the user’s flag', '--kubelet-extra-args=--config=/etc/kubelet', null],
+    ['accepts the user’s flag', '--disable-components=metrics-server', null],
+    [
+      'rejects disabling the required control-api component with',
+      '--disable-components=metrics-server,control-api',
+      'disable-components=control-api',
+    ],
     // Running clusters may have this flag.
-    ['may contain', '--disable-components=system-rbac', null],
-  ])('%s the user-supplied argument `%s`', (_, word, flag) => {
+    ['accepts the user’s flag', '--disable-components=system-rbac', null],
+  ])('%s `%s`', (_, word, flag) => {
     expect(reservedFlag('k0s', [word])?.name ?? null).toBe(flag)
   })
 
-  it('may contain --enable-worker=false on a server, in which case muster expects no Kubernetes Node for that server', () => {
+  it('expects no Kubernetes Node for a server that runs with --enable-worker=false', () => {
     expect(hasNode(withArgs())).toBe(true)
     expect(hasNode(withArgs('--enable-worker=false'))).toBe(false)
     expect(hasNode({ ...withArgs('--enable-worker=false'), role: 'agent' })).toBe(true)
@@ -174,7 +178,7 @@ describe('the k0s network configuration', () => {
     expect(await k0sWarnings(agent, paths, around, 'x64')).toEqual([])
   })
 
-  it('causes a warning to restart k0s if k0s.yaml still sets kube-router’s overlay-type to "subnet" instead of "full"', async () => {
+  it('triggers the warning k0s.old-network if k0s.yaml still has the outdated setting `overlay-type: subnet`', async () => {
     const root = testDirectory()
     const config = join(root, 'k0s.yaml')
     const around = { machine: MACHINE, version: 'v1.36.1+k0s.0' }

@@ -65,7 +65,7 @@ describe('the kubelet keys of k0s', () => {
 })
 
 describe('the k0s cluster data on a machine', () => {
-  it('counts as present if a CA, an etcd database or a kine database exists', () => {
+  it('is detected if a CA key, an etcd database or an SQLite database exists', () => {
     expect(readData(paths)).toMatchObject({ isPresent: false, hasLog: false })
     put(join(paths.pki, 'ca.key'))
     expect(readData(paths)).toMatchObject({ isPresent: true, hasLog: false })
@@ -76,7 +76,7 @@ describe('the k0s cluster data on a machine', () => {
     expect(readData(paths)).toMatchObject({ isPresent: true, hasLog: false })
   })
 
-  it('can be moved to a new backup directory together with the kubelet credentials', async () => {
+  it('is moved to a new backup directory, with the kubelet’s credentials, when muster sets the data aside', async () => {
     const marker = { genesis: orderOf().genesis, epoch: 1 }
     await writeMarker(paths.marker, marker)
     for (const path of [
@@ -132,7 +132,7 @@ describe('the k0s cluster CA', () => {
 })
 
 describe('the check that the ports of k0s are free', () => {
-  it('is skipped while child processes of a killed k0s still hold the ports', async () => {
+  it('is skipped if a PID file shows that an etcd process started by k0s is still running', async () => {
     const run = join(root, 'run-k0s')
     const order = orderOf({ self: member('ada', '203.0.113.9') })
     await expect(checkPorts(order, run)).rejects.toThrow()
@@ -152,7 +152,7 @@ describe('preparing the configuration files before k0s starts', () => {
 
   beforeEach(() => put(paths.authority, CA))
 
-  it('creates the join token only once the CA exists', async () => {
+  it('writes the join token file only if the cluster CA already exists', async () => {
     const distro = k0sDistro({ ...options, content: null })
     await distro.writeFiles(orderOf({ action: 'initialise' }), {
       machine: MACHINE,

@@ -63,7 +63,7 @@ const configFor = (
 ): Record<string, unknown> => parse(configYaml(k3sConfig(orderOf(more), { ...runOptions, ...around })))
 
 describe('the k3s config.yaml', () => {
-  it('sets longer etcd timeouts for high-latency servers, without flags that an old k3s rejects', () => {
+  it('sets longer etcd timeouts for high-latency servers, unless k3s is too old to support `etcd-arg`', () => {
     const settings = { ...plainKubernetes(), etcdHeartbeatMs: 1_000 }
     const pace = ['heartbeat-interval=1000', 'election-timeout=10000']
     expect(configFor({ settings })['etcd-arg']).toEqual(pace)
@@ -104,7 +104,7 @@ describe('the k3s config.yaml', () => {
     ])
   })
 
-  it('keeps the server URL and node-ip even if the user’s arguments replace muster’s defaults', () => {
+  it('still contains `server` and `node-ip` if `distribution.replace_args` turns off muster’s default arguments', () => {
     const args = { args: ['--flannel-backend=host-gw'], env: {}, replaceArgs: false, replaceEnv: false }
     const beside = configFor({ settings: { ...plainKubernetes(), server: args } })
     expect(beside['flannel-backend']).toBeUndefined()
@@ -142,7 +142,7 @@ describe('k3s', () => {
     )
   }
 
-  it('is not restarted when its LAN address or the server through which it joins changes', () => {
+  it('is not restarted if only the machine’s LAN address or the join server’s address changes', () => {
     const machine = { ...runOptions.machine, lanAddress: '192.168.1.99' }
     expect(text({ servers: [node(1)], members: [] }, { target: '10.86.0.3', machine })).toBe(text())
     expect(text({ servers: [node(1)], members: [] }, { target: null })).toBe(text())
@@ -163,7 +163,7 @@ describe('k3s', () => {
 })
 
 describe('k3s tokens', () => {
-  it('differ between servers and agents, change when the datastore is re-created, and include the CA hash', () => {
+  it('have different passwords for servers and agents, and get a new server password when the datastore is re-created', () => {
     const secret = new Uint8Array(32).fill(1)
     const made = [serverPassword(secret, 1), serverPassword(secret, 2), agentPassword(secret, 1)]
     expect(new Set(made).size).toBe(3)
@@ -171,7 +171,7 @@ describe('k3s tokens', () => {
     expect(pinnedToken('ab', 'server', 'pw')).toBe('K10ab::server:pw')
   })
 
-  it('contain the SHA-256 of the whole CA file, or only of the root certificate if the file is a certificate chain', async () => {
+  it('identify a single CA by the SHA-256 of its file, and a CA chain by the SHA-256 of the root certificate', async () => {
     const [root, other] = await Promise.all([createAuthority('root'), createAuthority('other')])
     const below = await sign(root, { commonName: 'below', uses: ['server'] })
     const sha256 = (data: string | Buffer): string => createHash('sha256').update(data).digest('hex')
@@ -198,23 +198,35 @@ describe('network detection for k3s', () => {
   })
 
   it.each([
-    ['10.0.2.15', [], '192.168.56.11'],
-    ['10.9.0.15', ['10.9.0.15', '192.168.56.12'], '192.168.56.11'],
-    ['10.9.0.15', ['192.168.56.12'], '192.168.56.11'],
-    ['10.9.0.15', ['10.9.0.16', '192.168.56.12'], '10.9.0.15'],
-    ['203.0.113.5', ['192.168.56.12'], '203.0.113.5'],
-  ])(
-    'picks $2 as the LAN address if the default route’s interface has %s, a second interface has 192.168.56.11, and the cluster members have the addresses %j',
-    (address, members, expected) => {
-      const all = {
-        eth0: [info(address, `${address}/24`)],
-        eth1: [info('192.168.56.11', '192.168.56.11/24')],
-      }
-      expect(machineNetworkOf('10.86.0.1', all, 'eth0', () => false, members).lanAddress).toBe(expected)
-    },
-  )
+    ['a second interface if the default route uses VirtualBox NAT', '10.0.2.15', [], '192.168.56.11'],
+    [
+      'a second interface if another member has the same address as the default interface',
+      '10.9.0.15',
+      ['10.9.0.15', '192.168.56.12'],
+      '192.168.56.11',
+    ],
+    ['the only interface in another member’s subnet', '10.9.0.15', ['192.168.56.12'], '192.168.56.11'],
+    [
+      'the default route’s interface if both interfaces share a subnet with a member',
+      '10.9.0.15',
+      ['10.9.0.16', '192.168.56.12'],
+      '10.9.0.15',
+    ],
+    [
+      'the default route’s interface if that interface has a public IP address',
+      '203.0.113.5',
+      ['192.168.56.12'],
+      '203.0.113.5',
+    ],
+  ])('takes the LAN address from %s', (_, address, members, expected) => {
+    const all = {
+      eth0: [info(address, `${address}/24`)],
+      eth1: [info('192.168.56.11', '192.168.56.11/24')],
+    }
+    expect(machineNetworkOf('10.86.0.1', all, 'eth0', () => false, members).lanAddress).toBe(expected)
+  })
 
-  it('takes the LAN address from the default route, never from a CNI or mesh interface', () => {
+  it('takes the LAN address from the default route’s interface, not from a CNI or mesh interface', () => {
     const all = {
       cni0: [info('10.42.0.1', '10.42.0.1/24')],
       eth1: [info('172.16.0.9', '172.16.0.9/24')],

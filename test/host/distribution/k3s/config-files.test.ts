@@ -32,7 +32,7 @@ const bob = member('bob', '10.86.0.2')
 
 describe('the configuration of k3s', () => {
   it.each(['initialise', 'join', 'run'] as const)(
-    'omits cluster-init from a server’s config.yaml if k3s is started with the action "%s"',
+    'has no `cluster-init` key in config.yaml if the server is about to %s the cluster',
     (action) => {
       const target = action === 'initialise' ? null : bob.address
       const order = k3sOrder({ action, members: action === 'initialise' ? [] : [bob] })
@@ -43,7 +43,7 @@ describe('the configuration of k3s', () => {
     },
   )
 
-  it('gives a server its node name, addresses, SANs and paths', () => {
+  it('contains a server’s node name, IP addresses, TLS SANs, data directory and token file paths', () => {
     const order = k3sOrder({ members: [bob], servers: [k3sOrder().self, bob] })
     expect(k3sConfig(order, { ...around, target: bob.address })).toEqual({
       'data-dir': paths.data,
@@ -75,7 +75,7 @@ describe('the configuration of k3s', () => {
     expect(configuration['token-file']).toBe(paths.agentToken)
   })
 
-  it('reflects the cluster settings for flannel, the registry, taints and the shared address', () => {
+  it('includes the flannel backend, embedded registry, taints and kube-vip address from the cluster settings', () => {
     const settings = {
       ...plainKubernetes(),
       flannel: 'none' as const,
@@ -147,7 +147,7 @@ describe('the k3s configuration and token files that muster writes', () => {
     expect(parse(read(paths.config))).toMatchObject({ 'node-name': 'ada' })
   })
 
-  it('contain different tokens for servers and agents, prefixed with the cluster CA’s hash once the CA is known', async () => {
+  it('include the cluster CA’s hash in the join token once the CA is known', async () => {
     await write(k3sOrder())
     const secret = new Uint8Array(32).fill(7)
     const password = serverPassword(secret, 1)
@@ -226,9 +226,9 @@ describe('the configuration check before k3s starts', () => {
 
 describe('inspecting the k3s data directory', () => {
   it.each([
-    ['cluster data with an etcd log', 'db/etcd/member/wal/0.wal', { isPresent: true, hasLog: true }],
-    ['cluster data without an etcd log', 'db/state.db', { isPresent: true, hasLog: false }],
-    ['cluster data without an etcd log', 'tls/server-ca.key', { isPresent: true, hasLog: false }],
+    ['cluster data and an etcd WAL', 'db/etcd/member/wal/0.wal', { isPresent: true, hasLog: true }],
+    ['cluster data but no etcd WAL', 'db/state.db', { isPresent: true, hasLog: false }],
+    ['cluster data but no etcd WAL', 'tls/server-ca.key', { isPresent: true, hasLog: false }],
     ['no cluster data', 'manifests/own.yaml', { isPresent: false, hasLog: false }],
     ['that the server was removed from etcd', 'db/etcd/tombstone', { isPresent: false, isTombstone: true }],
   ])('reports %s if the directory contains only %s', (_, file, state) => {

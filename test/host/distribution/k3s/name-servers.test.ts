@@ -38,7 +38,7 @@ beforeEach(() => {
   put(KUBELET, `resolvConf: ${join(root, OF_PODS)}\n`)
 })
 
-it('pods get name servers that DHCP provides after k3s has started, and CoreDNS restarts once', async () => {
+it('muster updates the pods’ resolv.conf and restarts CoreDNS once if DHCP provides name servers only after k3s has started', async () => {
   await servers.follow('ada', api)
   expect([ofPods(), evicted]).toEqual([GOOGLE, []])
   put(OF_DHCP, '# by DHCP\nnameserver 192.168.7.1\nnameserver fe80::1%2\nsearch shop\n')
@@ -58,7 +58,7 @@ it('a change of the host’s DNS servers does not restart CoreDNS if the kubelet
 })
 
 it.each(['the host’s', 'the generated'])(
-  'CoreDNS restarts when the name servers in %s resolv.conf change, even across a daemon restart',
+  'muster restarts CoreDNS if the name servers in %s resolv.conf have changed since the daemon’s previous run',
   async (file) => {
     if (file === 'the host’s') put(KUBELET, 'resolvConf: /etc/resolv.conf\n')
     const evictionsWith = async (...addresses: string[]): Promise<number> => {

@@ -39,7 +39,7 @@ describe('updating a Node’s InternalIP', () => {
     expect(api.asked).toEqual([{ method: 'PATCH', path: '/api/v1/nodes/ada/status', body }])
   })
 
-  it('ignores a deleted Node, but fails on other API errors', async () => {
+  it('succeeds if the Node no longer exists (HTTP 404), but fails on HTTP 403', async () => {
     const refusing = (status: number) =>
       apiThat(() => {
         throw new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', 'no', status)

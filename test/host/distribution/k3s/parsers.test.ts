@@ -36,7 +36,7 @@ describe('parsing user arguments for k3s', () => {
       ],
     ],
     [['--kubelet-arg=a=b=c'], [{ name: 'kubelet-arg', value: 'a=b=c' }]],
-  ])('splits %j into the same flag names and values as k3s does', (args, flags) => {
+  ])('extracts the flag names and values from the argument list %j', (args, flags) => {
     expect(parseFlags(args)).toEqual(flags)
   })
 
@@ -47,7 +47,7 @@ describe('parsing user arguments for k3s', () => {
     },
   )
 
-  it('tolerates --bind-address in an existing cluster, although new clusters may not use that flag', () => {
+  it('does not reject --bind-address in an existing cluster, although the flag is reserved in new clusters', () => {
     expect(reservedFlag('k3s', ['--bind-address=192.168.1.5'])).toBeNull()
     expect(reservedReason('k3s', 'bind-address')).toContain('loopback')
   })
@@ -64,7 +64,7 @@ describe('parsing user arguments for k3s', () => {
     expect(reservedVariable('k3s', { K3S_URL: 'https://x' })?.name).toBe('K3S_URL')
   })
 
-  it('collects every value of a repeated flag, and treats --flag=false as not set', () => {
+  it('collects all values of a repeated flag such as --cluster-cidr', () => {
     expect(
       flagValues(['--cluster-cidr=10.1.0.0/16,fd00::/56', '--cluster-cidr', '10.2.0.0/16'], 'cluster-cidr'),
     ).toEqual(['10.1.0.0/16', 'fd00::/56', '10.2.0.0/16'])
@@ -141,7 +141,7 @@ describe('detecting the executable format of a k3s binary', () => {
     [183, 'arm64'],
     [40, 'arm'],
     [243, 'other'],
-  ])('maps ELF machine type %d to %s, in both byte orders', (machine, architecture) => {
+  ])('maps the ELF e_machine value %d to the architecture "%s"', (machine, architecture) => {
     expect(programFormat(elf(machine, true))).toEqual({ kind: 'elf', architecture })
     expect(programFormat(elf(machine, false))).toEqual({ kind: 'elf', architecture })
   })
@@ -157,7 +157,7 @@ describe('detecting the executable format of a k3s binary', () => {
     fc.assert(fc.property(fc.uint8Array({ maxLength: 24 }), (bytes) => programFormat(bytes).kind.length > 0))
   })
 
-  it('maps Node.js architecture names to release architecture names', () => {
+  it('translates Node.js CPU architecture names into the names that k3s releases use, such as x64 into amd64', () => {
     expect([ownArchitecture('x64'), ownArchitecture('arm64'), ownArchitecture('ppc64')]).toEqual([
       'amd64',
       'arm64',
@@ -215,17 +215,17 @@ describe('diagnosing a k3s exit from the k3s log', () => {
       'unreachable',
     ],
     [
-      'an HTTP 401 from the server as a refused token',
+      'an HTTP 401 from a server as a rejected join token',
       'https://10.86.0.1:6443/v1-k3s/server-bootstrap: 401 Unauthorized',
       'token-refused',
     ],
     [
-      'an unauthorised bootstrap as a refused token',
+      '"not authorized" during bootstrap as a rejected join token',
       'Error: preparing server: failed to bootstrap cluster data: not authorized',
       'token-refused',
     ],
     [
-      'no cause in an HTTP 401 that k3s sent to a client',
+      'that an HTTP 401 sent by k3s to a client does not explain the exit',
       'Sending HTTP/1.1 401 response to 10.86.0.3:41412: not authorized',
       'other',
     ],
@@ -240,7 +240,7 @@ describe('diagnosing a k3s exit from the k3s log', () => {
       'former-address',
     ],
     [
-      'no cause in a refused connection to the local etcd',
+      'that a refused connection to the local etcd does not explain the exit',
       'dial tcp 127.0.0.1:2379: connect: connection refused',
       'other',
     ],
@@ -254,7 +254,7 @@ describe('diagnosing a k3s exit from the k3s log', () => {
       'failed to create temporary datastore client: failed to read consistent index',
       'never-began',
     ],
-    ['no cause in an unknown error message', 'something that nobody foresaw', 'other'],
+    ['that an unfamiliar error matches no known cause', 'something that nobody foresaw', 'other'],
   ])('recognises %s', (_, message, cause) => {
     expect(k3sExitReason(fatal(message))).toEqual({ cause, text: message })
   })
@@ -297,7 +297,7 @@ describe('diagnosing a k3s exit from the k3s log', () => {
   })
 
   it.each([1, 3, 5])(
-    'keeps its hint within 400 characters if k3s rejects %i credential file(s) as newer than the datastore',
+    'gives a hint of at most 400 characters if k3s reports %i file(s) as "newer than datastore"',
     (count) => {
       const files = Array(count).fill('/var/lib/rancher/k3s/server/cred/encryption-config.json').join(', ')
       for (const name of ['a', 'a'.repeat(63)]) {
@@ -357,7 +357,7 @@ describe('diagnosing a k3s exit from the k3s log', () => {
     expect([cause, flagIn(text)]).toEqual(['unknown-flag', '-nonsense'])
   })
 
-  it('uses info and warning lines only if no error gives a cause', () => {
+  it('takes the cause from an info-level line only if no error line names a cause', () => {
     const note = 'time="x" level=info msg="listen tcp :6443: bind: address already in use"'
     expect(k3sExitReason(note).cause).toBe('port-taken')
     expect(k3sExitReason(`${note}\n${fatal('no space left on device')}`).cause).toBe('no-space')
@@ -384,7 +384,7 @@ describe('the overlap check for pod and service CIDRs', () => {
     expect(k3sCidrOverlap(args, [{ interface: 'eth0', cidr: '10.42.3.1/24' }], [])).toBeNull()
   })
 
-  it('tolerates a host subnet that contains the whole pod CIDR in an existing cluster, but not in a new cluster', () => {
+  it('accepts a pod CIDR that lies inside a larger host subnet only if the cluster already exists', () => {
     const wider = [{ interface: 'eth0', cidr: '10.1.2.3/8' }]
     expect(k3sCidrOverlap([], wider, [])).toMatchObject({ flag: 'cluster-cidr' })
     expect(k3sCidrOverlap([], wider, [], true)).toBeNull()
@@ -431,7 +431,7 @@ describe('parsing the journal after systemd restarted k3s', () => {
     ['Main process exited, code=killed, status=9/KILL', 'signal SIGKILL'],
     ["Failed with result 'protocol'.", 'code 0'],
     ['Deactivated successfully.', 'code 0'],
-  ])('returns how and why the previous k3s process exited if systemd logged "%s"', (end, how) => {
+  ])('finds the previous k3s run’s exit status and error if systemd logged "%s"', (end, how) => {
     const earlier = run(
       'panic: of old',
       'k3s.service: Main process exited, code=exited, status=2/INVALIDARGUMENT',

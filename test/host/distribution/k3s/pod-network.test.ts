@@ -4,7 +4,7 @@ import { expect, it } from 'vitest'
 import { PodNetwork, readFlannelBackend } from '../../../../src/host/distribution/k3s/pod-network.ts'
 import { testDirectory } from '../../../directories.ts'
 
-it('muster reports the pod network as broken if flannel’s vxlan interface disappears and stays missing, and clears the report when k3s restarts', () => {
+it('muster reports the pod network as broken if flannel’s VXLAN interface disappears and does not return within a grace period', () => {
   const network = new PodNetwork()
   const isLostAt = (seconds: number, isThere: boolean, through: string | null = 'muster0'): boolean => {
     network.check('vxlan', through, seconds * 1_000, '7', isThere)
@@ -23,7 +23,7 @@ it('muster reports the pod network as broken if flannel’s vxlan interface disa
   expect(isLostAt(751, false)).toBe(false)
 })
 
-it('flannel’s pod network is not reported as broken just because k3s is slow to report its flannel backend', () => {
+it('muster does not report a broken pod network if flannel has not yet created its VXLAN interface one minute after k3s starts', () => {
   const network = new PodNetwork()
   network.forget()
   network.check(null, 'muster0', 0, '7', true)
@@ -44,7 +44,7 @@ it('if k3s was running before muster started, a missing flannel vxlan interface 
   expect(lostAfter('host-gw', 130)).toBe(false)
 })
 
-it('missing flannel host-gw routes count as a broken pod network only if the mesh interface has been recreated', () => {
+it('muster reports missing flannel host-gw routes as a broken pod network only after the mesh interface was re-created', () => {
   const network = new PodNetwork()
   network.check('host-gw', 'muster0', 0, '7', true)
   network.check('host-gw', 'muster0', 60_000, '7', false)

@@ -42,7 +42,7 @@ async function takenAway(): Promise<string[]> {
   return paths.map((path) => relative(at(''), path)).sort()
 }
 
-describe('when k3s credentials are repaired after a power cut,', () => {
+describe('the repair of k3s credential files after a power cut', () => {
   const ADMIN = 'server/tls/client-admin'
   const KUBECONFIG = 'server/cred/admin.kubeconfig'
   beforeEach(() =>
@@ -59,7 +59,7 @@ describe('when k3s credentials are repaired after a power cut,', () => {
     }),
   )
 
-  it('muster keeps the files that are intact or are meant to be empty', async () => {
+  it('keeps files that are intact or are meant to be empty', async () => {
     expect(await takenAway()).toEqual([])
   })
 
@@ -71,22 +71,22 @@ describe('when k3s credentials are repaired after a power cut,', () => {
     ['server/cred/ipsec.psk', ''],
     ['server/cred/passwd', ''],
     ['server/db/etcd/name', ''],
-  ])('a truncated %s is moved aside, and a second repair changes nothing', async (path, text) => {
+  ])('moves the file %s aside if the file is empty or corrupt', async (path, text) => {
     put({ [path]: text })
     expect([await takenAway(), await takenAway()]).toEqual([[path], []])
   })
 
   it.each([
-    ['its kubeconfig is empty', { [KUBECONFIG]: '' }],
-    ['its kubeconfig is missing', { [KUBECONFIG]: null }],
-    ['its key was regenerated and no longer matches', { [`${ADMIN}.key`]: other.key }],
-  ])('a certificate is moved aside if %s', async (_, files) => {
+    ['admin.kubeconfig is empty', { [KUBECONFIG]: '' }],
+    ['admin.kubeconfig is missing', { [KUBECONFIG]: null }],
+    ['the private key does not match the certificate', { [`${ADMIN}.key`]: other.key }],
+  ])('moves the admin client certificate aside if %s', async (_, files) => {
     put(files)
     expect(await takenAway()).toContain(`${ADMIN}.crt`)
     expect(readdirSync(at('server/tls')).join()).toContain('client-admin.crt.torn-')
   })
 
-  it('an empty server-ca.key is moved aside together with dynamic-cert.json, and all other files are kept', async () => {
+  it('moves both server-ca.key and dynamic-cert.json aside if server-ca.key is empty', async () => {
     put({ 'server/tls/server-ca.key': '' })
     expect(await takenAway()).toEqual(['server/tls/dynamic-cert.json', 'server/tls/server-ca.key'])
   })
@@ -120,7 +120,7 @@ describe('the directory into which k3s extracts its bundled programs', () => {
     symlinkSync(at(VERSION), at('data/current'))
   })
 
-  it('is kept if its files are intact, and is not verified again at later starts', async () => {
+  it('is not checked for corruption again after passing the check once', async () => {
     expect(await takenAway()).toEqual([])
     put({ [`${BIN}/k3s`]: 'patched' })
     expect(await takenAway()).toEqual([])
@@ -163,7 +163,7 @@ describe('the directory into which k3s extracts its bundled programs', () => {
   })
 })
 
-it('CNI state cleanup deletes empty files, except for the lock file in the IP allocation directory', async () => {
+it('the clean-up of /var/lib/cni deletes empty state files, but keeps the empty lock file', async () => {
   const network = 'var/lib/cni/networks/cbr0'
   put({
     [`${network}/lock`]: '',

@@ -15,7 +15,7 @@ const at = (name: string, address: string): KubernetesNode => ({
   addresses: [{ type: 'InternalIP', address }],
 })
 
-it('restoring a cluster’s own snapshot deletes the k3s node password Secrets, and needs no change of the server token', async () => {
+it('muster deletes the k3s node password Secrets after restoring a snapshot of the same cluster', async () => {
   const root = mkdtempSync(`${tmpdir()}/muster-former-`)
   onTestFinished(() => rmSync(root, { recursive: true }))
   const paths = pathsIn(root)

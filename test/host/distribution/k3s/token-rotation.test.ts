@@ -30,7 +30,7 @@ describe('token rotation on a k3s server', () => {
   })
 
   it.each([401, 403])(
-    'authenticates with the old server token to install the new one if k3s still rejects the new one with HTTP %i',
+    'uses the old server token to request the rotation if k3s rejects the new token with HTTP %i',
     async (status) => {
       const [newToken, password] = [secret, otherSecret].map((each) => serverPassword(each, order.made))
       const given = [{ newToken }, { user: 'server', password }]
@@ -38,7 +38,7 @@ describe('token rotation on a k3s server', () => {
     },
   )
 
-  it('fails with the problem k3s.token-not-rotated if k3s answers the check of the new server token with HTTP 503', async () => {
+  it('fails with k3s.token-not-rotated if k3s returns HTTP 503 when muster tests the new server token', async () => {
     await expect(renewedBy(503)).rejects.toMatchObject({ problem: { code: 'k3s.token-not-rotated' } })
   })
 })

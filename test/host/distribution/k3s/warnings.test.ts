@@ -32,7 +32,7 @@ const write = (order = k3sOrder(), version: string | null = NEW): Promise<void> 
 }
 
 describe('the embedded k3s registry', () => {
-  it('gets a registries.yaml that mirrors all registries, even on an agent, and disabling the registry deletes the file', async () => {
+  it('is configured by a generated registries.yaml, which muster deletes when the registry is disabled', async () => {
     await write(k3sOrder({ role: 'agent', settings: SHARING.settings }))
     expect(parse(readFileSync(paths.registries, 'utf8'))).toEqual({ mirrors: { '*': {} } })
     expect(await k3sWarnings(SHARING, paths, NEW)).toEqual([])
@@ -90,7 +90,7 @@ it('muster sets the modification time of k3s’ cred/passwd to 1970, because k3s
   expect(readFileSync(passwd, 'utf8')).toContain('k3s:agent')
 })
 
-it('kube-vip identifies itself by Node name, because host names may be identical', async () => {
+it('the kube-vip static pod gets the Kubernetes Node name in its vip_nodename variable', async () => {
   const kubevip = {
     eip: '192.168.7.9',
     interface: null,

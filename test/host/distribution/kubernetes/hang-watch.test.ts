@@ -14,12 +14,12 @@ function verdicts(...seen: (Parameters<HangWatch['isHung']>[0] | 'ends')[]): boo
   })
 }
 
-it('a Kubernetes service that was ready counts as hung once it has answered no health check for several minutes', () => {
+it('muster treats a previously ready Kubernetes process as hung after several minutes of unanswered health checks', () => {
   expect(verdicts(READY, NOTHING_OBSERVED, NOTHING_OBSERVED)).toEqual([false, false, true])
   expect(verdicts(READY, NOTHING_OBSERVED, READY, NOTHING_OBSERVED)).not.toContain(true)
 })
 
-it('an unresponsive Kubernetes server does not count as hung if it is still starting or if its etcd member responds as a voter', () => {
+it('muster does not treat an unresponsive Kubernetes process as hung if the process has just restarted or its etcd member still responds', () => {
   const voting = { ...NOTHING_OBSERVED, memberState: 'voter' } as const
   expect(verdicts(READY, voting, voting)).not.toContain(true)
   expect(verdicts(READY, 'ends', NOTHING_OBSERVED, NOTHING_OBSERVED)).not.toContain(true)

@@ -114,7 +114,7 @@ it('a k3s bootstrap that never became healthy starts over after a reboot, even i
   expect(existsSync(join(data, 'server.aside-1-1/db/etcd/member/wal'))).toBe(true)
 })
 
-it('a server that initialised the cluster and became healthy does not get --cluster-init again at its next start', async () => {
+it('muster restarts the first server’s k3s without --cluster-init once the new cluster has been healthy', async () => {
   const seen = { memberState: 'voter', hasQuorum: true, apiReady: true, clusterId: 'c4' } as const
   const first = cutOff('finished', false, {
     observe: async () => ({ ...NOTHING_OBSERVED, ...seen }),
@@ -134,7 +134,7 @@ it('a server that initialised the cluster and became healthy does not get --clus
   expect(starts()[1]).not.toContain('--cluster-init')
 })
 
-it('if k3s keeps crashing during bootstrap, muster reports the error of the first crash and keeps the first attempt’s data', async () => {
+it('muster reports the error of the first crash if k3s crashes repeatedly during bootstrap', async () => {
   const { distribution, data } = cutOff('always')
   rmSync(data, { recursive: true })
   const binary = join(root, 'always/k3s')
@@ -180,7 +180,7 @@ it('the data of an established cluster is never moved aside because of a k3s err
   await distribution.stop()
 })
 
-it('removing the k3s version from the cluster settings does not downgrade a machine to an older preinstalled minor version', async () => {
+it('muster refuses to start a preinstalled k3s of an older minor version after `distribution.version` is unset', async () => {
   const { distribution, starts } = cutOff('older')
   const last = { role: 'server', name: 'ada', revision: 1, digest: 'd'.repeat(64), target: null } as const
   mkdirSync(join(root, 'older/state'), { recursive: true })

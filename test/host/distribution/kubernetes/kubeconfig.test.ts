@@ -9,7 +9,7 @@ test('a kubeconfig request fails with an explanation on an agent, and on a serve
   expect(asked('server')).toThrow('on this machine yet')
 })
 
-test('the kubeconfig sets tls-server-name, so that it works after DHCP changes the server’s address', () => {
+test('a generated kubeconfig sets tls-server-name to kubernetes.default, so that TLS verification does not depend on the server’s IP address', () => {
   const text = kubeconfig('lan', k3sOrder({}), MACHINE, { ca: '', cert: '', key: '' }, 'shop-12')
   expect(text).toContain('tls-server-name: kubernetes.default\n')
 })

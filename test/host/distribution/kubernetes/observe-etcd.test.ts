@@ -43,7 +43,7 @@ const poll = (early: 'voter' | 'learner' | null, own = unresponsive) =>
     async () => early,
   )
 
-it('a new etcd member that does not answer clients yet is recognised as a voter from another member’s membership list', async () => {
+it('muster learns from another etcd member that the local member is a voter if the local etcd does not answer clients yet', async () => {
   const seen = await poll('voter')
   expect(seen).toMatchObject({ memberState: 'voter', isEarly: true, hasQuorum: true, isLeaderless: false })
   expect(seen.members.map(({ node, isHealthy }) => [node, isHealthy])).toEqual([

@@ -16,7 +16,7 @@ const responding = (...responses: (object | string | number)[]) => ({
   }),
 })
 
-it('listing pods continues past an empty page, and keeps the label selector', async () => {
+it('listing pods requests the next page with the same label selector if an empty page has a continue token', async () => {
   const api = responding({ metadata: { continue: 'next' }, items: null }, { items: [{ metadata: POD }] })
   const options = { namespace: 'shop', labelSelector: 'app=web', isRequired: true }
   expect(await mapPods(api, options, (pod) => pod.metadata.name)).toEqual(['web'])
@@ -26,13 +26,13 @@ it('listing pods continues past an empty page, and keeps the label selector', as
   )
 })
 
-it('listing pods treats HTTP 404 as an empty list by default, and as an error with the option isRequired', async () => {
+it('`listPods` returns an empty list on HTTP 404, unless its option `isRequired` makes the 404 an error', async () => {
   expect(await listPods(responding(404), {})).toEqual([])
   await expect(listPods(responding(404), { isRequired: true })).rejects.toMatchObject({ status: 404 })
 })
 
 it.each(['<html>', 'null', '{}', '[]', '{"items":[{}]}'])(
-  'the malformed Kubernetes API response %s is not mistaken for an empty pod list',
+  'listing pods fails with MUSTER_E_KUBERNETES_MALFORMED if the API server returns the malformed body `%s`',
   async (body) => {
     await expect(listPods(responding(body), {})).rejects.toMatchObject({
       code: 'MUSTER_E_KUBERNETES_MALFORMED',
@@ -65,7 +65,7 @@ it('a pod eviction falls back to policy/v1beta1 if the API server does not accep
   ])
 })
 
-it('muster deletes a pod with a UID precondition by default, and treats HTTP 404 as success', async () => {
+it('`deletePod` sends the pod’s UID as a precondition by default, and succeeds if the pod is already gone', async () => {
   const api = responding(404)
   await deletePod(api, POD)
   await deletePod(api, POD, { anyUid: true, gracePeriodSeconds: 0 })

@@ -54,7 +54,7 @@ describe('in the Kubernetes health check, a server', () => {
       }
   })
 
-  it('counts as healthy after initialising the cluster only once its API server responds', () => {
+  it('counts as healthy during cluster initialisation only once its API server responds', () => {
     const order = k3sOrder({ action: 'initialise' })
     expect(isHealthy(order, VOTES)).toBe(false)
     expect(isHealthy(order, { ...SERVES, clusterId: null })).toBe(false)
@@ -69,7 +69,7 @@ describe('in the Kubernetes health check, a server', () => {
     expect(isHealthy(order, { ...VOTES, clusterId: 'd'.repeat(64) })).toBe(false)
   })
 
-  it('is ready when its API server and its Node, if it has one, are ready', () => {
+  it('counts as ready only if its API server is ready and, on a server with a kubelet, its Node is Ready', () => {
     const order = k3sOrder({ clusterId: CA_HASH })
     expect(isReady(order, SERVES, true)).toBe(true)
     for (const lacking of [{ apiReady: false }, { self: null }, { self: { ...NODE, ready: false } }])

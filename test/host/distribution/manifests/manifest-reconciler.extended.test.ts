@@ -138,7 +138,7 @@ describe('the manifest reconciler', () => {
     expect(seen('shop')).toBe('left alone')
   })
 
-  test('retries a failed download by itself', async () => {
+  test('retries a failed manifest download without waiting for the plan to change', async () => {
     const { content, order, downloads } = started()
     content.ensure.mockRejectedValueOnce(new Error('no route'))
     order([bar])
@@ -190,7 +190,7 @@ describe.each(['k3s', 'k0s'] as const)('the manifest reconciler for %s', (kind) 
     await expect.poll(() => seen('shop')).toBe('left alone')
   })
 
-  test('disables auto-deployment of muster’s existing manifest files when the daemon starts and when it stops', async () => {
+  test('disables auto-deployment of muster’s manifest files at daemon startup and at daemon shutdown', async () => {
     const { reconciler, order, seen } = await server(kind, ({ write }) => write('shop', ONE))
     await expect.poll(() => seen('shop')).toBe('left alone')
     await order({ shop: TWO })
@@ -199,7 +199,7 @@ describe.each(['k3s', 'k0s'] as const)('the manifest reconciler for %s', (kind) 
     expect(seen('shop')).toBe('left alone')
   })
 
-  test('has a watchdog process that disables auto-deployment of muster’s manifest files if it loses its connection to the daemon', async () => {
+  test('has a watchdog process that disables auto-deployment of muster’s manifest files when the daemon disconnects', async () => {
     const { directory, write, seen } = disk(kind)
     for (const name of ['shop', 'bar']) write(name, ONE)
     startManifestGuard(directory).release()
@@ -214,7 +214,7 @@ describe.each(['k3s', 'k0s'] as const)('the manifest reconciler for %s', (kind) 
   })
 })
 
-test('a watchdog process makes k3s ignore muster’s manifest files if the daemon stops sending it keepalives', async () => {
+test('the manifest watchdog process makes k3s ignore muster’s manifest files if the daemon’s keepalives stop', async () => {
   const { directory, write, seen } = disk('k3s')
   write('shop', ONE)
   const guard = startManifestGuard(directory)
@@ -301,7 +301,7 @@ test('the manifest reconciler reports a problem while the manifest directory is 
   await expect.poll(() => [reconciler.problems(), logged]).toEqual([[], ['manifest.placed']])
 })
 
-test('the manifest reconciler changes no file on a machine without Kubernetes', async () => {
+test('the manifest reconciler leaves existing manifest files untouched on a machine that runs only etcd', async () => {
   const { content } = await server('k3s')
   const { root, write, seen } = disk('k0s')
   write('shop', ONE)

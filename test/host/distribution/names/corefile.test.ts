@@ -43,7 +43,7 @@ function apiWith(maps: Record<string, Data>): KubernetesApi {
 }
 
 describe('the CoreDNS configuration', () => {
-  it('gets the machines’ DNS entries under a separate key of the coredns-custom ConfigMap on k3s', async () => {
+  it('stores the machines’ DNS entries in the key muster.server of the coredns-custom ConfigMap on k3s', async () => {
     const maps: Record<string, Data> = { coredns: { Corefile: K3S } }
     expect(await update(apiWith(maps))).toBeNull()
     expect(maps).toEqual({
@@ -71,7 +71,7 @@ describe('the CoreDNS configuration', () => {
   })
 
   it.each(['web-shop-12.muster:53 {}', 'rewrite name till.example rack-2.shop-12.muster'])(
-    'gets DNS entries for the cluster’s machines despite this unrelated user setting: %s',
+    'still gets the machines’ DNS entries if the user’s own rule `%s` mentions, but does not serve, the cluster’s domain',
     async (own) => {
       const maps: Record<string, Data> = {
         coredns: { Corefile: K3S },
@@ -82,9 +82,12 @@ describe('the CoreDNS configuration', () => {
     },
   )
 
-  it.each([K0S, K3S])(
-    'has muster’s DNS entries removed when muster cleans up after the machine that wrote them, but not after another machine (Corefile %$ of 2)',
-    async (corefile) => {
+  it.each([
+    ['k0s', K0S],
+    ['k3s', K3S],
+  ])(
+    'keeps muster’s DNS entries on %s unless the machine being cleaned up is the one that wrote them',
+    async (_, corefile) => {
       const maps: Record<string, Data> = { coredns: { Corefile: corefile } }
       await update(apiWith(maps))
       const written = structuredClone(maps)

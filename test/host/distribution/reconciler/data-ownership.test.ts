@@ -58,7 +58,7 @@ async function meets(
 
 describe('local etcd data that does not belong to the cluster’s current datastore', () => {
   it.each(['initialise', 'join', 'run'] as const)(
-    'causes the problem datastore.foreign-data and is left untouched when a server is about to %s etcd',
+    'is left untouched and reported as datastore.foreign-data if the server is about to %s an etcd cluster',
     async (action) => {
       for (const found of [{ genesis: OTHERS }, { epoch: 3 }])
         expect(await meets(action, found)).toEqual(['end', 'datastore.foreign-data'])
@@ -69,7 +69,7 @@ describe('local etcd data that does not belong to the cluster’s current datast
     },
   )
 
-  it('is rolled back to the server’s earlier data if an interrupted snapshot restore left it behind', async () => {
+  it('is replaced by the server’s previous data if a snapshot restore was interrupted', async () => {
     expect(await meets('run', { genesis: OTHERS }, { isHalfRestored: true })).toEqual([
       'end',
       'undo',
@@ -78,7 +78,7 @@ describe('local etcd data that does not belong to the cluster’s current datast
   })
 })
 
-it('after the datastore is re-created, a server moves its old etcd data aside only when it initialises or joins the new datastore', async () => {
+it('a server moves the etcd data of an earlier datastore aside only before initialising or joining the new datastore', async () => {
   expect(await meets('initialise', { epoch: 1 })).toEqual(['aside', 'epoch 2'])
   expect(await meets('join', { epoch: 1 })).toEqual(['aside', 'epoch 2'])
   expect(await meets('run', { epoch: 1 })).toEqual(['end', 'datastore.foreign-data'])
@@ -89,13 +89,13 @@ it('a server whose bootstrap failed moves the partial datastore aside before ini
   expect(await meets('initialise', {}, { isBootstrapBroken: true })).toEqual(['aside', 'epoch 2'])
 })
 
-it('an empty etcd data directory is reported as a problem only on a server that is already an etcd member', async () => {
+it('a server reports datastore.no-data for an empty etcd data directory, unless the server is about to initialise or join etcd', async () => {
   expect(await meets('initialise', null)).toEqual(['epoch 2'])
   expect(await meets('join', { epoch: 1, isPresent: false })).toEqual(['epoch 2'])
   expect(await meets('run', null)).toEqual(['datastore.no-data'])
 })
 
-it('a server that was removed from etcd keeps its data in place, and moves it aside only when it is about to rejoin', async () => {
+it('a server that was removed from etcd moves its old etcd data aside only when rejoining etcd', async () => {
   expect(await meets('run', {}, { wasRemoved: true })).toEqual(['end', 'datastore.member-removed'])
   expect(await meets('join', {}, { wasRemoved: true })).toEqual(['aside', 'epoch 2'])
 })

@@ -87,7 +87,7 @@ describe('Kubernetes certificates that a clock change has made invalid', () => {
   it.each([
     ['ahead', 400],
     ['back', -400],
-  ])('make muster restart Kubernetes immediately after the clock jumps 400 days %s', async (_, days) => {
+  ])('trigger a Kubernetes restart if the clock has jumped 400 days %s', async (_, days) => {
     await start('pki/admin.crt')
     const k0s = { kind: 'k0s', role: 'server' } as const
     const watch = new InvalidCertificateWatch(data)
@@ -103,7 +103,7 @@ describe('Kubernetes certificates that a clock change has made invalid', () => {
     expect(await watch.mustRestart(SERVER, inDays(400))).toBe(false)
   })
 
-  it('make muster restart Kubernetes if they were not yet valid at startup and have since expired', async () => {
+  it('trigger a Kubernetes restart if the clock moves from before their validity period to after their expiry', async () => {
     await start()
     const watch = new InvalidCertificateWatch(data)
     await watch.noteStart(SERVER, inDays(-400))

@@ -74,7 +74,7 @@ describe('an etcd learner', () => {
     return null
   }
 
-  it('is removed from etcd if it stays unreachable, and sooner if its machine’s attempt to join was abandoned', async () => {
+  it('is removed from etcd after being unhealthy for 10 s if its machine’s join was abandoned', async () => {
     expect(await lasts({}, ['bob'], null)).toBe(10_000)
     expect(await lasts({ name: '' }, [], 90_000)).toBe(90_000)
     // Its snapshot may take minutes over a slow link. It may also have lost its data, which blocks its next join.
@@ -82,7 +82,7 @@ describe('an etcd learner', () => {
     expect(await lasts({}, [], null)).toBeNull()
   })
 
-  it('is not removed from etcd while healthy, even if its machine’s previous attempt to join was abandoned', async () => {
+  it('stays in etcd as long as the learner is healthy, even if an earlier join of its machine was abandoned', async () => {
     for (const unstartedMs of [null, 90_000])
       expect(await lasts({ isHealthy: true }, ['bob'], unstartedMs)).toBeNull()
   })

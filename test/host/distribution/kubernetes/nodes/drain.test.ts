@@ -160,7 +160,7 @@ describe('draining a Node', () => {
     expect(cluster.open).toBe(0)
   })
 
-  test('preserves a cordon that a user sets concurrently', async () => {
+  test('leaves the Node cordoned afterwards if a user cordoned the Node just as the drain began', async () => {
     cluster.meanwhile = () => {
       cluster.node = { version: 9, isCordoned: true, mark: null }
     }
@@ -187,7 +187,7 @@ describe('draining a Node', () => {
     await drainer().uncordon()
   })
 
-  test('cannot be undone if the Node’s name cannot be looked up: uncordoning throws KubernetesApiError', async () => {
+  test('fails with KubernetesApiError at the uncordon step if the lookup of the Node’s name fails', async () => {
     const unknown = drainer({
       name: () => {
         throw silence()
@@ -234,7 +234,7 @@ describe('the selection of pods to evict in a Node drain', () => {
     { requiredKeys: ['metadata'] },
   )
 
-  test('includes only unfinished, non-mirror pods that have a controller other than a DaemonSet', () => {
+  test('skips finished pods, mirror pods, DaemonSet pods and pods without a controller', () => {
     fc.assert(
       fc.property(fc.array(document), (items) => {
         const pods = podSchema.array().parse(items)

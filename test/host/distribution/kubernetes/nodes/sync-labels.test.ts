@@ -54,16 +54,16 @@ describe('applying the configured labels and taints to a Node', () => {
     ['topology.kubernetes.io/zone', 'may', true],
     ['node-role.kubernetes.io/worker', 'may not', false],
     ['kubernetes.io/anything', 'may not', false],
-  ])('treats "%s" as a label that a kubelet %s set on its own Node', (label, _, may) => {
+  ])('knows that the label "%s" %s be set by a kubelet on its own Node', (label, _, may) => {
     expect(isForKubelet(label)).toBe(may)
   })
 
   it.each([
     ['parses the key, value and effect of', 'a=b:NoSchedule', { key: 'a', value: 'b', effect: 'NoSchedule' }],
     ['parses the key and effect of', 'a:NoExecute', { key: 'a', effect: 'NoExecute' }],
-    ['rejects', 'a=b', null],
-    ['rejects', 'a:Sometimes', null],
-  ])('%s the taint "%s"', (_, text, taint) => {
+    ['rejects the missing effect in', 'a=b', null],
+    ['rejects the unknown effect in', 'a:Sometimes', null],
+  ])('%s the taint string "%s"', (_, text, taint) => {
     expect(parseTaint(text)).toEqual(taint)
   })
 
@@ -129,7 +129,7 @@ describe('applying the configured labels and taints to a Node', () => {
       '["agent","--node-external-ip","192.168.7.4"]',
       null,
     ],
-    ['keeps the external-ip annotation if the arguments of k3s are unknown', undefined, null],
+    ['keeps the external-ip annotation if the Node has no k3s.io/node-args annotation', undefined, null],
   ])('%s', (_, nodeArgs, gone) => {
     const annotations = {
       'k3s.io/external-ip': '192.168.7.4',

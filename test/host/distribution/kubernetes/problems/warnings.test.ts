@@ -65,7 +65,7 @@ describe('k3s certificates', () => {
     expect(await expiryWarnings('agent', pathsIn(root), join(root, 'none.crt'))).toEqual([])
   })
 
-  it('cause a hint to renew them if they have expired, or a hint to set the clocks if they are not yet valid', () => {
+  it('produce a hint to renew the certificates if expired, or to correct the clocks if not yet valid', () => {
     const output = 'x509: certificate has expired or is not yet valid: current time 2026-01-02T00:00:00Z is'
     expect(clockSkew('k3s', `${output} after 2026-01-01T00:00:00Z`).hint).toContain(
       'To renew the certificates, restart',
@@ -143,14 +143,14 @@ describe('snapshots that k3s makes before rollouts', () => {
 })
 
 describe('the programs that k3s extracts into its data directory', () => {
-  it('are extracted at muster’s request before k3s first starts, and not a second time', async () => {
+  it('are unpacked in advance by running `k3s ctr`, which muster does only once', async () => {
     const program = putFile(join(root, 'k3s'), '#!/bin/sh\necho "$@" >> "$3/asked"; mkdir "$3/data"\n', 0o755)
     const { signal } = new AbortController()
     for (let time = 0; time < 2; time++) await unpackAhead(program, root, signal)
     expect(readFileSync(join(root, 'asked'), 'utf8')).toBe(`ctr --data-dir ${root}\n`)
   })
 
-  it('are deleted once no process uses them, unless they belong to the current or the previous k3s version', async () => {
+  it('are deleted if they are older than the previous k3s version and no process still runs them', async () => {
     const unpacked = join(root, 'data')
     const [gone = '', used = '', before = '', last = ''] = ['a', 'b', 'c', 'd'].map((digit) =>
       digit.repeat(64),

@@ -33,13 +33,13 @@ const started = (digit: string, before: LastStart | null): LastStart => ({
   ...artefactsToNote(naming(digit), before),
 })
 
-describe('garbage collection of downloads keeps', () => {
-  it('the k3s binaries of the configured, the running and the previous version', () => {
+describe('garbage collection of downloads', () => {
+  it('keeps the k3s binaries of the configured, the running and the previous version', () => {
     const runs = started('c', started('b', started('a', null)))
     expect(keptArtefacts([naming('c'), naming('d')], runs)).toEqual([sum('b'), sum('c'), sum('d')])
   })
 
-  it('the previous version’s k3s binary, even after the current version has restarted several times', () => {
+  it('keeps the previous version’s k3s binary even after the current version has restarted several times', () => {
     const twice = started('b', started('b', started('a', null)))
     expect(keptArtefacts([naming('b')], twice)).toEqual([sum('a'), sum('b')])
   })

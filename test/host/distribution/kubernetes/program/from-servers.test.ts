@@ -6,7 +6,7 @@ import {
 import { fromServers } from '../../../../../src/host/distribution/kubernetes/program/program.ts'
 import { pathsIn } from '../../k3s/fixtures.ts'
 
-it('a machine asks the servers for the k3s binary again only if its download has stalled', async () => {
+it('a machine that is downloading k3s from the servers repeats its request only if the download makes no progress', async () => {
   vi.useFakeTimers()
   onTestFinished(() => void vi.useRealTimers())
   const download = Promise.withResolvers<string>()

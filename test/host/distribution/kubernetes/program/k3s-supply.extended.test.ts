@@ -212,7 +212,7 @@ describe('a new cluster that needs a k3s binary', () => {
     expect(served).toEqual([`${LATER}/sha256sum-${ARCH}.txt`, `${LATER}/${K3S_FILES[ARCH]}`])
   })
 
-  it('waits for a server’s preinstalled k3s instead of downloading k3s from the internet', async () => {
+  it('copies the k3s binary that is preinstalled on one server instead of downloading k3s from the internet', async () => {
     const [a, b] = [await machine('a'), await machine('b', { own: OLDER })]
     expect(await attempt(a)).toMatchObject({ code: 'k3s.on-its-way', severity: 'info' })
     await gets(b, OLDER)
@@ -220,7 +220,7 @@ describe('a new cluster that needs a k3s binary', () => {
     expect(mirror.requests).toEqual([])
   })
 
-  it('delays downloading k3s from the internet for up to 30 s if one of its servers is unreachable', async () => {
+  it('waits 30 s for an unreachable server, which might have the binary, before downloading k3s from the internet', async () => {
     const a = await machine('a')
     ;(await machine('b')).isSilent = true
     expect(await attempt(a)).toMatchObject({ code: 'k3s.on-its-way' })
@@ -229,7 +229,7 @@ describe('a new cluster that needs a k3s binary', () => {
     await gets(a, TESTED)
   })
 
-  it('asks the user to set distribution.version before downloading k3s if only an agent has k3s preinstalled', async () => {
+  it('downloads nothing and asks the user to set `distribution.version` if k3s is preinstalled only on an agent', async () => {
     const a = await machine('a')
     await machine('b', { role: 'agent', own: OLDER })
     await reports(a, /agent b has v1\.35\.7/, /muster config set distribution\.version v1\.35\.7/)
@@ -248,7 +248,7 @@ describe('a new cluster that needs a k3s binary', () => {
 })
 
 describe('a running cluster', () => {
-  it('makes a joining machine use the cluster’s k3s version instead of a newer default, even if no server responds at first', async () => {
+  it('gives a joining agent the cluster’s k3s version, even if the agent’s muster release defaults to a newer version', async () => {
     const [a, b] = [await machine('a', { own: OLDER }), await machine('b', { role: 'agent', tested: LATER })]
     await gets(a, OLDER)
     await found(a)
@@ -282,7 +282,7 @@ describe('a running cluster', () => {
     expect(await attempt(a)).toBe(OLDER)
   })
 
-  it('downloads k3s for a machine with another CPU architecture only if that machine requests the cluster’s k3s version', async () => {
+  it('downloads a k3s binary for another CPU architecture on a machine’s request, but only in the cluster’s k3s version', async () => {
     const a = await machine('a', { own: OLDER })
     await gets(a, OLDER)
     await found(a)
@@ -310,7 +310,7 @@ describe('without internet access, a missing k3s binary', () => {
     await gets(a, OLDER)
   })
 
-  it('is obtained from an offline bundle of any k3s release that is placed on one server', async () => {
+  it('is supplied to all machines from an offline bundle on one server, even if the bundle has a non-default k3s version', async () => {
     const [a, b] = [await machine('a', { isOffline: true }), await machine('b', { isOffline: true })]
     await reports(a, /cannot get k3s/, HINTS)
     await b.sources.store?.offer(sha256(binary(LATER)), await nodes.file(binary(LATER)))
@@ -336,7 +336,7 @@ describe('a k3s download', () => {
     await gets(a, LATER, LATER)
   })
 
-  it('does not mistake a login page for the checksum list', async () => {
+  it('reports a problem if the mirror serves a login page instead of the checksum file', async () => {
     files.set(`${LATER}/sha256sum-${ARCH}.txt`, PORTAL)
     await reports(await machine('a'), /sha256sum-\w+\.txt has no line for k3s/, /login page/, LATER)
   })

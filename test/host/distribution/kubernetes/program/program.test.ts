@@ -79,7 +79,7 @@ describe('finding the k3s binary', () => {
     expect(await find(null)).toMatchObject({ path: found, version: 'v1.32.1+k3s1' })
   })
 
-  it('rejects a binary with the wrong version', async () => {
+  it('rejects a binary whose version differs from the version in the cluster settings', async () => {
     const named = put(join(root, 'named'), script('v1.32.1+k3s1'))
     await expect(find(named, { ...plainKubernetes(), version: VERSION })).rejects.toMatchObject(
       code('wrong-version'),
@@ -106,7 +106,7 @@ describe('finding the k3s binary', () => {
     })
   })
 
-  it('downloads and caches a server’s binary if the local binary is missing or has the wrong version', async () => {
+  it('downloads k3s from a server if the local binary does not have the cluster’s k3s version', async () => {
     const path = put(join(root, 'named'), script('v1.32.1+k3s1'))
     const file = put(join(root, 'of-the-server'), script(VERSION))
     const given = { version: VERSION, sha256: sha256(script(VERSION)) }
@@ -141,12 +141,12 @@ describe('finding the k3s binary', () => {
     await expect(find(named, artefact('other'))).rejects.toMatchObject(code('wrong-checksum'))
   })
 
-  it('uses a binary from PATH if its checksum matches', async () => {
+  it('uses the k3s in PATH if that binary has the checksum given in the cluster settings', async () => {
     put(join(root, 'path/k3s'), script(VERSION))
     expect(dirname((await find(null, artefact(script(VERSION)))).path)).toBe(dirname(paths.binary))
   })
 
-  it('downloads the binary that the cluster settings specify only once, and verifies its checksum', async () => {
+  it('downloads k3s from the URL in the cluster settings once, and reuses the file afterwards', async () => {
     const settings = artefact(script(VERSION), 'https://example.org/k3s')
     await expect(find(null, settings)).rejects.toMatchObject({
       problem: { code: 'k3s.not-fetched', hint: expect.stringContaining(sha256(script(VERSION))) },
@@ -165,7 +165,7 @@ describe('finding the k3s binary', () => {
     )
   })
 
-  it('reports a problem with the cause and a fix for as long as downloading the binary fails', async () => {
+  it('reports the problem k3s.not-fetched while the download fails, and clears the problem when the download recovers', async () => {
     const reported: (HostProblem | null)[] = []
     const ensure: Ensure = async (artefact, { progress } = {}) => {
       const from = { origin: 0, peers: 0 }
@@ -251,7 +251,7 @@ describe('container image archives for offline use', () => {
     ['airgap', 'airgap.tar.gz'],
     ['airgap.tar', 'airgap.tar.tar.gz'],
     ['airgap.TGZ', 'airgap.TGZ.tar.gz'],
-  ])('get the extension that k3s needs for their compression: %s is stored as %s', async (name, file) => {
+  ])('get a .tar.gz suffix if gzipped, so the archive "%s" is stored as "%s"', async (name, file) => {
     const bytes = gzipSync('images')
     const images = [{ name, url: null, sha256: createHash('sha256').update(bytes).digest('hex') }]
     const place = (store: ArtefactStore | null): Promise<void> =>

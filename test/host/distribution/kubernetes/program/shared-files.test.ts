@@ -10,7 +10,7 @@ import { startContent } from '../../../../../src/host/downloads/content.ts'
 
 const AUTHORITY = { sha256: 'a'.repeat(64), path: '/var/lib/k0s/pki/ca.crt' }
 
-test('a file is added to the download cache only once if it is offered to peers twice while it is in use', async () => {
+test('sharing the same file with peers twice adds the file to the download cache only once', async () => {
   const offered: string[] = []
   const library: ArtefactStore = {
     ensure: async () => AUTHORITY.path,

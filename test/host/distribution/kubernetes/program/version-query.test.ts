@@ -40,7 +40,7 @@ async function ask(whom: 'servers' | 'members') {
   return { told: holders.map(({ name, versionReport }) => [name, versionReport]) }
 }
 
-it('a machine that asks its peers for the cluster’s k3s version asks the leader first, and ignores malformed answers', async () => {
+it('the query for the cluster’s k3s version goes to the leader first, and treats a server’s malformed answer as no answer', async () => {
   expect(await ask('servers')).toEqual({
     told: [
       ['leader', HAS],
@@ -51,6 +51,6 @@ it('a machine that asks its peers for the cluster’s k3s version asks the leade
   })
 })
 
-it('a machine that asks its peers for the cluster’s k3s version skips unreachable agents', async () => {
+it('the query for the cluster’s k3s version is not sent to unreachable agents', async () => {
   expect((await ask('members')).told.slice(4)).toEqual([['agent', HAS]])
 })

@@ -28,7 +28,7 @@ function setUp(serversHaveNodes = true) {
   return { calls, api, nodes: new RestoredNodes(() => serversHaveNodes) }
 }
 
-it('after a datastore restore, pods are deleted only from those Nodes in the backup that match no current machine', async () => {
+it('after a datastore restore, the leader deletes the pods of a restored Node only if the Node’s machine is no longer in the cluster', async () => {
   const { calls, api, nodes } = setUp()
   const all = [ADA, restored('bob'), OLD, plainNode('registered-later', false)]
   expect(await nodes.release(LEADER, all, api, 0)).toEqual(['old'])
@@ -52,7 +52,7 @@ it('after a datastore restore, the leader waits up to three minutes for all mach
   expect(await nodes.release(LEADER, [ADA, OLD], api, 180_000)).toEqual(['old'])
 })
 
-it('rescheduling pods after a datastore restore does not wait for a server without a kubelet', async () => {
+it('after a datastore restore, the leader reschedules pods without waiting for the Node of a server that runs no kubelet', async () => {
   const { api, nodes } = setUp(false)
   expect(await nodes.release(LEADER, [BOB, OLD], api, 0)).toEqual(['old'])
 })

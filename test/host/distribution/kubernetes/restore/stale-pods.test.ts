@@ -39,7 +39,7 @@ async function stops(...orders: KubernetesOrder[]): Promise<boolean[]> {
   return results
 }
 
-it('an agent stops the pods from before a datastore restore exactly once, when the restored datastore becomes available', async () => {
+it('after a datastore restore, an agent stops its old pods once, as soon as the restored datastore is available', async () => {
   expect(await stops(agent(1), agent(2, []), agent(2), agent(2))).toEqual([false, false, true, false])
 })
 
@@ -56,7 +56,7 @@ it('an agent stops the pods from before a datastore restore even if muster is up
 })
 
 it.each(['reset', 'join'] as const)(
-  'during a datastore restore, a server stops its old pods exactly once if it is about to %s the etcd cluster',
+  'during a datastore restore, a server that is about to %s the etcd cluster stops its old pods, and does not stop pods a second time',
   async (action) => {
     const order = k3sOrder({ action, epoch: 2 })
     expect(await stops(order, order)).toEqual([true, false])
@@ -72,7 +72,7 @@ it('a datastore restore stops no pods on a machine where muster never started Ku
   expect(await stops(k3sOrder({ action: 'join', epoch: 2 }))).toEqual([false])
 })
 
-it('if stopping the pods from before a datastore restore fails, the agent tries again to stop those pods', async () => {
+it('after a datastore restore, an agent retries stopping its old pods if the first attempt fails', async () => {
   await stops(agent(1))
   await expect(
     new StalePods(state).clear(agent(2), () => Promise.reject(new Error('crash'))),

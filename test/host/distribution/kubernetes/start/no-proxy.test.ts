@@ -7,27 +7,27 @@ const machine = { ...MACHINE, ranges: [...MACHINE.ranges, { interface: 'muster0'
 const HTTPS_PROXY = 'http://proxy.example:3128'
 
 it.each([
-  ['gets no NO_PROXY if no proxy variable is set', { A: 'b' }, { A: 'b' }],
+  ['does not set NO_PROXY if no proxy variable is set', { A: 'b' }, { A: 'b' }],
   [
-    'gets the mesh CIDR as NO_PROXY if HTTPS_PROXY is set',
+    'sets NO_PROXY to the mesh CIDR if HTTPS_PROXY is set',
     { HTTPS_PROXY },
     { HTTPS_PROXY, NO_PROXY: '10.86.0.0/16' },
   ],
   [
-    'gets the mesh CIDR appended to its existing NO_PROXY',
+    'appends the mesh CIDR to an existing NO_PROXY variable',
     { HTTPS_PROXY, NO_PROXY: 'a.b' },
     { HTTPS_PROXY, NO_PROXY: 'a.b,10.86.0.0/16' },
   ],
   [
-    'gets the mesh CIDR appended to its lower-case no_proxy',
+    'appends the mesh CIDR to an existing lower-case no_proxy variable',
     { https_proxy: 'x', no_proxy: 'a' },
     { https_proxy: 'x', no_proxy: 'a,10.86.0.0/16' },
   ],
-])('the environment in which Kubernetes starts %s', (_, given, expected) => {
+])('when starting Kubernetes, muster %s', (_, given, expected) => {
   expect(withNoProxy(given, k3sOrder(), machine)).toEqual(expected)
 })
 
-it('muster does not add NO_PROXY to the environment of k3s if the user’s variables are set to replace muster’s defaults', () => {
+it('muster does not add NO_PROXY to the environment of k3s if `distribution.replace_env` is true', () => {
   const plain = plainKubernetes()
   const settings = { ...plain, server: { ...plain.server, replaceEnv: true } }
   expect(withNoProxy({ HTTPS_PROXY }, k3sOrder({ settings }), machine)).toEqual({ HTTPS_PROXY })

@@ -40,13 +40,13 @@ it('an agent restarts k3s after a restore changes the cluster CA', async () => {
 
 it.each([
   [
-    'is restarted if it has never joined the cluster',
+    'restarts k3s if the agent has never been ready',
     Number.POSITIVE_INFINITY,
     'it connects through another server now',
   ],
-  ['is not restarted if it was still ready 15 s ago', 15_000, null],
-  ['is restarted if it has not been ready for a minute', 60_000, 'it connects through another server now'],
-])('after an agent is told to connect to a different server, its k3s %s', (_what, sinceReadyMs, why) => {
+  ['does not restart k3s if the agent was ready only 15 s ago', 15_000, null],
+  ['restarts k3s if the agent was last ready 60 s ago', 60_000, 'it connects through another server now'],
+])('when an agent is assigned a different server, muster %s', (_what, sinceReadyMs, why) => {
   const wanted = { machine: MACHINE, target: '10.86.0.3', version: null, started: STARTED, alike: [] }
   const found = {
     started: STARTED,

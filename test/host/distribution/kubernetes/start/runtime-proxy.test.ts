@@ -22,7 +22,7 @@ it('the machine’s HTTP proxy is passed to k3s only in CONTAINERD_ variables, w
 })
 
 it.each([{ env: { HTTPS_PROXY: 'other' } }, { env: { CONTAINERD_https_proxy: '' } }, { replaceEnv: true }])(
-  'muster does not pass the machine’s HTTP proxy to containerd if the k3s server options are %j',
+  'muster does not pass the machine’s HTTP proxy to containerd if the user overrides the k3s environment with %j',
   (server) => {
     expect(runtimeVariables(PROXY, orderWith(server), machine)).toEqual({})
     expect(runtimeProxyDigest(PROXY, orderWith(server))).toBeUndefined()
