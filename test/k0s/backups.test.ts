@@ -52,7 +52,7 @@ describe('three k0s servers and an agent', () => {
     return expectControllers(k0sCluster, 3)
   }
 
-  itNeeds([], 'restore a datastore backup on a server other than the one that saved it', async () => {
+  itNeeds([], 'can restore a datastore backup on one server that was saved on another server', async () => {
     const [by] = atLeast(1, await expectControllers(k0sCluster, 3))
     address = (await statusOf(by)).self.address
     authority = await authorityOf(by)

@@ -44,7 +44,7 @@ describe('k0s servers managed by muster', () => {
 
   itNeeds(
     [],
-    'initialise the datastore on the first start, and use a join token on a restart so that no second cluster can form',
+    'initialise the datastore only on the first start, and restart with --token-file so that no second cluster can form',
     async () => {
       a.start().apply('initialise')
       const facts = await a.untilHealthy()
@@ -66,7 +66,7 @@ describe('k0s servers managed by muster', () => {
     },
   )
 
-  itNeeds([], 'store the join tokens derived from the plan as bootstrap token Secrets', async () => {
+  itNeeds([], 'store muster’s join tokens in Kubernetes as bootstrap token Secrets', async () => {
     const names = await a.machine.names(SECRETS)
     for (const { id } of Object.values(TOKENS)) expect(names).toContain(`bootstrap-token-${id}`)
   })
@@ -89,7 +89,7 @@ describe('k0s servers managed by muster', () => {
 
   itNeeds(
     ['node'],
-    'admit agents, which keep running when the server that they joined through is gone',
+    'let an agent join, and the agent stays ready after the server through which the agent joined has stopped',
     async () => {
       const order = { ...known(d, [b, a, c]), role: 'agent' as const, secret: null }
       d.start().apply('run', order)
@@ -154,7 +154,7 @@ describe('k0s servers managed by muster', () => {
     }
   })
 
-  itNeeds([], 'keep running when the daemon dies, and are adopted by the next daemon', async () => {
+  itNeeds([], 'keep running while the muster daemon is killed and started again', async () => {
     await expectTakenOver(b, known(b, [a, b, c]))
   })
 
@@ -172,7 +172,7 @@ describe('k0s servers managed by muster', () => {
     expect(stdout).toBe('ok')
   })
 
-  itNeeds(['node'], 'are the only source of a kubeconfig: an agent refuses a request for one', async () => {
+  itNeeds(['node'], 'are needed to get a kubeconfig, because an agent refuses to issue one', async () => {
     expect(await d.kubeconfig('mesh')).toContain('only a server that runs k0s')
   })
 
@@ -197,7 +197,7 @@ describe('k0s servers managed by muster', () => {
     await runAll(servers, { ...back, otherSecret: secret, otherAgentSecret: agentSecret })
   })
 
-  itNeeds(['node'], 'delete a removed server’s Node and etcd member, so its name can be reused', async () => {
+  itNeeds(['node'], 'delete a removed server’s Node and etcd member, which frees the node name', async () => {
     await c.stop()
     const two = { revision: 3, prepare: { revision: 3, settings: a.order('run').settings } }
     for (const server of [a, b]) server.apply('run', known(server, [a, b], { ...two, gone: ['node-3'] }))

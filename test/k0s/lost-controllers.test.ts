@@ -15,7 +15,7 @@ import {
 import { K0sMachine } from './machines.ts'
 import { itNeeds } from './tested-program.ts'
 
-describe('four k0s machines, three of them servers,', () => {
+describe('a k0s cluster with three servers and one agent', () => {
   let k0sCluster: K0sCluster
   let hosts: readonly LabHost[]
 
@@ -32,7 +32,7 @@ describe('four k0s machines, three of them servers,', () => {
 
   const controllers = () => expectControllers({ ...k0sCluster, hosts }, 3)
 
-  itNeeds([], 'keep their roles and data after a power cut of all machines', async () => {
+  itNeeds([], 'keeps the same servers and data after all machines lose power', async () => {
     const before = await controllers()
     await createConfigMap(before[0], 'before-the-cut')
     const { lab } = k0sCluster.cluster
@@ -44,7 +44,7 @@ describe('four k0s machines, three of them servers,', () => {
     await expectConfigMaps(after, 'before-the-cut')
   })
 
-  itNeeds([], 'replace a permanently lost server with the fourth machine', async () => {
+  itNeeds([], 'promotes the agent to replace a server that stays powered off', async () => {
     const [by, dead] = await controllers()
     if (dead === undefined) throw new Error('there are three controllers')
     await k0sCluster.cluster.lab.powerOff(dead)

@@ -9,10 +9,10 @@ import {
 } from './clusters.ts'
 import { itNeeds } from './tested-program.ts'
 
-describe('three k0s servers, two of which are lost,', () => {
+describe('a three-server k0s cluster', () => {
   itNeeds(
     [],
-    'become a working cluster again after `muster recover` on the remaining server',
+    'works again after the loss of two servers once `muster recover` is run on the remaining server',
     async ({ onTestFinished }) => {
       const k0sCluster = await createK0sCluster({ name: 'k0s-recover', hosts: 3, more: { promote: 'any' } })
       const { lab } = k0sCluster.cluster

@@ -20,7 +20,7 @@ const STEADY = 10
 describe('three servers with a shared address', () => {
   itNeeds(
     ['node'],
-    'keep that address reachable, with only short interruptions, through a server’s power cut and an OS upgrade',
+    'keep the shared address reachable, apart from short interruptions, when one server loses power and during an OS upgrade',
     async ({ onTestFinished }) => {
       const more = { address: ADDRESS, os: SLOTS_SETTINGS }
       const cluster = await createK3sCluster({ name: 'k3s-address', hosts: 3, more })

@@ -42,7 +42,7 @@ describeNeeds(['node'], 'an app whose volume is on the leader', () => {
   }
   const soon = { timeout: TIMEOUT_MS, interval: 2_000 }
 
-  it('causes exactly one app.down webhook event when the leader fails, and one app.up event when that machine returns', async () => {
+  it('causes exactly one app.down alert when the volume’s machine fails, and one app.up alert when the machine returns', async () => {
     const { nodes, cluster: seen } = await statusOf(cluster.host(1))
     const leader = hosts.find(({ name }) => name === nodes.find(({ id }) => id === seen.leader)?.name)
     const other = hosts.find((host) => host !== leader)

@@ -70,7 +70,7 @@ spec:
 
 itNeeds(
   ['real'],
-  'a Kubernetes object that has moved to another app is not deleted with its original app, and the CLI says so',
+  '`app apply` does not delete an object that was dropped from the app’s manifest if another app now contains that object',
   async () => {
     const uid = async () =>
       JSON.parse((await apps.call('GET', '/api/v1/namespaces/default/configmaps/moved')).text).metadata.uid
@@ -108,7 +108,7 @@ it('over remote access, an operator key can apply an app, and a reader key can l
   expect([denied.exitCode, denied.stderr]).toEqual([1, expect.stringContaining('a read-only key')])
 })
 
-it('`muster app apply --dry-run` warns, whichever machine it connects to, if a removed app with the same name left objects behind', async () => {
+it('`muster app apply --dry-run` warns, on every member, about objects left behind by a removed app of the same name', async () => {
   expect(
     (await type(['--cluster', 'boss', 'app', 'apply', '-', '--name', 'kept'], map('kept'))).exitCode,
   ).toBe(0)

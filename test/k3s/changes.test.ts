@@ -19,7 +19,7 @@ import { itNeeds, testedK3s } from './tested-program.ts'
 /** Three servers, and two agents where there can be any. */
 const COUNT = testedK3s.has.includes('node') ? 5 : 3
 
-describe('machines that download their k3s binary', () => {
+describe('in a k3s cluster,', () => {
   const scratch = useSharedDirectory()
   let cluster: Cluster
   let origin: OriginServer
@@ -86,14 +86,14 @@ describe('machines that download their k3s binary', () => {
     return some.filter(({ name }) => nodes.some((node) => node.name === name && node.role !== 'pending'))
   }
 
-  itNeeds([], 'share the downloaded binary with each other', async () => {
+  itNeeds([], 'machines fetch the k3s binary from each other, not only from the download URL', async () => {
     await untilRun(first)
     const fetched = hosts.flatMap((host) => logged(host, 'content.fetched'))
     expect(fetched).toHaveLength(hosts.length)
     expect(fetched.filter(({ fromPeers }) => fromPeers !== 0).length).toBeGreaterThan(0)
   })
 
-  itNeeds(['node'], 'do not use pod network addresses as WireGuard endpoints', async () => {
+  itNeeds(['node'], 'no machine uses a pod network address as a WireGuard endpoint', async () => {
     await untilRun(first)
     for (const host of hosts) {
       // A Node can be ready before flannel has created its interface.
@@ -106,7 +106,7 @@ describe('machines that download their k3s binary', () => {
     }
   })
 
-  itNeeds(['node'], 'restore the pod network after the mesh interface is deleted', async () => {
+  itNeeds(['node'], 'muster restores the pod network if a machine’s mesh interface is deleted', async () => {
     await untilRun(first)
     const agent = defined(hosts.find((host) => servers.every((each) => each.host !== host)))
     const lost = [agent, server(1).host]
@@ -125,7 +125,7 @@ describe('machines that download their k3s binary', () => {
 
   itNeeds(
     [],
-    'answer `muster kubeconfig` with a working kubeconfig on a server, and with an error on an agent',
+    '`muster kubeconfig` prints a working kubeconfig on a server, and exits with 1 on an agent',
     async () => {
       const laptop = await cluster.lab.addHost()
       const name = 'api.shop-12.example'
@@ -147,7 +147,7 @@ describe('machines that download their k3s binary', () => {
     },
   )
 
-  itNeeds([], 'report an error and keep k3s running if an upgrade has the wrong checksum', async () => {
+  itNeeds([], 'an upgrade with a wrong checksum causes k3s.not-fetched and leaves k3s running', async () => {
     await untilRun(first)
     const before = await untilSeen(hosts, 'k3s runs on each of them', async () => {
       const all = await pids()
@@ -184,7 +184,7 @@ describe('machines that download their k3s binary', () => {
 
   itNeeds(
     [],
-    'confine the failure to one server if a rollout adds an unknown k3s flag, and recover once the flag is removed',
+    'a rollout of an unknown k3s flag breaks only one server, which recovers once the flag is removed',
     async () => {
       await apply(server(0), 'unknown-flag', configWith(first, '--no-such-flag=1'))
       const view = await untilView(hosts, 'a machine reports the unknown flag', (seen) =>
@@ -209,7 +209,7 @@ describe('machines that download their k3s binary', () => {
 
   itNeeds(
     ['versions'],
-    'upgrade to the next version while a client writes, and lose no acknowledged write',
+    'a k3s upgrade restarts the servers one at a time and loses no acknowledged write',
     async () => {
       const before = await viewOf(hosts)
       const addresses = servers.map(({ host }) => before.get(host.index)?.self.address ?? '')
@@ -240,7 +240,7 @@ describe('machines that download their k3s binary', () => {
     },
   )
 
-  itNeeds(['node'], 'remain one cluster through `node promote`, `demote` and `remove`', async () => {
+  itNeeds(['node'], '`node promote`, `demote` and `remove` each leave a working cluster', async () => {
     const by = server(0)
     const spare = defined(hosts.find((host) => servers.every((each) => each.host !== host)))
     const order = async (subcommand: string, host: LabHost, ...more: string[]): Promise<void> => {
@@ -269,7 +269,7 @@ describe('machines that download their k3s binary', () => {
 
   itNeeds(
     ['node', 'rotation'],
-    'admit a new machine that has the new network token after `token rotate`',
+    'a new machine can join with the network token that `muster token rotate` prints',
     async () => {
       const members = hosts.filter((host) => servers.every((each) => each.host !== host))
       const by = server(0)

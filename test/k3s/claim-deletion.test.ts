@@ -36,7 +36,7 @@ describeNeeds(['node'], 'an app’s PersistentVolumeClaim', () => {
   })
   afterAll(() => cluster.lab.destroy())
 
-  it('is backed up before `app remove` deletes it, and `app rollback` prints the command that restores the volume', async () => {
+  it('is backed up and then deleted by `app remove`, and a later `app rollback --dry-run` prints the command that restores the volume', async () => {
     await install('till', true)
     expect(await muster('app remove till --dry-run')).toContain('first backs up default/till')
     await muster('app remove till --yes')
@@ -61,7 +61,7 @@ describeNeeds(['node'], 'an app’s PersistentVolumeClaim', () => {
     await expect.poll(() => exists('stock'), SOON).toBe(false)
   })
 
-  it('is not deleted by a manifest update through muster’s API while the volume’s backup fails, until the claim is annotated with backup=none', async () => {
+  it('is kept after removal from the manifest if the volume cannot be backed up, and is deleted once annotated with muster.dev/backup=none', async () => {
     await install('menu', false)
     const post = (path: string, body: object) =>
       succeeds(

@@ -54,11 +54,11 @@ describeNeeds(['versions', 'minor'], 'on a server whose k3s was upgraded from a 
     expect((await statusOf(cluster.host(1))).problems.map(({ code }) => code)).not.toContain('config.differs')
   })
 
-  it('a k3s upgrade can be rolled back to the original binary', async () => {
+  it('`rollout rollback --settings` returns k3s to the original binary', async () => {
     await change('first', 'rollout', 'rollback', '--settings')
   })
 
-  it('a rollback to an older k3s minor version is reported as a problem, and k3s keeps running without a restart', async () => {
+  it('muster does not carry out a rollback to an older k3s minor version, but reports a problem and leaves k3s running', async () => {
     await upgrade('minor')
     const pids = await machineOf(cluster, cluster.host(1)).pids()
     await muster('rollout', 'rollback', '--settings')

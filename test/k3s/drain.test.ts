@@ -100,7 +100,7 @@ describeNeeds(['node'], 'a machine that drains its own Kubernetes Node', () => {
     }
   })
 
-  itNeeds([], 'does not uncordon the Node afterwards if an operator had cordoned the Node', async () => {
+  itNeeds([], 'leaves the Node cordoned if an operator had cordoned the Node before the drain', async () => {
     const { name } = agent.self
     await call('PATCH', `/api/v1/nodes/${name}`, { spec: { unschedulable: true } })
     expect(await agent.changeWorkload('drain')).toMatchObject({ fault: null })
@@ -110,7 +110,7 @@ describeNeeds(['node'], 'a machine that drains its own Kubernetes Node', () => {
     await call('PATCH', `/api/v1/nodes/${name}`, { spec: { unschedulable: null } })
   })
 
-  itNeeds([], 'delays an eviction that a PodDisruptionBudget forbids until another pod runs', async () => {
+  itNeeds([], 'waits to evict a pod until the pod’s PodDisruptionBudget allows the eviction', async () => {
     const { name } = agent.self
     const { status } = await call('POST', '/apis/policy/v1/namespaces/default/poddisruptionbudgets', {
       metadata: { name: 'shop' },

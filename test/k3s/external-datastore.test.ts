@@ -56,7 +56,7 @@ describe('three machines with an external datastore', () => {
   const hooksOf = async (host: LabHost): Promise<string[]> =>
     (await host.exec(['cat', HOOKS_LOG])).stdout.trim().split('\n')
 
-  itNeeds([], 'are servers of one cluster, without embedded etcd', async () => {
+  itNeeds([], 'all become servers of the same k3s cluster, and none runs embedded etcd', async () => {
     const tokens = await Promise.all(machines().map((machine) => machine.token()))
     expect(new Set(tokens).size).toBe(1)
     for (const machine of machines()) {
@@ -77,7 +77,7 @@ describe('three machines with an external datastore', () => {
 
   itNeeds(
     [],
-    'each run the user’s hook commands once before and once after the k3s setup, and not again when k3s restarts',
+    'run the user’s "before" and "after" hooks once each when k3s is set up, and not again when k3s restarts',
     async () => {
       const expected = (host: LabHost): string[] =>
         ['before', 'after'].map((when) => `${when} server ${host.name}`)
@@ -98,7 +98,7 @@ describe('three machines with an external datastore', () => {
     },
   )
 
-  itNeeds(['node'], 'download the configured container image archive and import it', async () => {
+  itNeeds(['node'], 'each download and import the configured container image archive', async () => {
     for (const host of hosts) {
       expect(logged(host, 'content.fetched')).toHaveLength(1)
       await expectAirgapImage(machineOf(cluster, host))
@@ -122,7 +122,7 @@ describe('three machines with an external datastore', () => {
     },
   )
 
-  itNeeds([], 'stay ready while one server is off, and let it rejoin', async () => {
+  itNeeds([], 'keep serving the Kubernetes API while one of them is powered off', async () => {
     const [gone, ...rest] = atLeast(1, hosts)
     await cluster.lab.powerOff(gone)
     await untilView(rest, 'it is unreachable', (view) =>

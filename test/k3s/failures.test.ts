@@ -22,30 +22,34 @@ async function fresh({ onTestFinished }: TestContext): Promise<DistributionNode>
   return node
 }
 
-describe.concurrent('the k3s server that initialises the datastore', () => {
+describe.concurrent('a cluster’s first k3s server', () => {
   // Each killed start delays the next, so several machines share the stages.
   const STAGES = [
     ['start', 'listening', 'voter'],
     ['bootstrapped', 'etcd-started', 'api-ready'],
   ] as const
   for (const stages of STAGES) {
-    itNeeds(['fake'], `recovers from crashes at start-up stages ${stages.join(', ')}`, async (test) => {
-      const node = await fresh(test)
-      const crash = { do: 'crash', times: 1 }
-      await node.machine.injectFailures({
-        stages: Object.fromEntries(stages.map((stage) => [stage, crash])),
-      })
-      node.start().apply('initialise')
-      const facts = await node.until(
-        'healthy again',
-        ({ healthy, problems }) => healthy && problems.length === 0,
-      )
-      expect(facts).toMatchObject({ dataEpoch: 1, voter: true })
-      expect(await node.machine.voters()).toEqual([node.self.name])
-    })
+    itNeeds(
+      ['fake'],
+      `becomes healthy even if k3s crashes once at each of these start-up stages: ${stages.join(', ')}`,
+      async (test) => {
+        const node = await fresh(test)
+        const crash = { do: 'crash', times: 1 }
+        await node.machine.injectFailures({
+          stages: Object.fromEntries(stages.map((stage) => [stage, crash])),
+        })
+        node.start().apply('initialise')
+        const facts = await node.until(
+          'healthy again',
+          ({ healthy, problems }) => healthy && problems.length === 0,
+        )
+        expect(facts).toMatchObject({ dataEpoch: 1, voter: true })
+        expect(await node.machine.voters()).toEqual([node.self.name])
+      },
+    )
   }
 
-  itNeeds([], 'resumes the initialisation after a power cut instead of starting over', async (test) => {
+  itNeeds([], 'resumes initialising the datastore after a power cut', async (test) => {
     const node = await fresh(test)
     node.start().apply('initialise')
     await node.until('it runs', ({ running }) => running)
@@ -60,7 +64,7 @@ describe.concurrent('the k3s server that initialises the datastore', () => {
 
   itNeeds(
     [],
-    'moves its own data aside and joins the new datastore if another server has since initialised a replacement datastore',
+    'moves its etcd data aside and rejoins if another server has since initialised a new datastore for the cluster',
     async (test) => {
       const node = await fresh(test)
       node.start().apply('initialise')
@@ -92,7 +96,7 @@ describe.concurrent('the k3s server that initialises the datastore', () => {
     expect(node.facts?.clusterId).toBe(clusterId)
   })
 
-  itNeeds([], 'is stopped by muster if its data on disk belongs to another cluster', async (test) => {
+  itNeeds([], 'is stopped by muster if the k3s data on disk belongs to another cluster', async (test) => {
     const node = await fresh(test)
     node.start().apply('initialise')
     await node.untilHealthy()

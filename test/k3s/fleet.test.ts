@@ -135,7 +135,7 @@ afterAll(async () => {
   await lab?.destroy()
 })
 
-it('after `sites apply` is killed, two concurrent runs finish deploying a working version, with one reboot per online site', async () => {
+it('two concurrent runs of `sites apply` finish an OS upgrade that a killed run began, and each online site reboots only once', async () => {
   await machines.cutPower(shop(8))
   writeRelease('v2.img')
   await muster(`${APPLY} --dry-run`, 4)
@@ -156,7 +156,7 @@ it('after `sites apply` is killed, two concurrent runs finish deploying a workin
   expect(reboots.splice(0).sort()).toEqual(NAMES.slice(0, 7))
 })
 
-it('`sites apply` updates a site that was offline during the previous run, and changes nothing when run again', async () => {
+it('`sites apply` updates only the site that was offline during the previous run, and a further run changes nothing', async () => {
   await machines.restorePower(shop(8))
   await shop(8).untilStatus('it is ready', ({ self }) => self.stage === 'ready', TIMEOUT_MS)
   expect(await changedBy(APPLY)).toEqual(['shop-8'])
@@ -178,7 +178,7 @@ it('`sites apply` updates a site that was offline during the previous run, and c
 
 itNeeds(
   ['containerd', 'images'],
-  '`sites apply` halts at the first wave if the new app crashes every 25 s',
+  '`sites apply` stops after the first wave if the new version of an app keeps crashing',
   async () => {
     writeRelease('v2.img', 25)
     expect((await muster(APPLY, 1)).stderr).toMatch(/shop-1: the soak was interrupted twice: the app till/)
@@ -187,7 +187,7 @@ itNeeds(
   },
 )
 
-it('`sites apply` halts at the first wave if the OS image does not boot, does not retry that image, and recovers once the fleet file is reverted', async () => {
+it('`sites apply` stops after the first wave if the new OS image does not boot, and does not try that image again without --retry', async () => {
   writeRelease('broken.img')
   expect((await muster(APPLY, 1)).stderr).toMatch(/shop-1: the rollout of broken.* is halted.*no driver/)
   expect((await muster(APPLY, 1)).stderr).toContain('add --retry')
@@ -196,7 +196,7 @@ it('`sites apply` halts at the first wave if the OS image does not boot, does no
   expect(reboots).toEqual(['shop-1'])
 })
 
-it('`config apply --wait` returns when k3s has restarted, and `muster upgrade` changes nothing for the OS image that is already running', async () => {
+it('`config apply --wait` returns only after the rollout is done, and reports no change when repeated', async () => {
   const file = lab.share('args.yaml', 'muster: {distribution: {env: {GOGC: "90"}}}')
   const run = async (line: string) =>
     JSON.parse((await muster(`--cluster shop-3 ${line} --yes --accept-downtime --wait --json`)).stdout)
@@ -208,7 +208,7 @@ it('`config apply --wait` returns when k3s has restarted, and `muster upgrade` c
 
 if (!HELM) leaveOut('the example fleet', 'the real k3s and HELM_BIN')
 else
-  it('`sites apply` deploys the example’s chart and kustomize overlay, changes nothing when run again, and reports a broken template with its line', async () => {
+  it('`sites apply` deploys the Helm chart and the kustomize overlay of the example fleet.yaml, and a second run changes nothing', async () => {
     // Only shop-1 can run Helm, so it takes the place of the example's shop-3.
     const example = parse(readFileSync(join(EXAMPLE, 'fleet.yaml'), 'utf8'))
     const site = example.sites['shop-3']

@@ -35,7 +35,7 @@ describe('k3s servers managed by muster', () => {
 
   itNeeds(
     [],
-    'initialise the datastore once, and do not write cluster-init to a persistent file',
+    'initialise the datastore without writing `cluster-init` to the k3s configuration file',
     async () => {
       a.start().apply('initialise')
       const facts = await a.untilHealthy()
@@ -100,7 +100,7 @@ describe('k3s servers managed by muster', () => {
     }
   })
 
-  itNeeds([], 'keep running when the daemon is killed, and are adopted by the next daemon', async () => {
+  itNeeds([], 'keep running while the muster daemon is killed and started again', async () => {
     await expectTakenOver(b, known(b, [a, b, c]))
   })
 
@@ -112,7 +112,7 @@ describe('k3s servers managed by muster', () => {
     expect((await a.machine.members()).map(({ name }) => name).sort()).toEqual(before)
   })
 
-  itNeeds(['node'], 'let an agent reconnect through another server when its server is down', async () => {
+  itNeeds(['node'], 'accept a restarted agent even if the agent’s original server is down', async () => {
     const agent = (members: readonly DistributionNode[]): Partial<KubernetesOrder> => ({
       ...known(d, members),
       role: 'agent',
@@ -132,7 +132,7 @@ describe('k3s servers managed by muster', () => {
 
   itNeeds(
     ['node'],
-    'delete the Node and etcd member of a removed server, and allow its name to be reused',
+    'delete a removed server’s Node and etcd member, so that a server with the same name can join again',
     async () => {
       await c.stop()
       for (const server of [a, b]) server.apply('run', known(server, [a, b], { gone: ['node-3'] }))

@@ -44,7 +44,7 @@ async function apiAddressesOf(machine: K3sMachine): Promise<string[]> {
   return subsets.flatMap(({ addresses }) => addresses.map(({ ip }) => ip))
 }
 
-describe('a k3s that muster did not start', () => {
+describe('an existing k3s cluster that was set up without muster', () => {
   itNeeds(
     ['rotation'],
     'can be migrated to a muster cluster that consists of the original machine and two new machines',
@@ -115,7 +115,7 @@ describe('a k3s that muster did not start', () => {
 
   itNeeds(
     [],
-    'can have its etcd data imported by muster, both while etcd runs and after all servers have stopped',
+    'can be imported from etcd into a muster backup file, whether the k3s servers are running or stopped',
     async (test) => {
       const cluster = await createK3sCluster({ name: 'k3s-import-etcd', hosts: 2 })
       test.onTestFinished(() => cluster.lab.destroy())

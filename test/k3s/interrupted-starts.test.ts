@@ -163,7 +163,7 @@ describeNeeds(['real'], 'a joining server that loses power before its etcd has s
 describe('three machines that bootstrap a k3s cluster', () => {
   itNeeds(
     ['fake'],
-    'form a single datastore although each server loses power once at each stage of its k3s start-up',
+    'end up with a single datastore even if power cuts interrupt each stage of each server’s k3s start-up',
     async (test) => {
       const cluster = await make(test, { name: 'k3s-cuts', hosts: 3 })
       const { lab } = cluster

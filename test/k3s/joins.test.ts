@@ -3,7 +3,7 @@ import { DistributionNode, planOf } from './distribution-node.ts'
 import { createMachines, type K3sMachines } from './machines.ts'
 import { itNeeds } from './tested-program.ts'
 
-describe('a k3s server that joins an existing cluster', () => {
+describe('on a machine that is joining a k3s cluster as a server, muster', () => {
   let machines: K3sMachines
   let first: DistributionNode
   let joiner: DistributionNode
@@ -17,7 +17,7 @@ describe('a k3s server that joins an existing cluster', () => {
   })
   afterAll(() => machines.lab.destroy())
 
-  itNeeds([], 'does not start k3s while no existing server responds', async () => {
+  itNeeds([], 'does not start k3s while none of the existing servers responds', async () => {
     const order = planOf(first, joiner, [first])
     await first.stop()
     joiner.start().apply('join', order)
@@ -27,7 +27,7 @@ describe('a k3s server that joins an existing cluster', () => {
 
   itNeeds(
     ['fake'],
-    'gets itself promoted from etcd learner to voter if the existing server does not promote it',
+    'promotes the machine from etcd learner to voter if k3s leaves the machine a learner',
     async () => {
       await first.machine.injectFailures({ promotes: false })
       const taken = { do: 'exit', times: 1, words: 'listen tcp 0.0.0.0:6443: bind: address already in use' }

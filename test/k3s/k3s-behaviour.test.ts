@@ -125,7 +125,7 @@ describe('k3s', () => {
 
   itNeeds(
     ['node'],
-    'exits shortly after startup if the cluster CIDR excludes the pod CIDR of a Node',
+    'exits with 1 shortly after start-up if an existing Node’s pod CIDR is outside --cluster-cidr',
     async () => {
       // Flannel also rejects the Node's pod CIDR, and would shut k3s down before the controller manager does.
       const withoutFlannel = ['--flannel-backend=none', '--disable-network-policy']
@@ -163,7 +163,7 @@ describe('k3s', () => {
     await d.wipe()
   })
 
-  itNeeds([], 'adds two concurrently joining servers one at a time, as learners first', async () => {
+  itNeeds([], 'adds servers to etcd one by one, as learners first, if two servers join at once', async () => {
     const join = [`--token=${token}`, '--agent-token=agent-secret']
     for (const machine of [b, c]) machine.start('server', [serverAt(a), ...join])
     await expectOneByOne(a, 3, () => a.log())
@@ -212,7 +212,7 @@ describe('k3s', () => {
     })
   })
 
-  itNeeds(['node'], 'keeps an agent’s Node ready when its configured server is down', async () => {
+  itNeeds(['node'], 'keeps an agent’s Node ready while the server given in --server is down', async () => {
     await b.stop()
     await a.until('node-2 not ready', async () =>
       (await a.nodes()).some(({ name, conditions }) => name === 'node-2' && conditions.Ready !== 'True'),
@@ -225,7 +225,7 @@ describe('k3s', () => {
     await d.until('registered again', () => d.log().slice(before).includes('Successfully registered node'))
   })
 
-  itNeeds([], 'ignores --cluster-init and --server if a server restarts with etcd data', async () => {
+  itNeeds([], 'ignores --cluster-init and --server on a server that already has etcd data', async () => {
     const before = (await a.members()).map(({ name }) => name).sort()
     if (await b.isRunning()) await b.kill()
     b.start('server', [
@@ -248,7 +248,7 @@ describe('k3s', () => {
     await b.untilReady()
   })
 
-  itNeeds([], 'saves and lists a snapshot', async () => {
+  itNeeds([], 'lists a snapshot in `etcd-snapshot ls` after `etcd-snapshot save`', async () => {
     expect((await a.run(['etcd-snapshot', 'save', '--name=before'])).exitCode).toBe(0)
     expect((await a.run(['etcd-snapshot', 'ls'])).stdout).toMatch(/^before-node-1-\d+/m)
   })
@@ -276,7 +276,7 @@ describe('k3s', () => {
     await d.until('taken', () => d.log().includes('Successfully registered node'))
   })
 
-  itNeeds(['node'], 'lets a removed server rejoin as a new etcd member when it restarts', async () => {
+  itNeeds(['node'], 'lets a server rejoin as a new etcd member after its Node was deleted', async () => {
     const before = (await a.members()).find(({ node }) => node === 'node-2')?.name
     expect((await a.call('DELETE', '/api/v1/nodes/node-2')).status).toBe(200)
     await b.until('it knows that it is removed', () =>
@@ -314,7 +314,7 @@ describe('k3s', () => {
 
   itNeeds(
     [],
-    'shrinks etcd to one member without data loss on --cluster-reset, and rejects a second reset in a row',
+    'reduces etcd to one member and keeps the data when run with --cluster-reset, but refuses an immediate second reset',
     async () => {
       const { status } = await a.call('POST', '/api/v1/namespaces/default/configmaps', {
         kind: 'ConfigMap',

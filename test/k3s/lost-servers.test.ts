@@ -11,7 +11,7 @@ import type { K3sMachine } from './machines.ts'
 import { TIMEOUT_MS } from './machines.ts'
 import { describeNeeds, itNeeds } from './tested-program.ts'
 
-describeNeeds(['node'], 'the machines of a k3s cluster with three servers and one agent', () => {
+describeNeeds(['node'], 'in a k3s cluster with three servers and one agent,', () => {
   let cluster: Cluster
   let hosts: LabHost[]
   let servers: readonly K3sMachine[]
@@ -62,7 +62,7 @@ describeNeeds(['node'], 'the machines of a k3s cluster with three servers and on
   const nameOf = async (host: LabHost): Promise<string> => (await statusOf(host)).self.name
   const causes = async (): Promise<string[]> => (await historyOf(server(0))).map(({ cause }) => cause)
 
-  itNeeds([], 'do not replace a server that is briefly powered off twice', async () => {
+  itNeeds([], 'a server is not replaced after two short power cuts', async () => {
     const flapping = server(1)
     for (let time = 1; time <= 2; time++) {
       await cluster.lab.powerOff(flapping)
@@ -81,7 +81,7 @@ describeNeeds(['node'], 'the machines of a k3s cluster with three servers and on
     expect(await causes()).not.toContain('replace-dead')
   })
 
-  itNeeds([], 'replace a permanently lost server, and remove its etcd member and Node', async () => {
+  itNeeds([], 'the agent replaces a server that stays powered off longer than `replace_after`', async () => {
     const dead = server(1)
     // Shorten `replace_after` only now, so that a slow reboot in the previous test cannot cause a replacement.
     const [, path = ''] = cluster.upWith('soon', { more: { promote: 'any', replace_after: '5s' } })
@@ -113,7 +113,7 @@ describeNeeds(['node'], 'the machines of a k3s cluster with three servers and on
 
   itNeeds(
     [],
-    'report the lost quorum and change nothing while two servers are down, and recover when one returns',
+    'the remaining server reports the lost quorum and leaves the plan unchanged while the other two are down',
     async () => {
       const [survivor, one, two] = [server(0), server(1), server(2)]
       const before = (await statusOf(survivor)).cluster.planIndex
@@ -167,7 +167,7 @@ describeNeeds(['node'], 'the machines of a k3s cluster with three servers and on
     },
   )
 
-  itNeeds([], 'readmit a server under a new node ID if it lost muster’s state directory', async () => {
+  itNeeds([], 'a server that has lost muster’s state directory rejoins with a new node ID', async () => {
     const forgetful = server(1)
     const before = await statusOf(forgetful)
     await cluster.lab.powerOff(forgetful)
@@ -181,7 +181,7 @@ describeNeeds(['node'], 'the machines of a k3s cluster with three servers and on
 
   itNeeds(
     [],
-    'form no new cluster if all of them lose muster’s state directory, and tell the user to restore that directory',
+    'the machines report datastore.orphan instead of bootstrapping again if they all lose muster’s state directory',
     async () => {
       await Promise.all(hosts.map((host) => cluster.lab.powerOff(host)))
       const kept = (host: LabHost): string => `${host.place.stateDirectory}.kept`

@@ -13,7 +13,7 @@ const TAKEN = 2380
 /** ELF header for another architecture: 62 is amd64, 183 arm64. */
 const FOREIGN = `\\177ELF\\002\\001\\001\\000\\000\\000\\000\\000\\000\\000\\000\\000\\002\\000\\${process.arch === 'arm64' ? '076' : '267'}\\000`
 
-describeNeeds(['node'], 'four misconfigured machines', () => {
+describeNeeds(['node'], 'four new machines', () => {
   let cluster: Cluster
   let hosts: readonly LabHost[]
   let founders: readonly LabHost[]
@@ -57,7 +57,7 @@ describeNeeds(['node'], 'four misconfigured machines', () => {
   })
   afterAll(() => cluster.lab.destroy())
 
-  itNeeds([], 'report an error and form no cluster while another program uses a k3s port', async () => {
+  itNeeds([], 'report datastore.port-taken and form no cluster while a k3s port is in use', async () => {
     const view = await untilView(
       hosts,
       'each future server reports an error',
@@ -76,7 +76,7 @@ describeNeeds(['node'], 'four misconfigured machines', () => {
 
   itNeeds(
     [],
-    'form a cluster even if one agent’s k3s binary is for the wrong CPU architecture, and that agent downloads the right binary',
+    'form a cluster even if the agent’s installed k3s is for the wrong CPU architecture, because the agent downloads the right binary',
     async () => {
       await expectOneCluster(cluster, hosts, 3)
       const own = await agent.exec(['head', '-c', '4', OTHER])

@@ -14,7 +14,7 @@ import { describeNeeds, itNeeds, testedK3s } from './tested-program.ts'
 const PATCHED = 'v1.33.10+k3s2'
 const MISTYPED = 'v1.83.10+k3s1'
 
-describeNeeds(['node'], 'machines with no k3s installed, only one of which has internet access,', () => {
+describeNeeds(['node'], 'if k3s is not preinstalled and only one machine has internet access,', () => {
   let cluster: Cluster
   let origin: OriginServer
   let hosts: LabHost[]
@@ -60,7 +60,7 @@ describeNeeds(['node'], 'machines with no k3s installed, only one of which has i
   })
   afterAll(() => cluster?.lab.destroy())
 
-  itNeeds([], 'form a cluster with muster’s default k3s release, which is downloaded only once', async () => {
+  itNeeds([], 'the cluster forms with muster’s default k3s release after a single download', async () => {
     const offline = { ...env.first, MUSTER_K3S_MIRROR: 'off' }
     for (const host of hosts) await host.startDaemon({ env: host.index === 2 ? env.first : offline })
     await expectOneCluster(cluster, hosts, 3)
@@ -71,7 +71,7 @@ describeNeeds(['node'], 'machines with no k3s installed, only one of which has i
 
   itNeeds(
     [],
-    'give a joining machine the cluster’s k3s version, even if that machine defaults to a later version',
+    'a joining machine runs the cluster’s k3s version rather than its own, newer default version',
     async () => {
       const late = await cluster.lab.addHost()
       hosts.push(late)
@@ -81,7 +81,7 @@ describeNeeds(['node'], 'machines with no k3s installed, only one of which has i
     },
   )
 
-  itNeeds(['versions'], 'can upgrade k3s by version number, and roll back without internet', async () => {
+  itNeeds(['versions'], '`muster k3s upgrade` works, and a rollback needs no internet access', async () => {
     await muster('k3s', 'upgrade', later.version)
     await untilAllRun(later.version)
     expect(downloaders(later.version)).toHaveLength(1)
@@ -91,7 +91,7 @@ describeNeeds(['node'], 'machines with no k3s installed, only one of which has i
   })
 })
 
-describeNeeds(['node'], 'a machine whose first configuration names a k3s version that does not exist', () => {
+describeNeeds(['node'], 'a new machine configured with a nonexistent k3s version', () => {
   let cluster: Cluster
   afterAll(() => cluster?.lab.destroy())
 

@@ -83,7 +83,7 @@ describeNeeds(['node'], 'three machines without internet access', () => {
 
   itNeeds(
     [],
-    'form a cluster from an offline bundle that is loaded on one machine, after a first load failed on a full disk',
+    'form a cluster once an offline bundle is loaded on one of them, even if the first attempt to load the bundle failed for lack of disk space',
     async () => {
       const path = await carry('first.tar', CONFIG_PATH)
       const content = `${STATE_PATH}/content`

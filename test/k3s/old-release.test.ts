@@ -17,7 +17,7 @@ describe('servers with k3s 1.21', () => {
   })
   afterAll(() => machines.lab.destroy())
 
-  itNeeds(['fake'], 'form a cluster, and report that token rotation needs a newer k3s', async () => {
+  itNeeds(['fake'], 'form a cluster, and report that `muster token rotate` needs a newer k3s', async () => {
     for (const { machine } of [a, b]) {
       await machine.install('old')
       // k3s 1.21 names its etcd member after the hostname, so give both machines the same hostname.
@@ -45,7 +45,7 @@ describe('servers with k3s 1.21', () => {
     }
   })
 
-  itNeeds(['fake'], 'save a snapshot before a settings change', async () => {
+  itNeeds(['fake'], 'can save a datastore snapshot when muster requests one', async () => {
     a.apply('run', planOf(a, a, [a, b], { snapshot: 'muster-1-abc' }))
     await a.until('its snapshot', ({ snapshot }) => snapshot === 'muster-1-abc')
   })

@@ -6,7 +6,7 @@ import { SOON } from './volume-checks.ts'
 
 itNeeds(
   [],
-  'the status reports an HTTP proxy that was configured after k3s started, until k3s is restarted',
+  'the status reports config.proxy-pending if HTTPS_PROXY is set after k3s has started, and clears the problem when k3s restarts',
   async ({ onTestFinished }) => {
     const cluster = await createK3sCluster({ name: 'k3s-proxy', hosts: 1, expect: 1 })
     onTestFinished(() => cluster.lab.destroy())

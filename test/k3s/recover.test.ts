@@ -8,7 +8,7 @@ import { itNeeds } from './tested-program.ts'
 
 const DATA = '/api/v1/namespaces/default/configmaps'
 
-describe('in the recovery of a three-server k3s cluster from the loss of two servers,', () => {
+describe('in a three-server k3s cluster,', () => {
   let cluster: Cluster
   let hosts: LabHost[]
 
@@ -38,7 +38,7 @@ describe('in the recovery of a three-server k3s cluster from the loss of two ser
 
   itNeeds(
     [],
-    '`muster recover` turns the surviving server into a single-server cluster with the existing data',
+    '`muster recover` turns the last server into a single-server cluster with the existing data if the other two servers are lost',
     async () => {
       const before = await statusOf(left())
       await Promise.all(lost().map((host) => cluster.lab.powerOff(host)))
@@ -67,7 +67,7 @@ describe('in the recovery of a three-server k3s cluster from the loss of two ser
   )
 
   // The new machines start as agents, which need a kubelet.
-  itNeeds(['node'], 'two replacement machines join as servers and serve the existing data', async () => {
+  itNeeds(['node'], 'new servers that join after `muster recover` serve the recovered data', async () => {
     for (const host of lost()) {
       cluster.lab.wipe(host)
       await cluster.lab.powerOn(host)

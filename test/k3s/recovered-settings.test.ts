@@ -14,7 +14,7 @@ const muster = (host: LabHost, line: string) =>
 
 itNeeds(
   ['node', 'rotation'],
-  '`snapshot recover` on a new machine applies the k3s arguments from the backup before it restores the datastore',
+  '`snapshot recover` on a replacement machine also restores the k3s arguments that are saved in the backup',
   async ({ onTestFinished }) => {
     const cluster = await createK3sCluster({ name: 'k3s-recovered-settings', hosts: 2, expect: 1 })
     const { lab } = cluster

@@ -36,7 +36,7 @@ const Claim = z.object({
   metadata: z.object({ uid: z.string(), deletionTimestamp: z.undefined().optional() }),
 })
 
-describe('three k3s servers whose configuration files list an outdated app manifest', () => {
+describe('restoring a datastore backup', () => {
   let cluster: Cluster
   let hosts: readonly LabHost[]
   /** The UID of the claim in the backup. A claim that was deleted and recreated has a different UID. */
@@ -83,7 +83,7 @@ describe('three k3s servers whose configuration files list an outdated app manif
 
   itNeeds(
     ['rotation'],
-    'switch to the backup’s version of the manifest after a backup is restored on new machines',
+    'on new machines applies the backup’s app manifest instead of the older manifest in the machines’ configuration',
     async () => {
       await startAll(hosts)
       await serversOf(cluster, hosts)
@@ -112,7 +112,7 @@ describe('three k3s servers whose configuration files list an outdated app manif
 
   itNeeds(
     ['rotation'],
-    'stop applying that manifest after the restore of a backup that contains no manifests',
+    'makes muster stop applying the current app manifest if the backup does not record any manifests',
     async () => {
       const token = parseToken(cluster.token)
       const { about } = await checkBackup(shared('last.backup'))

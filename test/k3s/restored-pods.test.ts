@@ -68,7 +68,7 @@ itNeeds(
 
 itNeeds(
   ['containerd', 'images'],
-  'real pods on a server and an agent work after the datastore is restored from a snapshot',
+  'pods with real containers serve HTTP requests on a server and an agent after the datastore is restored from a snapshot',
   async ({ onTestFinished }) => {
     const cluster = await createCluster({
       name: 'k3s-restored-pods',

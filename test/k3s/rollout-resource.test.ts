@@ -28,7 +28,7 @@ function laterToday(): string {
 describe('a Rollout created through the Kubernetes API', () => {
   itNeeds(
     [],
-    'starts on a single server only if downtime is accepted, and can be aborted and restarted through spec.state',
+    'starts in a single-server cluster only if the spec accepts downtime, and can be aborted and restarted by editing spec.state',
     async ({ onTestFinished }) => {
       const cluster = await createK3sCluster({ name: 'k3s-rollout', hosts: 1, more: { os: SLOTS_SETTINGS } })
       const { lab } = cluster

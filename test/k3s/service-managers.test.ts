@@ -15,7 +15,7 @@ function k3sWithoutKubelet(): ManagedProgram {
 describe.each([
   ['systemd', systemdManager],
   ['openrc', openrcManager],
-] as const)('under %s', (name, start) => {
+] as const)('with %s as the service manager,', (name, start) => {
   let machines: K3sMachines
   let manager: LabServiceManager
   let a: DistributionNode
@@ -34,7 +34,7 @@ describe.each([
 
   itNeeds(
     ['night'],
-    `the ${name} service for k3s is enabled only after the datastore has been initialised and muster has switched the server to normal operation`,
+    `muster enables the ${name} service for k3s only after the datastore has been initialised`,
     async () => {
       await manager.boot(a.machine)
       a.start(K3S, { serviceManager: null, within: manager.within() }).apply('initialise')
@@ -48,7 +48,7 @@ describe.each([
     },
   )
 
-  itNeeds(['night'], `${name} restarts a killed k3s, and the next daemon adopts it`, async () => {
+  itNeeds(['night'], `${name} restarts a killed k3s even while the muster daemon is down`, async () => {
     const clusterId = a.facts?.clusterId ?? null
     const before = await a.machine.pids()
     await a.killDaemon()
@@ -64,7 +64,7 @@ describe.each([
     expect(await a.machine.pids()).toEqual(pids)
   })
 
-  itNeeds(['night'], `${name} does not start k3s at boot until muster permits it`, async () => {
+  itNeeds(['night'], `${name} starts k3s at boot only after muster has given permission`, async () => {
     const clusterId = a.facts?.clusterId ?? null
     await a.killDaemon()
     await manager.stopUnit(a.machine)
@@ -81,7 +81,7 @@ describe.each([
     expect(await manager.isEnabled(a.machine)).toBe(true)
   })
 
-  itNeeds(['night'], `${name} does not start a k3s at boot that muster has stopped`, async () => {
+  itNeeds(['night'], `muster also disables the ${name} service for k3s when stopping k3s`, async () => {
     a.apply('stop', { clusterId: a.facts?.clusterId ?? null })
     await a.until('it has ended', ({ running }) => !running)
     expect(await a.machine.isRunning()).toBe(false)

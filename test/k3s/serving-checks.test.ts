@@ -35,14 +35,18 @@ describeNeeds(['node'], 'an agent with an OS image that cannot start containers'
     await expect(site.muster('upgrade', image, '--yes')).rejects.toThrow('has already failed')
   })
 
-  itNeeds(['night'], 'keeps the new image if a Node annotation disables the pod health check', async () => {
-    const metadata = { annotations: { 'muster.dev/skip-checks': 'pod' } }
-    expect((await api.call('PATCH', `/api/v1/nodes/${agent.name}`, { metadata })).status).toBe(200)
-    await site.muster('rollout', 'limit', '--health-deadline', '10m', '--yes')
-    await site.muster('rollout', 'resume')
-    await site.until('the canary has the image', ({ rollout }) => rollout?.state === 'paused')
-    expect(site.machines.running(agent)).toBe('no-containers')
-    expect(await site.muster('rollout', 'status')).toContain(`checks skipped on ${agent.name}: pod`)
-    expect((await api.call('GET', '/api/v1/pods')).text).not.toContain('muster-check')
-  })
+  itNeeds(
+    ['night'],
+    'keeps that image if the Node annotation muster.dev/skip-checks=pod turns off the check that pods can start',
+    async () => {
+      const metadata = { annotations: { 'muster.dev/skip-checks': 'pod' } }
+      expect((await api.call('PATCH', `/api/v1/nodes/${agent.name}`, { metadata })).status).toBe(200)
+      await site.muster('rollout', 'limit', '--health-deadline', '10m', '--yes')
+      await site.muster('rollout', 'resume')
+      await site.until('the canary has the image', ({ rollout }) => rollout?.state === 'paused')
+      expect(site.machines.running(agent)).toBe('no-containers')
+      expect(await site.muster('rollout', 'status')).toContain(`checks skipped on ${agent.name}: pod`)
+      expect((await api.call('GET', '/api/v1/pods')).text).not.toContain('muster-check')
+    },
+  )
 })

@@ -72,7 +72,7 @@ describe('on a k3s server,', () => {
 
   itNeeds(
     [],
-    'muster enables k3s’ embedded registry mirror, and reports a problem instead if k3s is too old to have one',
+    'muster enables the embedded registry mirror, or reports k3s.old-release if the k3s version lacks that feature',
     async () => {
       if (releasesWith('registry', await a.machine.version()) !== null) {
         expect(await a.untilProblem('k3s.old-release')).toContain('no embedded registry')
@@ -111,7 +111,7 @@ describe('on a k3s server,', () => {
     },
   )
 
-  itNeeds([], 'the kube-vip manifest is deployed, and its address is in the API certificate', async () => {
+  itNeeds([], 'muster deploys kube-vip, and adds the virtual IP to the API server certificate', async () => {
     const manifest = await sh(`cat ${DATA}/server/manifests/muster-kube-vip.yaml`)
     expect(manifest).toContain('kind: DaemonSet')
     expect(manifest).toContain(`value: ${KUBEVIP.eip}`)
@@ -125,7 +125,7 @@ describe('on a k3s server,', () => {
 
   itNeeds(
     [],
-    'muster finds its snapshot even if the user configures another snapshot directory',
+    'muster saves its own snapshots in k3s’ default directory even if the user configures another snapshot directory',
     async () => {
       const clusterId = a.facts?.clusterId ?? null
       a.apply('run', { settings: settings(), clusterId, snapshot: 'muster-1-abc' })
@@ -160,7 +160,7 @@ describe('on a k3s server,', () => {
 
   itNeeds(
     [],
-    'replacing the k3s arguments drops muster’s default arguments, but keeps those needed to form the cluster',
+    '`replace_args` removes muster’s optional k3s settings, such as flannel-iface, but keeps node-ip and token-file',
     async () => {
       const plain = plainKubernetes()
       const server = { ...settings().server, replaceArgs: true, replaceEnv: true }

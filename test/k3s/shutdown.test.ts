@@ -19,7 +19,7 @@ const Items = z.object({
 })
 const TIMEOUT_S = 240
 
-describeNeeds(['node'], 'with `muster shutdown`, three k3s servers and an agent', () => {
+describeNeeds(['node'], 'in a cluster of three k3s servers and an agent, `muster shutdown`', () => {
   let cluster: Cluster
   let buttons: PowerButtons
   let hosts: readonly LabHost[]
@@ -70,12 +70,12 @@ describeNeeds(['node'], 'with `muster shutdown`, three k3s servers and an agent'
     await cluster.lab.destroy()
   })
 
-  itNeeds([], 'stay powered on if the command is run on the agent instead of a server', async () => {
+  itNeeds([], 'is refused with exit code 1 when run on the agent', async () => {
     const { exitCode, stderr } = await agent.muster(['shutdown', '--yes'])
     expect([exitCode, stderr]).toEqual([1, expect.stringContaining('only a server')])
   })
 
-  itNeeds([], 'power off, and form the same healthy cluster again when they are powered on', async () => {
+  itNeeds([], 'powers off all machines, and the cluster is healthy again after the next boot', async () => {
     const call = machineOf(cluster, server(0)).call.bind(machineOf(cluster, server(0)))
     for (const [name, on, kind, namespace] of [
       ['web', agent, 'ReplicaSet', 'default'],
@@ -120,7 +120,7 @@ describeNeeds(['node'], 'with `muster shutdown`, three k3s servers and an agent'
 
   itNeeds(
     [],
-    'power off even if the leader is already down, and all stay on after the next boot',
+    'powers off the remaining machines if the leader is already down, and no machine powers off again after the next boot',
     async () => {
       const { cluster: seen, nodes } = await statusOf(agent)
       const leader = hosts.find(({ name }) => name === nodes.find(({ id }) => id === seen.leader)?.name)
@@ -138,7 +138,7 @@ describeNeeds(['node'], 'with `muster shutdown`, three k3s servers and an agent'
     },
   )
 
-  itNeeds([], 'power off without saving a backup if two of the servers are already down', async () => {
+  itNeeds([], 'skips the backup but still powers off if two servers are already down', async () => {
     for (const host of [server(1), server(2)]) await cluster.lab.powerOff(host)
     const { exitCode, stdout } = await shutDown(server(0), 2)
     expect(stdout).toContain('no backup: too few servers are on')

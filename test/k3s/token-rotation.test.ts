@@ -98,7 +98,7 @@ describeNeeds(['node', 'rotation'], 'during a token rotation,', () => {
 
   itNeeds(
     [],
-    'a k3s server that crashes before its own rollout step restarts with the new server token',
+    'a k3s server that the rollout has not reached yet uses the new server token when restarting after a crash',
     async () => {
       await b.machine.kill()
       await b.until('down', ({ healthy }) => !healthy)
@@ -111,7 +111,7 @@ describeNeeds(['node', 'rotation'], 'during a token rotation,', () => {
   itNeeds(
     // The real k3s accepts an agent by its certificate, whatever its token.
     ['fake'],
-    'a k3s agent whose old join token is rejected rejoins with the new token without waiting for its rollout step',
+    'a k3s agent that the rollout has not reached yet switches to the new join token if the servers reject the old one',
     async () => {
       move(b)
       await b.until('moved', ({ revision, ready }) => revision === 2 && ready)
@@ -149,22 +149,26 @@ describeNeeds(['node', 'rotation'], 'during a token rotation,', () => {
     },
   )
 
-  itNeeds([], 'the k3s cluster survives repeated restarts and a power cut of all machines', async () => {
-    // The first start reads the passwords in the datastore, the second what the first one wrote.
-    for (const server of [a, a, b, b]) {
-      const before = await server.machine.pids()
-      await server.machine.kill()
-      await server.until('down', ({ healthy }) => !healthy)
-      await server.untilReady()
-      expect(await server.machine.pids()).not.toEqual(before)
-    }
-    const all = [a, b, agent]
-    for (const { machine } of all) await machines.lab.powerOff(machine.host)
-    for (const { machine } of all) await machines.lab.powerOn(machine.host)
-    for (const node of all) {
-      node.start()
-      move(node)
-    }
-    for (const node of all) await node.untilReady()
-  })
+  itNeeds(
+    [],
+    'all machines become ready again after each k3s server is killed twice and the whole cluster then loses power',
+    async () => {
+      // The first start reads the passwords in the datastore, the second what the first one wrote.
+      for (const server of [a, a, b, b]) {
+        const before = await server.machine.pids()
+        await server.machine.kill()
+        await server.until('down', ({ healthy }) => !healthy)
+        await server.untilReady()
+        expect(await server.machine.pids()).not.toEqual(before)
+      }
+      const all = [a, b, agent]
+      for (const { machine } of all) await machines.lab.powerOff(machine.host)
+      for (const { machine } of all) await machines.lab.powerOn(machine.host)
+      for (const node of all) {
+        node.start()
+        move(node)
+      }
+      for (const node of all) await node.untilReady()
+    },
+  )
 })

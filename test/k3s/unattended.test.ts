@@ -158,7 +158,7 @@ itNeeds([], 'muster restarts k3s if both k3s and etcd are frozen with SIGSTOP', 
   await expectOneCluster(cluster, hosts, 3)
 })
 
-itNeeds([], 'muster does not restart, fail over or replace a leader whose disk I/O stalls', async () => {
+itNeeds([], 'a temporary disk I/O stall on the leader causes no k3s restart or failover', async () => {
   const { cluster: seen, nodes } = await statusOf(first)
   const name = nodes.find(({ id }) => id === seen.leader)?.name
   const leader = servers.find((host) => host.name === name) ?? expect.fail('a server leads')

@@ -75,7 +75,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect((await agent.muster(['volume', 'list', 'till'])).stderr).toContain('run the command on a server')
   })
 
-  it('is never wrongly listed as having no backup while the daemon restarts', async () => {
+  it('is not reported by `muster status` as missing from the backup just because the server’s daemon has restarted', async () => {
     await server.stop()
     await server.startDaemon()
     let output = ''
@@ -94,7 +94,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect(await sh(agent, `cat ${PATH}/books ${PATH}.aside-*/books`)).toBe('monday\ntuesday')
   })
 
-  it('can be restored on a server while the agent is down, and the returning agent moves its outdated copy aside', async () => {
+  it('can be restored on a server while the agent is down, and the agent renames its outdated copy after coming back', async () => {
     await write(agent, 'wednesday')
     await muster('volume save till')
     await write(agent, 'stale')
@@ -110,7 +110,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
 
   itNeeds(
     ['fake'],
-    'stays on the source machine if a power cut interrupts `volume move`, and loses no data in a second attempt',
+    'stays on its original machine if a power cut interrupts `volume move`, and is moved without data loss when the command is repeated',
     async () => {
       await write(server, 'thursday')
       // This pod's finalizer blocks the move at the step where the PersistentVolume is deleted.
@@ -183,7 +183,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect(await type('--cluster shop volume list')).toMatch(new RegExp(`default/till +${agent.name}`))
   })
 
-  it('is reported by an event and by the muster_volumes_late metric if the volume’s backup is overdue', async () => {
+  it('triggers an event and is counted in the metric muster_volumes_late if its backup is overdue', async () => {
     await muster('volume save till')
     const stored = JSON.parse((await callApi(server, 'GET', RECORD)).text)
     const record = JSON.parse(stored.data.record)
@@ -198,7 +198,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect(await metrics()).toContain('muster_volumes_late 0')
   })
 
-  it('is reported as a problem while its backup annotation is invalid, its backup folder is missing or its data directory has been replaced', async () => {
+  it('gets a separate status problem for an invalid backup annotation, a missing off-site backup folder and an unexpectedly replaced data directory', async () => {
     await write(agent, 'thursday')
     await muster('volume save till')
     await annotate({ 'muster.dev/backup': 'lvie' })
@@ -219,7 +219,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect(await problems()).toEqual([])
   })
 
-  it('is reported as volume.shrunk if its files vanish, and is then restored from the last non-empty backup by default', async () => {
+  it('is reported as volume.shrunk if a backup finds the volume empty, and `volume restore` then defaults to the last non-empty backup', async () => {
     const emptyAndSave = async () => {
       await sh(agent, `rm ${PATH}/books`)
       expect((await tries('volume save till')).stderr).toContain('almost empty')
@@ -274,7 +274,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect(await books((await till()).machine === server.name ? server : agent)).toBe('friday')
   })
 
-  it('is moved to another machine during `node remove` for that agent if the user confirms the move', async () => {
+  it('is moved to another machine if the user runs `node remove` for the agent and accepts the offer to move the volume', async () => {
     if ((await till()).machine !== agent.name) await muster(`volume move till --to ${agent.name} --yes`)
     // Each answer waits for its question.
     const answers = `for asked in 1 2; do until [ "$(grep -c 'y/N' /run/typed)" = $asked ]; do sleep 0.5; done; echo y; done`

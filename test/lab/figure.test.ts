@@ -13,14 +13,14 @@ it('a benchmark summary returns the minimum, median and maximum of unsorted samp
   expect(spread([10, 4, 1, 2])).toEqual({ min: 1, median: 3, max: 10 })
 })
 
-it('a benchmark meets or misses its target according to the median of its samples', () => {
+it('a benchmark compares the median of its samples with the target to decide whether the target is met', () => {
   expect(isMet(figure([1, 2, 9], { bound: 'below', value: 3 }))).toBe(true)
   expect(isMet(figure([1, 3, 9], { bound: 'below', value: 3 }))).toBe(false)
   expect(isMet(figure([0.9, 0.95, 0.96], { bound: 'at-least', value: 0.95 }))).toBe(true)
   expect(isMet(figure([0.9, 0.94, 0.96], { bound: 'at-least', value: 0.95 }))).toBe(false)
 })
 
-it('a benchmark result without a target is reported as neither met nor missed, and has no ratio to a target', () => {
+it('a benchmark result gets no "met" or "MISSED" verdict if the benchmark has no target', () => {
   expect(isMet(figure([1], null))).toBeNull()
   expect(ratio(figure([1], null))).toBeNull()
   expect(formatFigure(figure([1], null))).not.toMatch(/met|MISSED/)
@@ -32,7 +32,7 @@ it('a benchmark result prints its range, its target and whether it met the targe
   )
 })
 
-it('a benchmark result without samples neither meets nor misses its target', () => {
+it('a benchmark result gets no "met" or "MISSED" verdict if there are no samples', () => {
   const empty = figure([], { bound: 'below', value: 3 })
   expect(isMet(empty)).toBeNull()
   expect(formatFigure(empty)).toMatch(/\(0 samples\)$/)

@@ -40,7 +40,7 @@ describe('the fake k3s', () => {
     expect(stderr).toContain('level=fatal msg="flag provided but not defined: -no-such-flag"')
   })
 
-  it('warns about an unknown config.yaml key on a server, and rejects it on an agent', async () => {
+  it('treats an unknown key in config.yaml as a warning on a server, and as a fatal error on an agent', async () => {
     const config = putFile(join(root, 'config.yaml'), 'no-such-key: 1\n')
     putFile(join(`${config}.d`, '50.yaml'), 'cluster-cidr: [nonsense]\n')
     const server = await run('server', '--config', config)
@@ -60,18 +60,21 @@ describe('the fake k3s', () => {
   it.each([
     ['v1.21.3+k3s1', '401 Unauthorized'],
     ['v1.35.1+k3s1', ': not authorized'],
-  ])('reports a rejected token as %s does, in a form that muster recognises', async (version, words) => {
-    const { exitCode, stderr } = await joined(version, {})
-    expect(exitCode).toBe(1)
-    expect(stderr).toContain(words)
-    expect(k3sExitReason(stderr).cause).toBe('token-refused')
-  })
+  ])(
+    'prints the error of the real k3s %s for a rejected join token, and muster recognises that error',
+    async (version, words) => {
+      const { exitCode, stderr } = await joined(version, {})
+      expect(exitCode).toBe(1)
+      expect(stderr).toContain(words)
+      expect(k3sExitReason(stderr).cause).toBe('token-refused')
+    },
+  )
 
   it.each([
     ['v1.32.9+k3s1', 1],
     ['v1.35.1+k3s1', 0],
   ])(
-    'imitates %s by exiting with code %i on a duplicate node name, and muster recognises the error',
+    'exits like the real k3s %s, with code %i, if the node name is already taken, and muster recognises the error',
     async (version, code) => {
       const critical = {
         ClusterDomain: 'cluster.local',

@@ -74,7 +74,7 @@ describe('the test lab of simulated machines', () => {
     expect((await text(one, 'sh', '-c', 'ls -d /proc/[0-9]* | wc -l')).length).toBe(1)
   })
 
-  it('connects all machines and routes multicast', async () => {
+  it('lets the machines reach each other, and gives them a route for multicast traffic', async () => {
     expect(await reaches(one, two)).toBe(true)
     expect(await reaches(three, two)).toBe(true)
     expect(await text(one, 'ip', 'route', 'get', '224.0.0.251')).toContain('eth0')

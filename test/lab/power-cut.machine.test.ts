@@ -25,7 +25,7 @@ const sh = async (on: LabHost, script: string): Promise<string> =>
   (await on.exec(['sh', '-c', script])).stdout
 
 it.each([DISK_PATH, '/etc', '/var/lib'])(
-  'a simulated power cut of a test machine keeps synced data in %s and loses unsynced data',
+  'a simulated power cut of a test machine keeps data written under %s only if the data was synced to disk',
   async (path) => {
     // Any program on this computer may sync all file systems between the write and the cut.
     const left = await until('a power cut loses data', async () => {
@@ -58,7 +58,7 @@ it('a clean shutdown of a simulated test machine keeps data that was not yet syn
   expect(await sh(host, 'cat /var/lib/c')).toBe('unsynced')
 })
 
-it('a simulated power cut refuses to shut down a file system that is not on the test machine’s loop device', async () => {
+it('the power cut simulation protects the host by refusing to shut down any file system outside the test machine’s own loop device', async () => {
   // On the neighbour's disk, so that a broken guard does this computer no harm.
   const notMounted = join(neighbour.place.stateDirectory, '../not-mounted')
   mkdirSync(notMounted)

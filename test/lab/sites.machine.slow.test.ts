@@ -121,7 +121,7 @@ describe('the test lab’s simulated multi-site network', () => {
     expect((await ask(4)).udp).toEqual({ '44.0.0.1:7000': seen, '44.0.0.2:7000': seen })
   })
 
-  it('has a NAT that rewrites the source port to one public port for all destinations and lets in only replies', async () => {
+  it('has a port-changing NAT that maps a source port to a different public port, which is the same for all destinations', async () => {
     const seen = `${sites.publicAddressOf(8)}:${CHANGED_PORT}`
     expect((await ask(10)).udp).toEqual({ '44.0.0.1:7000': seen, '44.0.0.2:7000': seen })
   })
@@ -145,7 +145,7 @@ describe('the test lab’s simulated multi-site network', () => {
     expect(await connects(8, host(1).address)).toBe(false)
   })
 
-  it('allows inbound connections only on forwarded ports', async () => {
+  it('lets connections from outside through a site’s NAT router only on forwarded ports', async () => {
     expect(await connects(1, sites.publicAddressOf(2))).toBe(true)
     expect(await connects(1, sites.publicAddressOf(2), 443)).toBe(false)
     expect(await connects(1, sites.publicAddressOf(1))).toBe(false)

@@ -231,7 +231,7 @@ it('a user who follows the manual can set a shared address and reach the Kuberne
   await expectHealthy()
 })
 
-it('a user who follows the manual applies an app, which answers at the shared address', async () => {
+it('a user who follows the manual can deploy an app, which `muster app list` then shows as "applied"', async () => {
   const offer = 'apiVersion: v1\nkind: ConfigMap\nmetadata: {name: offer, namespace: default}\ndata: {a: b}\n'
   now.greeting = 'welcome'
   rack1.write('shop.yaml', `${appManifest(now.greeting)}---\n${offer}`)
@@ -281,7 +281,7 @@ it('a user who follows the manual changes a muster setting without restarting k3
   expect(await k3sStarts()).toEqual(starts)
 })
 
-it('a user who follows the manual rolls back a k3s setting without undoing a later app update', async () => {
+it('a user who follows the manual can roll back a change of the k3s arguments without undoing an app update made after that change', async () => {
   const hasIt = async (rack: DebianMachine): Promise<boolean> =>
     (await shop.shell(rack, 'systemctl cat k3s; cat /etc/rancher/k3s/config.yaml')).includes('traefik')
   expect(await shop.type(rack1, COMMANDS.addArgument)).toContain(shownOutput(COMMANDS.addArgument))
@@ -375,7 +375,7 @@ it('a user who follows the manual can manage the cluster from a laptop with an o
   expect(await shop.type(laptop, COMMANDS.status)).toContain('shop-12: formed, 4 of 4 machines')
 })
 
-it('a user who follows the manual authorizes a colleague’s key, which works until it is removed', async () => {
+it('a user who follows the manual can grant a colleague remote access by adding the colleague’s key, and end that access by removing the key', async () => {
   // root on the laptop acts as the colleague, because it has its own contexts.
   const key = publicKeyIn(await shop.shell(laptop, `muster operator new ${HOME}/key.pem`))
   await shop.type(laptop, COMMANDS.authorizeColleague, { fill: { PUBLIC_KEY: key } })
@@ -424,7 +424,7 @@ it('a user who follows the manual promotes an agent to a server, and demotes it 
   await expectHealthy()
 })
 
-it('a user who follows the manual runs `node replace` so that a machine that was wiped and has rejoined gets its previous node name', async () => {
+it('a user who follows the manual can use `node replace` to give a wiped and rejoined machine its previous node name', async () => {
   const before = (await shop.status(rack4)).self.id
   // Stop the daemon first. A running daemon would leave the cluster, which frees the name automatically.
   await shop.shell(rack4, 'systemctl stop muster; muster reset --yes; rm -r /etc/rancher/node')
@@ -467,7 +467,7 @@ it('a user who follows the manual removes an app, which deletes its objects', as
   await expectHealthy()
 })
 
-it('the manual’s end-to-end test has run every command that it claims to cover, except those that this environment cannot run', () => {
+it('the manual’s end-to-end test runs every documented command that is listed as tested, unless the test environment cannot support the command', () => {
   const { askApp, upgrade, pause, showRollout, resume } = COMMANDS
   const leftOut = [
     ...(RUNS_PODS ? [] : [askApp]),

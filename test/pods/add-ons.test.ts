@@ -76,7 +76,7 @@ describeNeeds(['containerd', 'images'], 'a muster cluster with the default k3s a
     expect((await machinesOf('coredns', 2)).size).toBe(2)
   })
 
-  it('keeps the failurePolicy that k3s set for Traefik’s Helm job after muster has configured Traefik', async () => {
+  it('runs Traefik’s Helm install Job with the failurePolicy that the Traefik HelmChart specifies', async () => {
     const ofJob = await get('job/helm-install-traefik', '..env[?(@.name=="FAILURE_POLICY")].value')
     expect(ofJob).toBe(await get('helmchart/traefik', '.spec.failurePolicy'))
   })

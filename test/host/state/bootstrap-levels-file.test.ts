@@ -5,7 +5,7 @@ import { nodeId } from '../../../src/core/base/ids.ts'
 import { readBootstrapLevels, saveBootstrapLevels } from '../../../src/host/state/bootstrap-levels-file.ts'
 import { testDirectory } from '../../directories.ts'
 
-it('the format levels of a cluster’s founders are read back from founder-levels.json, and are empty if that file is missing or damaged', async () => {
+it('reading founder-levels.json returns the saved format levels of the founders, or an empty list if the file is missing or damaged', async () => {
   const directory = testDirectory()
   expect(readBootstrapLevels(directory)).toEqual([])
   await saveBootstrapLevels(directory, [[nodeId('a'), 16]])

@@ -129,7 +129,7 @@ describe('the daemon’s consensus event loop', () => {
   }
   const sent = (): string[] => machine.done.filter((what) => what.startsWith('sent'))
 
-  it('sends no message to peers until the state change behind it is saved to disk', async () => {
+  it('saves a state change to disk before sending peers the messages that result from that change', async () => {
     const writing = Promise.withResolvers<void>()
     machine.disk = () => writing.promise
     const node = run()
@@ -141,7 +141,7 @@ describe('the daemon’s consensus event loop', () => {
     expect(machine.done[0]).toBe('saved')
   })
 
-  it('saves the initial members’ format levels to disk before it saves and sends a bootstrap vote', async () => {
+  it('saves the founders’ format levels to disk before voting in a bootstrap election', async () => {
     const node = run()
     await eventually(() => expect(machine.done).toEqual(['saved']))
     node.handle({ kind: 'connected', peer })
@@ -173,7 +173,7 @@ describe('the daemon’s consensus event loop', () => {
     expect(node.status().problems.map(({ code }) => code)).not.toContain('store.failed')
   })
 
-  it('keeps showing the time of the first failure in the status while saving its state keeps failing', async () => {
+  it('keeps the `since` time of the problem store.failed unchanged while attempts to save the state keep failing', async () => {
     machine.disk = async () => {
       throw new StoreError('MUSTER_E_STATE_FULL', 'no space left', 'free some')
     }
@@ -200,7 +200,7 @@ describe('the daemon’s consensus event loop', () => {
     expect(await node.survey(null, by)).toMatchObject({ refused: { hint: expect.stringContaining('free') } })
   })
 
-  it('answers a user’s command with a "not finished" error if the state cannot be saved to disk', async () => {
+  it('answers a request to remove a node with an error that names the cause if the state cannot be saved to disk', async () => {
     machine.disk = () => Promise.reject(new Error('no space left'))
     const answer = await run().command(
       { verb: 'remove', node: 'node-2' },
@@ -209,7 +209,7 @@ describe('the daemon’s consensus event loop', () => {
     expect(answer).toMatchObject({ ok: false, message: expect.stringMatching(/not finished.*no space left/) })
   })
 
-  it('discards superseded mesh status updates instead of queueing them while the state cannot be saved', async () => {
+  it('does not build up a backlog of mesh status updates while the state cannot be saved to disk', async () => {
     machine.disk = async () => {
       throw new Error('no space left')
     }
@@ -300,7 +300,7 @@ describe('the daemon’s consensus event loop', () => {
     expect(machine.failures).toEqual([])
   })
 
-  it('reports an exception in the consensus logic to the daemon, and stops sending messages to peers', async () => {
+  it('reports a fatal error and sends no more messages to peers if the consensus logic throws', async () => {
     const node = run()
     // No real host reports such facts.
     node.handle(Object.freeze({ kind: 'mesh', facts: null }) as never)
@@ -337,7 +337,7 @@ describe('the daemon’s consensus event loop', () => {
     expect(machine.failures).toEqual([])
   })
 
-  it('still shows cluster problems in the status if collecting the local machine’s problems throws', () => {
+  it('still lists the other problems in the status if the check for local machine problems throws', () => {
     machine.problems = () => {
       throw new Error('planted')
     }
@@ -370,7 +370,7 @@ describe('the daemon’s consensus event loop', () => {
 })
 
 describe('a machine that lost its saved cluster state', () => {
-  it('takes no part in the cluster, reports the damage, and writes no new state', async () => {
+  it('is blocked, reports state.damaged and waits for an operator', async () => {
     const damaged = { message: 'the state cannot be read', hint: 'reset' }
     const node = startReadOnlyDriver(createCrypto(own), new Notes().bugs, given({ damaged }))
     node.handle({ kind: 'connected', peer })

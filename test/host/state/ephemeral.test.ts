@@ -6,7 +6,7 @@ import { putFile, useEmptyDirectory } from '../../directories.ts'
 const DISK = '36 1 8:1 / / rw,relatime - ext4 /dev/sda1 rw'
 const STATE = '/var/lib/muster'
 
-describe('when muster checks whether its state survives a reboot, the state directory', () => {
+describe('muster’s state directory', () => {
   const root = useEmptyDirectory()
 
   const put = (path: string, text: string): string => putFile(join(root, path), text)
@@ -22,7 +22,7 @@ describe('when muster checks whether its state survives a reboot, the state dire
     expect(whyEphemeral(STATE, root)).toBe('/var is a tmpfs')
   })
 
-  it('counts as persistent if its nearest parent mount is a disk, even if a similarly named directory is a tmpfs', () => {
+  it('counts as persistent on a disk mounted at /var/lib, even if /var and /var/lib/muster-cache are tmpfs mounts', () => {
     mounts(
       DISK,
       '40 36 0:5 / /var rw - tmpfs tmpfs rw',
@@ -32,12 +32,12 @@ describe('when muster checks whether its state survives a reboot, the state dire
     expect(whyEphemeral(STATE, root)).toBeNull()
   })
 
-  it('counts as ephemeral if a tmpfs is mounted over its disk at the same mount point', () => {
+  it('counts as ephemeral if a tmpfs is mounted on top of the disk at /var', () => {
     mounts(DISK, '40 36 8:2 / /var rw - ext4 /dev/sda2 rw', '41 40 0:5 / /var rw - tmpfs tmpfs rw')
     expect(whyEphemeral(STATE, root)).toBe('/var is a tmpfs')
   })
 
-  it('counts as persistent or ephemeral according to the overlay’s upper directory if it is on an overlayfs', () => {
+  it('counts as ephemeral on an overlayfs whose upper directory is on a tmpfs, and as persistent if the upper directory is on a disk', () => {
     const overlay = '36 1 0:9 / / rw - overlay overlay rw,lowerdir=/l,upperdir=/up/upper,workdir=/up/work'
     mounts(overlay, '40 36 0:5 / /up rw - tmpfs tmpfs rw')
     expect(whyEphemeral(STATE, root)).toBe('/ is an overlay whose changes are kept in a tmpfs')

@@ -126,7 +126,7 @@ describe.each([
     return { store, durable: loaded.value, identity, crypto: createCrypto(identity) }
   }
 
-  it('loads in the current release with the machine’s identity, its consensus votes and a plan whose signatures still verify', async () => {
+  it('loads in the current release with the same node ID, the same election term and a validly signed plan', async () => {
     const { store, durable, identity, crypto } = await open()
     await store.close()
     expect(identity.id).toBe(id)
@@ -141,7 +141,7 @@ describe.each([
     ).toBe(true)
   })
 
-  it('lets the current release start, and gains no new fields when the current release saves it', async () => {
+  it('can be used to start the current release, which saves the state again without adding fields', async () => {
     const { store, durable, identity, crypto } = await open()
     const { state, effects } = start(crypto, millis(0), {
       ...FIRST_START,
@@ -176,12 +176,12 @@ describe.each([
   })
 })
 
-describe('the auxiliary state files that release b34da5e0 wrote', () => {
+describe('given files written by an older muster (commit b34da5e0), the current release', () => {
   const written = join(FIXTURES, 'b34da5e0')
   const [server, agent] = [join(written, 'node-1'), join(written, 'node-4')]
   const image = '69bda83b1c623632d9ea37a7cb51fadfd36585cf81db24a59181e21433ec9cb6'
 
-  it('let the current release read the keys of replaced network tokens, the hardware IDs and the queued events', () => {
+  it('reads the keys of previous network tokens, the hardware IDs and the queued events', () => {
     expect(readFormerKeys(server)).toHaveLength(2)
     expect(readHardwareIds(server)?.disks).toHaveLength(1)
     expect(openClusterEventOutbox(server).entries.map(({ notice }) => notice.event)).toEqual([
@@ -190,7 +190,7 @@ describe('the auxiliary state files that release b34da5e0 wrote', () => {
     ])
   })
 
-  it('let the current release read the progress of an OS rollout', async () => {
+  it('reads the progress of an OS rollout', async () => {
     expect(await readRolloutStep(join(server, 'os'))).toMatchObject({
       image: { number: 1, digest: image },
       state: { kind: 'up', attempt: 9 },
@@ -201,7 +201,7 @@ describe('the auxiliary state files that release b34da5e0 wrote', () => {
     expect(kept).toEqual([image])
   })
 
-  it('let the current release read the parameters with which k3s was last started', () => {
+  it('reads the parameters with which k3s was last started', () => {
     expect(lastStart(join(server, 'k3s')).started).toMatchObject({ role: 'server', revision: 2 })
     expect(lastStart(join(agent, 'k3s'))).toMatchObject({
       started: { role: 'agent', target: '10.86.0.1' },
@@ -209,7 +209,7 @@ describe('the auxiliary state files that release b34da5e0 wrote', () => {
     })
   })
 
-  it('include an etcd backup that the current release can decrypt with the original network token', async () => {
+  it('decrypts an etcd backup with the original network token', async () => {
     const token = parseToken('muster178jaqmxHaPEUdxhCpepDK1noZWh8gfDCizB3vynFs3kXNnsdjGxqXKE3DL')
     const directory = mkdtempSync(join(tmpdir(), 'muster-released-'))
     const opened = await openBackup(join(written, 'etcd.backup'), [token], join(directory, 'open'), 'it')
@@ -218,16 +218,16 @@ describe('the auxiliary state files that release b34da5e0 wrote', () => {
   })
 })
 
-describe('the auxiliary state files that release 3613af61 wrote', () => {
+describe('given files written by an older muster (commit 3613af61), the current release', () => {
   const server = join(FIXTURES, '3613af61/node-1')
   const first = 'fe760fdfa31192bc8a7f2ffc96c0faa0fd8d01867ad5855fb72822972cd8fc93'
 
-  it('let the current release read the parameters with which k3s was last started', () => {
+  it('reads the parameters with which k3s was last started', () => {
     expect(lastStart(join(server, 'k3s')).started).toMatchObject({ role: 'server', artefacts: [first] })
   })
 })
 
-describe('the data that release ff7c959e stored', () => {
+describe('given files written by an older muster (commit ff7c959e), the current release', () => {
   const directory = useEmptyDirectory()
   const at = (path: string): string => join(directory, path)
   const read = (path: string): string => readFileSync(at(path), 'utf8')
@@ -235,20 +235,20 @@ describe('the data that release ff7c959e stored', () => {
     cpSync(join(FIXTURES, 'ff7c959e'), directory, { recursive: true })
   })
 
-  it('is read by the current release without losing any state field or backup schedule', () => {
+  it('reads every field of the state file, and the backup schedules', () => {
     const durable = STATE_FORMAT.parse(rawState(at('node-2')))
     expect(durable).toEqual(rawState(at('node-2')))
     expect(durable.certified?.plan.settings.volumeBackupsMs).toBe(3_600_000)
     expect(new DefaultSchedule(at('node-2/backups'), false).isDaily).toBe(true)
   })
 
-  it('lets the current release read the known peers and the parameters with which k3s was started', async () => {
+  it('reads the addresses of known peers and the parameters with which k3s was started', async () => {
     expect(readRememberedPeers(at('node-2'))).toMatchObject([{ addresses: ['/ip4/10.77.0.1/tcp/7946'] }])
     expect(lastStart(at('node-2/k3s')).started).toMatchObject({ role: 'server', k3s: 'v1.33.10+k3s1' })
     expect(lastStart(at('node-1/k3s')).started).toMatchObject({ role: 'agent' })
   })
 
-  it('includes a datastore backup whose snapshot, password, flags and manifest the current release can read', async () => {
+  it('reads the snapshot, server password, k3s flags and manifest from a datastore backup', async () => {
     const file = at('node-2/backups/lab-20261229-021726.backup')
     const { path, secrets, settings } = await openBackup(
       file,
@@ -268,7 +268,7 @@ describe('the data that release ff7c959e stored', () => {
     expect(String(gunzipSync(Buffer.from(packed ?? '', 'base64')))).toBe(read(`node-2/content/${sha256}`))
   })
 
-  it('includes the format level that an installed OS image supports, which the current release can read', async () => {
+  it('reads which format level the fallback OS image supports', async () => {
     const slot = { slot: 'a', digest: 'a'.repeat(64), version: null, state: 'good' } as const
     const booted = { ...slot, slot: 'b', digest: 'b'.repeat(64) }
     const levelsOf = trackSlotLevels(at('os'), false)
@@ -288,15 +288,18 @@ describe('the current muster release', () => {
   const cluster = 'b7f9d7d87783d29af31165f81676c8c43ecc92124ce5954a6047dfdc278fec16'
   const volumes = { key: read('067b2902/node-1/volumes/key'), claims: [{ claim: 'default/till', cluster }] }
 
-  it.each(['ff7c959e', '067b2902', '0.5.0'])('reads a volume record from release %s', async (release) => {
-    const configMap = JSON.parse(read(`${release}/volume-record.json`))
-    expect(recordName('pvc-till')).toBe(configMap.metadata.name)
-    const records = await readRecords({ request: async () => JSON.stringify({ items: [configMap] }) })
-    expect(records).toMatchObject([JSON.parse(configMap.data.record)])
-  })
+  it.each(['ff7c959e', '067b2902', '0.5.0'])(
+    'reads the ConfigMap in which the older release %s recorded a volume’s backups',
+    async (release) => {
+      const configMap = JSON.parse(read(`${release}/volume-record.json`))
+      expect(recordName('pvc-till')).toBe(configMap.metadata.name)
+      const records = await readRecords({ request: async () => JSON.stringify({ items: [configMap] }) })
+      expect(records).toMatchObject([JSON.parse(configMap.data.record)])
+    },
+  )
 
   it.each(['ff7c959e/node-2', '067b2902/node-1'])(
-    'reads the volume backup key that an older release stored (fixture %s)',
+    'reads the encryption key for volume backups from a Secret that an older release wrote (fixture %s)',
     async (node) => {
       const api = { request: async () => read(`${node}/../volume-secret.json`) }
       expect(await clusterKey(api, join(directory, 'key'))).toBe(read(`${node}/volumes/key`))
@@ -306,18 +309,21 @@ describe('the current muster release', () => {
   it.each([
     ['067b2902/node-1/backups/shop.backup', /^624e263624ee93f5/, 'monday', undefined],
     ['0.5.0/node-1/backups/tuesday.backup', /^9be29c16c8b57240/, 'tuesday', volumes],
-  ])('reads all parts of an older release’s backup (%s)', async (file, checksum, day, volumeIndex) => {
-    const { path, secrets, settings } = await open(file)
-    expect(hash('sha256', readFileSync(path))).toMatch(checksum)
-    expect(secrets['server-password']).toMatch(/^63fbd62f.{56}$/)
-    expect(settings).toMatchObject({ args: ['--disable=traefik'], setup: { settings: { operators } } })
-    expect(settings?.volumes).toEqual(volumeIndex)
-    expect(String(gunzipSync(Buffer.from(settings?.manifests[0]?.packed ?? '', 'base64')))).toContain(day)
-    const { sha256 } = settings?.setup?.archives[0] ?? expect.fail('the backup lists no image')
-    const name = imageName(token, { name: 'shop', sha256 })
-    const image = await open(`067b2902/offsite/images/${cluster.slice(0, 16)}/${name}.backup`)
-    expect(hash('sha256', readFileSync(image.path))).toBe(sha256)
-  })
+  ])(
+    'reads the snapshot, secrets and settings from the backup file %s, which an older release wrote',
+    async (file, checksum, day, volumeIndex) => {
+      const { path, secrets, settings } = await open(file)
+      expect(hash('sha256', readFileSync(path))).toMatch(checksum)
+      expect(secrets['server-password']).toMatch(/^63fbd62f.{56}$/)
+      expect(settings).toMatchObject({ args: ['--disable=traefik'], setup: { settings: { operators } } })
+      expect(settings?.volumes).toEqual(volumeIndex)
+      expect(String(gunzipSync(Buffer.from(settings?.manifests[0]?.packed ?? '', 'base64')))).toContain(day)
+      const { sha256 } = settings?.setup?.archives[0] ?? expect.fail('the backup lists no image')
+      const name = imageName(token, { name: 'shop', sha256 })
+      const image = await open(`067b2902/offsite/images/${cluster.slice(0, 16)}/${name}.backup`)
+      expect(hash('sha256', readFileSync(image.path))).toBe(sha256)
+    },
+  )
 
   it('reads the cluster state that the earlier release 067b2902 stored, including its app and operator key', () => {
     const durable = STATE_FORMAT.parse(rawState(at('067b2902/node-1')))
@@ -328,7 +334,7 @@ describe('the current muster release', () => {
   })
 
   it.each(['067b2902/node-1', '0.5.0/node-1'])(
-    'reads the pre-rollout health check results and the k3s start parameters that an earlier release stored (fixture %s)',
+    'reads the files serving-baseline.json and k3s/started.json that an older release wrote (fixture %s)',
     (node) => {
       const baseline = JSON.parse(read(`${node}/serving-baseline.json`))
       expect(baselineSchema.parse(baseline)).toEqual(baseline)
@@ -376,7 +382,7 @@ it.each([
   ['level-16', 16, 45_000],
   ['ff7c959e', 16, 6_000],
 ])(
-  'an earlier release’s state file (fixture "%s") loads with format version %i, and keeps its reader key and failover delay',
+  'the state file of an older release (fixture "%s") is read as format version %i, with the reader key and the failover delay intact',
   (release, version, failoverAfterMs) => {
     const durable = STATE_FORMAT.parse(rawState(join(FIXTURES, release, 'node-1')))
     expect(STATE_FORMAT.versionOf?.(durable)).toBe(version)

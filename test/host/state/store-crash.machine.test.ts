@@ -129,7 +129,7 @@ function forget(kept: number, losesRenames: boolean): void {
 }
 
 describe('saving the state', () => {
-  it('leaves either the old or the new state after a power cut, whichever step is interrupted, and always the new state once the save has returned', async () => {
+  it('is atomic and durable: a power cut during the save leaves the old or the new state, and a later power cut leaves the new state', async () => {
     const outcomes = new Set<string>()
     let total = Number.POSITIVE_INFINITY
     for (let steps = 0; steps <= total; steps++) {

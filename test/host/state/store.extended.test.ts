@@ -59,7 +59,7 @@ describe('the daemon’s state directory', () => {
     }
   })
 
-  it('yields the most recently saved state when it is opened again', async () => {
+  it('contains the last of several saved states after being closed and reopened', async () => {
     const store = await open()
     await Promise.all([store.save({ n: 1 }), store.save({ n: 2 }), store.save({ n: 3 })])
     await store.close()
@@ -73,7 +73,7 @@ describe('the daemon’s state directory', () => {
     expect((await open()).load()).toEqual({ kind: 'fresh' })
   })
 
-  it('accepts the next save after a save failed because the state could not be serialised', async () => {
+  it('can still be written to after one save has failed on a value that cannot be serialised', async () => {
     const store = await open()
     await store.save({ n: 1 })
     await expect(store.save({ n: Number.NaN })).rejects.toThrow()
@@ -103,7 +103,7 @@ describe('the state directory lock', () => {
     expect((await open()).load().kind).toBe('state')
   })
 
-  it('goes to exactly one of many concurrent daemons', async () => {
+  it('is acquired by exactly one of eight simultaneous attempts', async () => {
     const results = await Promise.allSettled(
       Array.from({ length: 8 }, () => openStateStore(directory, format)),
     )
@@ -148,7 +148,7 @@ describe('a state file', () => {
     return store.load()
   }
 
-  it('that is undamaged loads with the saved value and format version', async () => {
+  it('loads with the saved value and format version if the file is intact', async () => {
     expect(await loadFrom(saved)).toEqual({ kind: 'state', value: { n: 42 }, version: 1 })
   })
 
@@ -167,7 +167,7 @@ describe('a state file', () => {
     }
   })
 
-  it('that is damaged is moved aside unchanged, reported and not recreated', async () => {
+  it('is kept under another name if damaged, and later saves fail instead of creating a new file', async () => {
     const bytes = saved.subarray(0, 20)
     mkdirSync(directory, { recursive: true })
     await writeFile(join(directory, 'state'), bytes)
@@ -181,7 +181,7 @@ describe('a state file', () => {
     expect(existsSync(join(directory, 'state'))).toBe(false)
   })
 
-  it('that was moved aside as damaged is still reported as damaged at the next daemon start', async () => {
+  it('is still reported as damaged at the next daemon start after the damaged file has been renamed', async () => {
     const first = await open()
     await loadOrCreateIdentity(first)
     await first.save({ n: 1 })
@@ -201,7 +201,7 @@ describe('a state file', () => {
     expect(loaded).toMatchObject({ kind: 'damaged' })
   })
 
-  it('counts as damaged if it is missing although the machine’s identity key exists', async () => {
+  it('is reported as damaged if the file has been deleted but the machine’s identity key still exists', async () => {
     const first = await open()
     await loadOrCreateIdentity(first)
     await first.close()
@@ -209,7 +209,7 @@ describe('a state file', () => {
     expect((await open()).load()).toMatchObject({ kind: 'damaged', keptAs: null })
   })
 
-  it('from a newer version is rejected and left unchanged', async () => {
+  it('is rejected and left unchanged if the file has a newer format version than this release supports', async () => {
     const newer = envelop('MUSTERST', 2, Uint8Array.from([0xa0]))
     mkdirSync(directory, { recursive: true })
     await writeFile(join(directory, 'state'), newer)
@@ -241,7 +241,7 @@ describe('the daemon’s on-disk state store', () => {
     cleanups.push(() => execFileSync('umount', ['-l', directory]))
   }
 
-  it('keeps the old value while the disk is full, and saves again once space is free', {
+  it('fails to save with MUSTER_E_STATE_FULL while the disk is full, and saves again once space is freed', {
     tags: ['root'],
   }, async () => {
     mountTmpfs('mode=700')
@@ -277,7 +277,9 @@ describe('the daemon’s on-disk state store', () => {
     expect((await failure(open())).code).toBe('MUSTER_E_STATE_IO')
   })
 
-  it('reports denied access if another user owns the directory', { tags: ['root'] }, async () => {
+  it('fails to open with MUSTER_E_STATE_DENIED if another user owns the state directory', {
+    tags: ['root'],
+  }, async () => {
     await rm(directory, { recursive: true, force: true })
     mkdirSync(directory, { recursive: true })
     for (const path of [root, join(root, 'var'), join(root, 'var', 'lib'), directory]) chmodSync(path, 0o755)

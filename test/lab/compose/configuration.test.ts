@@ -12,12 +12,15 @@ const files = makeFiles()
 afterAll(() => files.remove())
 
 describe('the Docker Compose lab’s muster configuration', () => {
-  it.each(readdirSync(DIRECTORY).filter((name) => name.endsWith('.yaml')))('%s is valid', (name) => {
-    const text = readFileSync(join(DIRECTORY, name), 'utf8')
-    expect(text).toContain(TOKEN_FILE)
-    const path = files.write(name, text.replace(TOKEN_FILE, `token: ${TOKEN}`))
-    expect(read([path]).settings.cluster.distribution).toBe(/kind: (\w+)/.exec(text)?.[1])
-  })
+  it.each(readdirSync(DIRECTORY).filter((name) => name.endsWith('.yaml')))(
+    'in the file %s loads without errors',
+    (name) => {
+      const text = readFileSync(join(DIRECTORY, name), 'utf8')
+      expect(text).toContain(TOKEN_FILE)
+      const path = files.write(name, text.replace(TOKEN_FILE, `token: ${TOKEN}`))
+      expect(read([path]).settings.cluster.distribution).toBe(/kind: (\w+)/.exec(text)?.[1])
+    },
+  )
 
   it('for k3s servers without a kubelet is valid', () => {
     const settings = { bin: '/usr/local/bin/k3s', ...withoutKubelet('/usr/local/bin/k3s').settings }
@@ -32,7 +35,7 @@ describe('compose.yaml', () => {
     merge: true,
   }).services
 
-  it('has five machines that differ in nothing but name and volume', () => {
+  it('defines five machine services with the same settings apart from their names and volumes', () => {
     const machines = Object.entries(services)
       .filter(([name]) => name !== 'laptop')
       .map(([name, { deploy: _, ...rest }]) => JSON.stringify(rest).replaceAll(name, 'NAME'))

@@ -3,7 +3,7 @@ import { parseOptions } from '../../../lab/compose/options.ts'
 import { UsageError } from '../../../sim/campaign/flags.ts'
 
 describe('the argument parser of the Docker Compose test script', () => {
-  it('selects the test of the manual’s Docker Compose walkthrough if --distribution is not given', () => {
+  it('defaults to testing the manual’s Docker Compose walkthrough if --distribution is not given', () => {
     expect(parseOptions([])).toEqual({ kind: 'page', isShort: false, isOfficial: false })
     expect(parseOptions(['--short', '--official'])).toEqual({ kind: 'page', isShort: true, isOfficial: true })
   })
@@ -22,13 +22,13 @@ describe('the argument parser of the Docker Compose test script', () => {
   })
 
   it.for([
-    '--distribution k0s',
-    `--k3s-bin ${process.execPath}`,
-    '--distribution k3s --k3s-bin /nowhere/k3s',
-    '--distribution etcd --short',
-    '--colour',
-    'three',
-  ])('reports a usage error for the invalid arguments `%s`', (args) => {
+    ['the unsupported distribution k0s', '--distribution k0s'],
+    ['--k3s-bin without `--distribution k3s`', `--k3s-bin ${process.execPath}`],
+    ['a --k3s-bin path that does not exist', '--distribution k3s --k3s-bin /nowhere/k3s'],
+    ['--short combined with --distribution', '--distribution etcd --short'],
+    ['an unknown option', '--colour'],
+    ['a positional argument', 'three'],
+  ] as const)('reports a usage error for %s', ([, args]) => {
     expect(() => parseOptions(args.split(' '))).toThrow(UsageError)
   })
 })

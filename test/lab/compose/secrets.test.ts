@@ -12,10 +12,13 @@ describe('the test helper that searches for leaked secrets', () => {
     expect(found(needles, randomBytes(32).toString(encoding))).toEqual([])
   })
 
-  it.each([1, 2, 3, 4])('finds a key at offset %i of a longer base64 value', (before) => {
-    const whole = Buffer.concat([randomBytes(before), key, randomBytes(5)])
-    expect(found(needles, whole.toString('base64'))).toEqual(['the key'])
-  })
+  it.each([1, 2, 3, 4])(
+    'finds a key that starts at byte offset %i inside longer, base64-encoded data',
+    (before) => {
+      const whole = Buffer.concat([randomBytes(before), key, randomBytes(5)])
+      expect(found(needles, whole.toString('base64'))).toEqual(['the key'])
+    },
+  )
 
   it('finds both a token and a key in one line', () => {
     const text = `token muster1Secret, key ${key.toString('hex').toUpperCase()}`

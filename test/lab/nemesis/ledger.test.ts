@@ -17,9 +17,9 @@ function written(): Ledger {
 const judge = (content: Readonly<Record<string, string>>): string[] =>
   written().judge(new Map(Object.entries(content)))
 
-describe('the chaos test’s comparison of the final datastore content with the clients’ writes', () => {
+describe('the chaos test’s final check of the datastore', () => {
   it.for(['2', '3'])(
-    'accepts the final value %s if write 2 was acknowledged and write 3 got no answer',
+    'accepts %s as a key’s value if a write of the value 2 was acknowledged and a later write of the value 3 got no response',
     (value) => {
       expect(judge({ 'nemesis/a/1': value, 'nemesis/a/2': '1' })).toEqual([])
     },
@@ -32,7 +32,11 @@ describe('the chaos test’s comparison of the final datastore content with the 
       'nemesis/a/1 is 1',
     ],
     ['a value that was never written', { 'nemesis/a/1': '4', 'nemesis/a/2': '1' }, 'nemesis/a/1 is 4'],
-    ['a lost key', { 'nemesis/a/1': '2' }, 'nemesis/a/2 is not there'],
+    [
+      'a key that is missing despite an acknowledged write',
+      { 'nemesis/a/1': '2' },
+      'nemesis/a/2 is not there',
+    ],
     [
       'a key that no client wrote',
       { 'nemesis/a/1': '2', 'nemesis/a/2': '1', 'nemesis/b/1': '1' },

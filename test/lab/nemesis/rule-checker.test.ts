@@ -36,7 +36,7 @@ describe('the chaos test’s log checker', () => {
     ],
     [
       'leader',
-      'two leaders in a term',
+      'two leaders in the same election term',
       [
         [
           on('one', 'leader.elected', { leader: 'A', term: 3 }),
@@ -46,7 +46,7 @@ describe('the chaos test’s log checker', () => {
     ],
     [
       'plan',
-      'two different plans with one index',
+      'two different plans with the same sequence number',
       [
         [
           on('one', 'plan.certified', { term: 1, index: 4, cause: 'join' }),
@@ -56,12 +56,12 @@ describe('the chaos test’s log checker', () => {
     ],
     [
       'plan',
-      'a decreasing plan index',
+      'a node’s return to a plan with a lower sequence number',
       [[5, 4].map((index) => on('one', 'plan.certified', { term: 1, index, cause: 'lead' }))],
     ],
     [
       'acts',
-      'two overlapping etcd joins',
+      'two servers joining etcd at the same time',
       [[permitted('one', 'join', 2)], [permitted('two', 'join', 3)], [done('one', 2)]],
     ],
     [
@@ -71,7 +71,7 @@ describe('the chaos test’s log checker', () => {
     ],
     [
       'acts',
-      'out-of-order disruption locks',
+      'a disruption lock granted with a lower attempt number than the previous lock',
       [[permitted('one', 'join', 3), done('one', 3)], [permitted('one', 'join', 2)]],
     ],
     [
@@ -100,7 +100,7 @@ describe('the chaos test’s log checker', () => {
       [[permitted('one', 'initialise', 1)], [permitted('two', 'initialise', 2)]],
     ],
     [
-      'a disruption lock that is requested again after a restart',
+      'a server that is granted the same disruption lock again after a daemon restart',
       [[permitted('one', 'join', 2)], [started, permitted('one', 'join', 2)]],
     ],
     [
@@ -124,9 +124,13 @@ describe('the chaos test’s log checker', () => {
 
 describe('the chaos test’s status checker', () => {
   it.for([
-    ['that two nodes share', [{ id: 'A', address: '10.0.0.1' }], [{ id: 'B', address: '10.0.0.1' }]],
-    ['that changes', [{ id: 'A', address: '10.0.0.1' }], [{ id: 'A', address: '10.0.0.2' }]],
-  ] as const)('reports a safety violation for a node IP address %s', ([, before, after]) => {
+    [
+      'two nodes have the same IP address',
+      [{ id: 'A', address: '10.0.0.1' }],
+      [{ id: 'B', address: '10.0.0.1' }],
+    ],
+    ['a node’s IP address changes', [{ id: 'A', address: '10.0.0.1' }], [{ id: 'A', address: '10.0.0.2' }]],
+  ] as const)('reports a safety violation if %s', ([, before, after]) => {
     const checker = new RuleChecker()
     checker.status('one', status(before))
     expect(checker.faults('address')).toEqual([])

@@ -18,7 +18,7 @@ describe('the chaos test’s fault schedule', () => {
     expect(drawSchedule(7, options)).not.toEqual(drawSchedule(8, options))
   })
 
-  it.for(LANES)('includes each fault type for %s exactly once in a short run', (lane) => {
+  it.for(LANES)('for a short run contains exactly one fault of each type that applies to %s', (lane) => {
     const kinds = kindsOf(lane, OPTIONS)
     expect(kinds.length).toBeGreaterThan(3)
     for (let seed = 1; seed <= 20; seed++) {
@@ -27,14 +27,14 @@ describe('the chaos test’s fault schedule', () => {
     }
   })
 
-  it('lasts between 120 s and 122.6 s if a length of 120 s is requested', () => {
+  it('covers a requested duration of 120 s, and overruns by less than 2.6 s', () => {
     const steps = drawSchedule(1, { ...OPTIONS, lengthMs: 120_000 }).servers
     const spent = steps.reduce((sum, { holdMs, restMs }) => sum + holdMs + restMs, 0)
     expect(spent).toBeGreaterThanOrEqual(120_000)
     expect(spent).toBeLessThan(120_000 + 2_600)
   })
 
-  it('aims its first server power cut at the leader, for each of 20 random seeds', () => {
+  it('always targets the leader with the first power cut of a server', () => {
     for (let seed = 1; seed <= 20; seed++) {
       const { servers, agents } = drawSchedule(seed, OPTIONS)
       expect(servers.find(({ kind }) => kind === 'power')?.atLeader).toBe(true)

@@ -26,7 +26,7 @@ describe('the CLI fuzzer', () => {
     expect(missing.toSorted()).toEqual(Object.keys(NOT_DRAWN).toSorted())
   })
 
-  it('generates a change of every cluster setting and configuration file key, except for explicitly excluded keys', async () => {
+  it('generates a change for every cluster setting and every configuration file key that is not explicitly excluded from fuzzing', async () => {
     const steps = await drawSteps(1, 1)
     const sets = linesOf(steps).filter((line) => line.startsWith('config set '))
     expect(clusterKeys().filter((key) => !sets.some((line) => line.includes(` ${key} `)))).toEqual([])

@@ -13,7 +13,7 @@ describe('the node name', () => {
     ['localhost', 'node'],
     ['localhost.localdomain', 'node'],
     ['...', 'node'],
-  ])('for the host name %j is %j', (host, name) => {
+  ])('that muster derives from the host name %j is %j', (host, name) => {
     expect(nodeName(host)).toBe(name)
   })
 

@@ -48,7 +48,7 @@ describe('Ed25519 signatures', () => {
     )
   })
 
-  it('fail to verify against a reader key’s entry in the cluster settings, which prevents reader keys from signing commands', () => {
+  it('do not verify if the signer’s key is given in the format in which the settings store reader keys, so that readers cannot sign commands', () => {
     const signed = utf8ToBytes('a command')
     const [word = alice.id] = writtenKeys({ operators: [], readers: [alice.id] })
     expect(asBob.verify(alice.id, signed, asAlice.sign(signed))).toBe(true)
@@ -91,15 +91,15 @@ describe('Ed25519 signatures', () => {
 })
 
 describe('the hashes in muster’s cluster protocol', () => {
-  it('are SHA-256 in hexadecimal', () => {
+  it('are SHA-256 digests, encoded as hexadecimal strings', () => {
     expect(asAlice.hash(new TextEncoder().encode('abc'))).toBe(
       'ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad',
     )
   })
 })
 
-describe('a secret that is encrypted to a machine’s public key', () => {
-  it('can be decrypted by that machine if it passes the same purpose string (`context`) as the sender', () => {
+describe('public-key encryption of secrets:', () => {
+  it('the recipient can decrypt a secret by passing the same `context` string as the sender', () => {
     fc.assert(
       fc.property(bytes(), fc.string(), entropy(), (plaintext, context, random) => {
         const sealed = asAlice.seal(bob.sealKey.publicKey, context, plaintext, random)
@@ -110,7 +110,7 @@ describe('a secret that is encrypted to a machine’s public key', () => {
     )
   })
 
-  it('cannot be decrypted with another machine’s key, with a different purpose string (`context`), or if the ciphertext is corrupted', () => {
+  it('decryption fails with another machine’s key, a different `context` string or a corrupted ciphertext', () => {
     fc.assert(
       fc.property(
         bytes(),
@@ -133,7 +133,7 @@ describe('a secret that is encrypted to a machine’s public key', () => {
     )
   })
 
-  it('fails to decrypt, with the result null, if the ciphertext is random bytes', () => {
+  it('decryption returns null if the ciphertext is random bytes', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 120 }), (junk) => {
         expect(asBob.open('context', junk)).toBeNull()
@@ -141,7 +141,7 @@ describe('a secret that is encrypted to a machine’s public key', () => {
     )
   })
 
-  it('yields an empty ciphertext if that key is an insecure low-order X25519 point', () => {
+  it('encryption returns an empty ciphertext if the recipient’s public key is an insecure low-order X25519 point', () => {
     const order8 = Buffer.from('e0eb7a7c3b41b8ae1656e3faf19fc46ada098deb9c32b1fd866205165f49b800', 'hex')
     for (const key of [
       new Uint8Array(32),
@@ -153,7 +153,7 @@ describe('a secret that is encrypted to a machine’s public key', () => {
     }
   })
 
-  it('has a stable format that an independent library can decrypt', () => {
+  it('the ciphertext has a stable format that an independent library can decrypt', () => {
     const sealed = asAlice.seal(
       bob.sealKey.publicKey,
       'golden',

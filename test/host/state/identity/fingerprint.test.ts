@@ -45,13 +45,15 @@ describe('the hardware fingerprint that detects a disk cloned to another machine
     expect(machineFingerprint(root)).toBeNull()
   })
 
-  it.each(['', 'uninitialized', '0'.repeat(32), MACHINE_ID.slice(1)])(
-    'is null for the invalid machine ID %j',
-    (text) => {
-      put('etc/machine-id', text)
-      expect(machineFingerprint(root)).toBeNull()
-    },
-  )
+  it.each([
+    ['is empty', ''],
+    ['contains "uninitialized"', 'uninitialized'],
+    ['contains only zeros', '0'.repeat(32)],
+    ['is one digit too short', MACHINE_ID.slice(1)],
+  ])('is null if there is no DMI UUID and /etc/machine-id %s', (_, text) => {
+    put('etc/machine-id', text)
+    expect(machineFingerprint(root)).toBeNull()
+  })
 
   it('does not reveal the machine ID', () => {
     put('etc/machine-id', MACHINE_ID)
@@ -93,11 +95,11 @@ describe('the hardware IDs of a machine without DMI', () => {
   })
 
   it.each([
-    ['a replaced network interface', { mac: B, card: NIC }],
-    ['a replaced disk', { mac: A, card: COPY }],
-    ['no network interface yet', { card: COPY }],
-    ['no readable hardware IDs', {}],
-  ])('do not indicate a cloned disk on the same machine with %s', (_what, parts) => {
+    ['only the MAC address has changed', { mac: B, card: NIC }],
+    ['only the disk ID has changed', { mac: A, card: COPY }],
+    ['the disk ID has changed but no MAC address can be read yet', { card: COPY }],
+    ['none of the IDs can be read', {}],
+  ])('do not indicate a cloned disk if %s', (_what, parts) => {
     const known = board({ mac: A, card: NIC })
     const found = board(parts)
     expect(isOtherMachine(known, found)).toBe(false)

@@ -44,7 +44,7 @@ describe('a machine’s identity key', () => {
     expect(second.wireguard.publicKey).toEqual(first.wireguard.publicKey)
   })
 
-  it('survives a crash between its generation and the first save of the cluster state', async () => {
+  it('stays the same if the daemon restarts before saving any cluster state', async () => {
     const first = await loadOrCreateIdentity(store)
     await restart()
     expect(store.load().kind).toBe('fresh')
@@ -90,8 +90,8 @@ describe('a machine’s identity key', () => {
   })
 })
 
-describe('a machine’s lost or damaged identity key file', () => {
-  it('is not replaced with a new key if a state file exists, and the error suggests `muster reset`', async () => {
+describe('loading a machine’s identity key', () => {
+  it('fails and suggests `muster reset` if the key file is missing but a state file exists', async () => {
     await loadOrCreateIdentity(store)
     await store.save({ some: 'state' })
     await rm(join(directory, 'identity'))
@@ -103,7 +103,7 @@ describe('a machine’s lost or damaged identity key file', () => {
     })
   })
 
-  it('causes the error MUSTER_E_IDENTITY_DAMAGED, and no new key, if the file is truncated or has a flipped bit', async () => {
+  it('fails with MUSTER_E_IDENTITY_DAMAGED instead of generating a new key if the key file is truncated or has a flipped bit', async () => {
     await loadOrCreateIdentity(store)
     const path = join(directory, 'identity')
     const whole = readFileSync(path)
