@@ -41,6 +41,7 @@ import {
   becomeLeaderless,
   becomePreCandidate,
   electionDue,
+  enterTerm,
   stepDown,
 } from './roles.ts'
 import { certifiedOf, generationOf, isAfter, isVoter, jointConfigOf, lastEntry, votersOf } from './voters.ts'
@@ -51,8 +52,13 @@ export function beginReplication(step: Step, quickly: boolean): void {
   const { state } = step
   const { replication } = state
   replication.leaderlessSince = step.now
-  if (!isVoter(state) || state.blocked !== null || isRecalling(state)) becomeIdle(step, 'may not vote')
-  else becomeFollower(step, replication, quickly ? step.now : electionDue(step))
+  if (!isVoter(state) || state.blocked !== null || isRecalling(state)) {
+    becomeIdle(step, 'may not vote')
+    return
+  }
+  becomeFollower(step, replication, quickly ? step.now : electionDue(step))
+  // An idle node follows a leader without entering its term. Enter it now, so that earlier leaders are still rejected.
+  if (replication.leaderTerm > state.durable.voting.term) enterTerm(step, replication.leaderTerm)
 }
 
 export function tickElection(step: Step): void {

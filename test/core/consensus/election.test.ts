@@ -5,6 +5,7 @@ import {
   LEADER_QUORUM_MS,
   LEADERLESS_ELECTION_JITTER_MS,
   LEADERLESS_ELECTION_MIN_MS,
+  RECALL_MS,
   TERM_JUMP_MAX,
 } from '../../../src/core/base/timing.ts'
 import { step } from '../../../src/core/node.ts'
@@ -217,6 +218,19 @@ describe('in Raft leader elections, a node', () => {
     world.hear(voter, other.id, lead(voter, voter.state.replication.leaderTerm))
     expect(voter.state.replication.leader).toBe(leader.id)
     expect(logged(voter, 'message.refused').at(-1)?.fields.why).toBe('a second leader in one term')
+  })
+
+  test('rejects a leader from an earlier term than the one that it followed while starting', async () => {
+    const { world, voter, other, former } = await orphans()
+    const { term: before } = voter.state.durable.voting
+    world.switchOff(voter)
+    world.switchOn(voter)
+    world.hear(voter, other.id, lead(voter, before + 1))
+    expect(voter.state.replication).toMatchObject({ role: 'idle', leader: other.id })
+    world.pass(RECALL_MS)
+    world.hear(voter, former.id, lead(voter, before))
+    expect(voter.state.replication.leaderTerm).toBe(before + 1)
+    expect(voter.disk?.voting.term).toBe(before + 1)
   })
 
   test('rejects a leader that is not a voter', async () => {
