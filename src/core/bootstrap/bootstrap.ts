@@ -132,6 +132,7 @@ function startCandidacy(step: Step): void {
   const next = term(durable.founding.term + 1)
   founding.candidacy = {
     term: next,
+    startedAt: step.now,
     promises: new Map(),
     proposals: new Map(),
     quorumAt: null,
@@ -283,7 +284,8 @@ export function handleRefused(step: Step, from: NodeId, message: MessageOf<'foun
   if (message.reason === 'term' && message.promised >= candidacy.term) {
     candidacy.refusals.set(from, message.promised)
     const founders = eligibleFounders(state, step.now).map((record) => record.id)
-    const blockingTerm = termToExceed(founders, candidacy.refusals, state.settings.expect)
+    const elapsedMs = step.now - candidacy.startedAt
+    const blockingTerm = termToExceed(founders, candidacy.refusals, state.settings.expect, elapsedMs)
     if (blockingTerm !== null) yieldToTerm(step, candidacy, blockingTerm)
   } else if (message.reason === 'term-jump') {
     // A peer raises its Paxos term by at most TERM_JUMP_MAX per message, and this peer is further behind than that.

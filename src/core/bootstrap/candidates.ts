@@ -1,6 +1,7 @@
 /**
  * Protects bootstrap from a Byzantine node that keeps proposing or rejecting. Repeated candidacies are rate-limited
- * with exponential backoff, and rejections count only if no quorum is possible without the rejecting nodes.
+ * with exponential backoff. Rejections count only if no quorum is possible without the rejecting nodes, or if the
+ * attempt has stalled.
  */
 
 import { backOffMs } from '../base/back-off.ts'
@@ -29,13 +30,18 @@ export function noteCandidacy(counts: Map<NodeId, CandidacyCount>, candidate: No
 /**
  * Returns the Paxos term that a rejected proposer must exceed to win a quorum, or null if the nodes that did not reject
  * it are a quorum. The lowest sufficient term is chosen, so that a malicious peer usually cannot force a huge term.
+ *
+ * The remaining nodes may never answer, so after CANDIDACY_PAUSE_MAX_MS the proposer must exceed every rejection. A
+ * malicious peer can already interrupt an attempt that often by becoming a candidate itself.
  */
 export function termToExceed(
   founders: readonly NodeId[],
   refusals: ReadonlyMap<NodeId, Term>,
   expect: number,
+  elapsedMs: number,
 ): Term | null {
   const terms = founders.flatMap((id) => refusals.get(id) ?? []).sort((a, b) => a - b)
+  if (elapsedMs >= CANDIDACY_PAUSE_MAX_MS) return terms.at(-1) ?? null
   const lacking = bootstrapQuorum(expect) - (founders.length - terms.length)
   return lacking <= 0 ? null : (terms[lacking - 1] ?? terms.at(-1) ?? null)
 }

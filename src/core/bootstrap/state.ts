@@ -7,6 +7,7 @@ import type { CandidacyCount } from './candidates.ts'
 /** This node's attempt as Paxos proposer. It is not persisted, so a restart never proposes twice in one term. */
 export interface Candidacy {
   readonly term: Term
+  readonly startedAt: Millis
   readonly promises: Map<NodeId, BootstrapPromise>
   /** The cluster proposals that peers had already accepted and reported in their Paxos promises, by cluster ID. */
   readonly proposals: Map<Digest, Proposal>

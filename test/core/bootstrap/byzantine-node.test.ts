@@ -122,6 +122,18 @@ describe('bootstrap', () => {
     }
   })
 
+  test('completes after a timeout if two candidates reject each other and a malicious node never answers', async () => {
+    const { world, founders, attacker } = await withAttacker(2)
+    world.drop = (_from, _to, message) => message.kind === 'prepare'
+    for (const founder of founders) world.switchOn(founder)
+    world.until(() => founders.every(({ state }) => state.founding.candidacy?.term === 1))
+    world.drop = () => false
+    const ms = delayMs(world, founders, (round) => {
+      if (round % 50 === 0) attacker.show({ founding: true })
+    })
+    expect(ms).toBeLessThan(70_000)
+  })
+
   test('completes within a minute even if a malicious node keeps repeating the same Paxos prepare request', async () => {
     const { world, founders, attacker } = await withAttacker(3)
     world.drop = () => true
