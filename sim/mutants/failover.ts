@@ -15,7 +15,7 @@ export const failoverMutants: readonly Mutant[] = [
     seedKind: 'failover',
     name: 'failover: the leader needs no other witness',
     file,
-    from: " || voteOutcome(jointConfigOf(state), agreeing) !== 'won'",
+    from: " && voteOutcome(jointConfigOf(state), agreeing) === 'won'",
     to: '',
   },
   {
@@ -37,8 +37,8 @@ export const failoverMutants: readonly Mutant[] = [
     seedKind: 'failover',
     name: 'failover: most machines are marked as failed at once',
     file,
-    from: 'return 2 * answering.length >= counted.length',
-    to: 'return answering.length > 0',
+    from: '2 * answering.length < counted.length',
+    to: 'answering.length === 0',
   },
   {
     seedKind: 'failover',

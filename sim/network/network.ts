@@ -72,7 +72,7 @@ export interface Network {
   roundTripMs(a: number, b: number): number | null
   /** Whether mesh packets pass in both directions. */
   passes(a: number, b: number): boolean
-  connects(a: number, b: number): boolean
+  connects(a: number, b: number, sinceMs?: number): boolean
   /** Returns the endpoints that this endpoint believes to be connected. */
   peersOf(index: number, sinceMs?: number): number[]
 }
@@ -96,6 +96,7 @@ interface Lane {
   /** The number of partitions on this path, and how many of those let mesh packets pass. */
   blocked: number
   spared: number
+  healedAt: number
   /** The peer that `to` believes it is connected to, and since when. */
   told: NodeId | null
   toldAt: number
@@ -167,6 +168,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
     to,
     blocked: 0,
     spared: 0,
+    healedAt: 0,
     told: null,
     toldAt: 0,
     waiting: [],
@@ -466,12 +468,15 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
         for (const lane of lanes) {
           lane.blocked -= 1
           lane.spared -= spared
+          lane.healedAt = world.now
         }
         for (const link of affected) if (!link.up && !isBlocked(link)) tryLater(link, plan.redialMs)
       }
     },
     passes: (a, b) => a === b || (linkOf(a, b)?.lanes.every(isMeshOpen) ?? isLarge),
-    connects: (a, b) => a === b || (linkOf(a, b)?.lanes.every(isOpen) ?? isLarge),
+    connects: (a, b, sinceMs = 0) =>
+      a === b ||
+      (linkOf(a, b)?.lanes.every((lane) => isOpen(lane) && world.now - lane.healedAt >= sinceMs) ?? isLarge),
     peersOf: (index, sinceMs = 0) =>
       endpoints
         .filter((other) => {

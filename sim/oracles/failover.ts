@@ -95,7 +95,7 @@ function isTalking({ now, network, lossy }: World, voter: Machine | undefined, o
     [voter, other].every(
       ({ state, paused, awakeSince }) => state !== null && !paused && now - awakeSince > RECENT_MS,
     ) &&
-    network.connects(voter.index, other.index) &&
+    network.connects(voter.index, other.index, RECENT_MS) &&
     network.peersOf(voter.index, RECENT_MS).includes(other.index) &&
     network.peersOf(other.index, RECENT_MS).includes(voter.index)
   )

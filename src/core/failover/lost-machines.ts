@@ -16,6 +16,7 @@ import {
   FAILOVER_RELAYED_MS,
   IDLE_MEMBER_HEARTBEAT_MS,
   MEMBERSHIP_MS,
+  PROBE_MS,
   PROBE_ROUND_MS,
   PROBE_VALID_MS,
   PROBED_MAX,
@@ -101,7 +102,7 @@ function findSuspects(step: Step, plan: Plan): boolean {
     if (now < dueAt || isAlive(state, id, now) || own.suspects.size === PROBED_MAX) continue
     const known = before.get(id)
     const isSame = known !== undefined && !isHeardSince(state, id, known.since)
-    own.suspects.set(id, isSame ? known : { since: now, witnesses: new Map() })
+    own.suspects.set(id, isSame ? known : { since: now, witnesses: new Map(), heldAt: null })
   }
   return [...own.suspects.values()].some(({ since }) => since === now)
 }
@@ -152,13 +153,19 @@ function lostMembers({ state, now }: Step, plan: Plan): Member[] {
   return plan.members.filter(({ id }) => {
     const suspect = suspects.get(id)
     if (suspect === undefined) return false
-    const witnesses = [...suspect.witnesses].filter(([, asked]) => now < asked + PROBE_VALID_MS)
-    const agreeing = new Set(witnesses.map(([voter]) => voter))
-    if (!agreeing.has(state.id) || voteOutcome(jointConfigOf(state), agreeing) !== 'won') return false
     const answering = counted.filter(
       (other) => other === state.id || isHeardSince(state, other, suspect.since),
     )
-    return 2 * answering.length >= counted.length
+    if (2 * answering.length < counted.length) {
+      // Machines reconnect one by one after a partition, so probes from during it would fail over the later ones.
+      if (now >= suspect.since + PROBE_MS) suspect.heldAt = now
+      return false
+    }
+    const witnesses = [...suspect.witnesses].filter(
+      ([, asked]) => now < asked + PROBE_VALID_MS && asked > (suspect.heldAt ?? Number.NEGATIVE_INFINITY),
+    )
+    const agreeing = new Set(witnesses.map(([voter]) => voter))
+    return agreeing.has(state.id) && voteOutcome(jointConfigOf(state), agreeing) === 'won'
   })
 }
 

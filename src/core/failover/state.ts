@@ -6,6 +6,8 @@ interface Suspect {
   readonly since: Millis
   /** The voters that could not reach the suspected machine, with the time of each probe request. */
   readonly witnesses: Map<NodeId, Millis>
+  /** When the failover was last held back because too few machines had responded. Only later probes count. */
+  heldAt: Millis | null
 }
 
 export interface FailoverState {

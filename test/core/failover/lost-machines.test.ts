@@ -176,6 +176,13 @@ describe('the rule that failover needs at least half of the machines to be reach
     expect([without(...agents.slice(1)).after(21_000), without(...agents).after(21_000)]).toEqual([3, 0])
   })
 
+  test('requires a new probe after a partition heals, so that the last machines to reconnect keep their pods', () => {
+    const own = without(...agents)
+    own.after(24_000)
+    own.unanswered.delete(agent.id)
+    expect([own.after(1_000), own.after(2_000)]).toEqual([0, 3])
+  })
+
   test('ignores machines that have already been down for ten minutes', () => {
     const own = without(...agents)
     own.failingRequests(agent, FAILOVER_FORGET_MS)
