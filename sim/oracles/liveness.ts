@@ -15,6 +15,7 @@ import {
   type Plan,
 } from '../../src/core/plan/plan.ts'
 import { asksForDowntime } from '../../src/core/plan/revisions.ts'
+import { type RolloutKind, rolloutOf } from '../../src/core/plan/rollout.ts'
 import { stageOf } from '../../src/core/rollouts/node-stage.ts'
 import type { World } from '../engine/world.ts'
 import type { Datastore } from '../machine/datastore.ts'
@@ -38,12 +39,12 @@ export function whyNotReady(world: World, machine: Machine, up: ReadonlyMap<stri
     if (!members.includes(id) || !machine.datastore.serves(clusterId)) return 'its datastore is unhealthy'
   }
   const isRequired = isWhole(world, certified.plan) && !asksForDowntime(certified.plan)
-  if (certified.plan.rollout?.state === 'running' && isRequired) return 'the rollout is not over'
+  const isDue = (kind: RolloutKind): boolean => mayProceed(world, certified.plan, kind)
+  if (isRequired && isDue('settings')) return 'the rollout is not over'
   const { errand, voters } = certified.plan
   const isSpared = voters.length > 2 || errand?.acceptDowntime === true
-  if (errand?.state === 'running' && isRequired && isSpared) return 'the command has not run everywhere'
-  if (certified.plan.os?.state === 'running' && mustFinishUpgrade(world, certified.plan))
-    return 'the upgrade is not over'
+  if (isRequired && isSpared && isDue('command')) return 'the command has not run everywhere'
+  if (isDue('image') && mustFinishUpgrade(world, certified.plan)) return 'the upgrade is not over'
   if (stageOf(state, machine.clock()) !== 'ready') return 'its status says otherwise'
   if (state.replication.leader === null) {
     // A Byzantine voter can repeatedly pose as the leader, although it cannot certify anything.
@@ -52,6 +53,20 @@ export function whyNotReady(world: World, machine: Machine, up: ReadonlyMap<stri
   }
   const difference = differs(world, machine.core.statusOf(state, machine.clock()), certified.plan, up)
   return difference === null ? null : `by its status ${difference}`
+}
+
+/** Whether the rollout is running and waits for no operator. If its own step is stuck, it must halt. */
+function mayProceed(world: World, plan: Plan, kind: RolloutKind): boolean {
+  const rollout = rolloutOf(plan, kind)
+  if (rollout?.state !== 'running') return false
+  if (rollout.holder !== null || rollout.under.length > 0) return true
+  const { act, voters } = plan
+  const holder = world.machines.find(({ keys, state }) => keys.id === act?.node && state !== null)
+  if (act !== null && keepsLock(world, plan, act, holder)) return false
+  if (kind !== 'command' || rollout.left.length === 0) return true
+  const able = rollout.left.filter((id) => !isLost(world, id))
+  if (!able.some((id) => voters.includes(id))) return able.length > 0
+  return rollout.acceptDowntime || (voters.filter((id) => !isLost(world, id)).length - 1) * 2 > voters.length
 }
 
 /** Whether all members are running and able to apply changes. */
