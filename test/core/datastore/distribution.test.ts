@@ -82,7 +82,7 @@ describe('the datastore', () => {
     }
   })
 
-  test('is configured with the cluster’s server secret on servers, and with no secret on agents', async () => {
+  test('has a secret that every server receives and no agent receives', async () => {
     const { world } = await begun(5)
     completeAll(world)
     for (const actor of world.actors) {

@@ -31,7 +31,7 @@ describe('k3s settings', () => {
     expect(kubernetesSettingsSchema.parse(plainKubernetes())).toEqual(plainKubernetes())
   })
 
-  test('are valid with rules for node labels and taints', () => {
+  test('may assign labels and taints to the nodes that match a name pattern and a role', () => {
     const match = { names: ['till-*'], role: 'agent' as const }
     const rules = [{ match, labels: { 'shop.example/tier': 'shelf' }, taints: ['till=yes:NoSchedule'] }]
     expect(kubernetesSettingsSchema.parse({ ...plainKubernetes(), rules })).toMatchObject({ rules })

@@ -17,7 +17,11 @@ it.for<[string, number, number]>([
     secondsUntilDue(5, 0),
     POLL_BUSY_MS / 1_000,
   ],
-  ['polls WireGuard less often if sent packets get responses', secondsUntilDue(5, 5), POLL_ACTIVE_MS / 1_000],
+  [
+    'polls WireGuard’s peer statistics at a longer interval while peers answer mesh traffic',
+    secondsUntilDue(5, 5),
+    POLL_ACTIVE_MS / 1_000,
+  ],
   [
     'polls WireGuard’s peer statistics at the shortest interval if even one peer is unresponsive',
     secondsUntilDue(5, 5, true),

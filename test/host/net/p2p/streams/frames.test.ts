@@ -72,7 +72,7 @@ it('a p2p stream is paused while its frames are not being read, and then deliver
   await all
 })
 
-it('a rate-limited p2p stream stops reading immediately, and resumes after the rate limiter’s delay', async () => {
+it('a p2p stream stops reading as soon as the rate limiter pauses it, and resumes after the rate limiter’s delay', async () => {
   const [one, other] = await streamPair()
   const frames = new Frames(other, LIMITS)
   const sleeping = frames.rest(1)
