@@ -30,7 +30,9 @@ export function joinSettingsOf(plan: Plan, isReachable: (member: NodeId) => bool
   if (new Set([...agreed.values(), compatibilityKey(target.settings)]).size === 1) return null
   const through = ({ settings }: Revision): NodeId[] =>
     members.filter((id) => agreed.get(id) === compatibilityKey(settings))
-  const open = revisionsInUse(plan).filter((one) => through(one).length > 0)
+  // Skip replaced settings that no server runs. They may be broken, and the operator can no longer correct them.
+  const usable = new Set([target.revision, ...members.map((id) => revisionFor(plan, id)?.revision)])
+  const open = revisionsInUse(plan).filter((one) => usable.has(one.revision) && through(one).length > 0)
   const revision = open.find((one) => through(one).some(isReachable)) ?? open[0]
   return revision === undefined ? null : { revision, through: through(revision) }
 }

@@ -78,6 +78,15 @@ describe('a server that joins k3s during a rollout', () => {
     expect(planIn(world.actor(0)).plan.rollout?.state).toBe(state)
   })
 
+  test('drops settings that the operator replaced before any member ran them', async () => {
+    const { world, late } = await changed(server('--typo'))
+    const facts = factsOf(world, late, { healthy: false, voter: false, ready: false })
+    world.tell(late, { kind: 'distribution', facts })
+    configure(world, server('--disable=servicelb'), true)
+    world.pass(100)
+    expect(orderOf(late)).toMatchObject({ revision: 0, action: 'join', prepare: { revision: 2 } })
+  })
+
   test('joins through an already updated member if one is reachable', async () => {
     const { late } = await changed({ flannel: 'none' })
     const { plan } = planIn(late)
