@@ -55,6 +55,7 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
     'muster upgrade',
     'muster rollout rollback --os',
   ],
+  'it needs an OS rollout: test/core/os-halted.extended.test.ts': ['muster rollout abort --os'],
   'it needs the real containerd: test/pods/app-images.test.ts': ['muster app apply --image'],
   'it needs an origin with releases: test/k3s/offline.test.ts': ['muster bundle'],
   'it needs an origin with releases: test/k3s/changes.test.ts sets such a version': [
