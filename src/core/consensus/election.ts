@@ -74,8 +74,9 @@ export function tickElection(step: Step): void {
  * agent also waits until one of its own heartbeats has gone unanswered.
  */
 function leaderLostAt(state: NodeState): Millis {
-  const { leader, role, heardLeader, askedLeader } = state.replication
+  const { leader, role, heardLeader, askedLeader, reconnectBy } = state.replication
   if (leader === null) return NEVER
+  if (role === 'idle' && reconnectBy !== null) return reconnectBy
   const timeoutAt = heardLeader + leaderTimeoutMs(state)
   if (role !== 'idle' || state.blocked !== null) return millis(timeoutAt)
   return askedLeader === null ? NEVER : millis(Math.max(timeoutAt, askedLeader + LEADERLESS_ELECTION_MIN_MS))
@@ -106,10 +107,8 @@ export function leaderDisconnected(step: Step, peer: NodeId): void {
   const soon = after(step, ELECTION_BROKEN_MIN_MS + jitter(state, ELECTION_BROKEN_JITTER_MS))
   if (soon < replication.electionAt) replication.electionAt = soon
   if (replication.role !== 'idle') return
-  // Give this agent LEADER_RECONNECT_MS from now to reconnect before it considers the leader lost. That timeout counts
-  // from the leader's last message, so adjust the recorded time of that message.
-  const timeoutMs = leaderTimeoutMs(state)
-  if (timeoutMs > LEADER_RECONNECT_MS) replication.heardLeader = after(step, LEADER_RECONNECT_MS - timeoutMs)
+  // Keep an earlier deadline, or a connection that keeps breaking would hide that the leader never replies.
+  replication.reconnectBy ??= after(step, LEADER_RECONNECT_MS)
   state.heartbeats.told = { facts: '', planIndex: 0, at: step.now }
   state.heartbeats.nextAt = soon
 }

@@ -32,6 +32,7 @@ export const startReplication = (now: Millis, since: Term = term(0)): Replicatio
   leadership: null,
   heardLeader: now,
   askedLeader: null,
+  reconnectBy: null,
   electionAt: NEVER,
   votes: new Map(),
   acked: new Map(),
@@ -66,6 +67,7 @@ export function becomeFollowerOf(step: Step, leader: NodeId, leaderTerm: Term): 
   else become(step, { role: 'idle', leader, leaderTerm, leadership: null })
   replication.heardLeader = step.now
   replication.askedLeader = null
+  replication.reconnectBy = null
 }
 
 export function becomeLeaderless(step: Step, leaderTerm: Term): void {

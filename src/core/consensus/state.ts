@@ -140,6 +140,8 @@ export interface ReplicationState extends RoleState {
   heardLeader: Millis
   /** When this agent sent its oldest unanswered heartbeat to the leader. */
   askedLeader: Millis | null
+  /** The deadline for the leader's next message, if this agent's connection to it has closed since the last one. */
+  reconnectBy: Millis | null
   /** When the election timeout expires. */
   electionAt: Millis
   /** Signatures of the votes for this node; empty for pre-votes. */

@@ -129,3 +129,15 @@ describe('an agent of a large cluster', () => {
     expect(agent.state.replication.leader).toBeNull()
   })
 })
+
+test('an agent does not count repeated disconnects as contact with the leader, and stops following it', async () => {
+  const { world, leader, agent } = await large(4)
+  const { heardLeader } = agent.state.replication
+  world.drop = () => true
+  for (let ms = 0; ms <= LEADER_RECONNECT_MS; ms += 200) {
+    world.tell(agent, { kind: 'disconnected', peer: leader.id })
+    world.tell(agent, { kind: 'connected', peer: leader.id })
+    world.pass(200)
+  }
+  expect(agent.state.replication).toMatchObject({ leader: null, heardLeader })
+})
