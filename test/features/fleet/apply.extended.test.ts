@@ -58,7 +58,7 @@ const exits = (code: number, text = '') => ({
   stdout: expect.any(String),
   stderr: expect.stringContaining(text),
 })
-const verbs = ({ commands }: FakeSite): string => commands.map(({ verb }) => verb).join()
+const commandsOf = ({ commands }: FakeSite): string => commands.map(({ verb }) => verb).join()
 
 it('`sites apply` previews how each site differs from the fleet file, applies the changes in order, and changes nothing when run again', async () => {
   const { a, b, write, apply } = await setUp()
@@ -73,11 +73,11 @@ it('`sites apply` previews how each site differs from the fleet file, applies th
     stdout: expect.stringMatching(/b: replace_after: .* 3600s/),
   })
   expect(await apply('--json')).toEqual(exits(2, 'add --yes'))
-  expect(verbs(a)).toBe('')
+  expect(commandsOf(a)).toBe('')
   expect(await apply('--yes', new Screen(true))).toEqual(exits(0, '\x1b[Kwave 2 of 2 (rest): 1 passed'))
   write('till.yaml', `\uFEFF${APP}data: {}\n`.replaceAll('\n', '\r\n'))
   expect(documentOf(await apply('--json'))).toMatchObject({ changed: false })
-  expect([verbs(a), verbs(b)]).toEqual(['upgrade,manifest', 'config,upgrade,manifest'])
+  expect([commandsOf(a), commandsOf(b)]).toEqual(['upgrade,manifest', 'config,upgrade,manifest'])
   write('fleet.yaml', FLEET.replace(V1, V2))
   expect(await Promise.all([apply(), apply()])).toEqual([exits(0), exits(0)])
   expect([b.settings.replaceAfterMs, b.commands.length]).toEqual([a.settings.replaceAfterMs, 4])
@@ -90,7 +90,7 @@ it('`sites apply` does not proceed to later sites while an app keeps restarting,
   write('till.yaml', `${APP}data: {}\n`)
   expect(await apply()).toEqual(exits(1, 'a: the soak was interrupted twice: the app till has restarted'))
   expect(await apply()).toEqual(exits(1, 'revert the folder'))
-  expect([verbs(a), verbs(b)]).toEqual(['manifest', ''])
+  expect([commandsOf(a), commandsOf(b)]).toEqual(['manifest', ''])
 })
 
 it('`sites apply` exits with 1 and skips later sites if someone else changes the app at a site that has just been updated', async () => {
@@ -100,7 +100,7 @@ it('`sites apply` exits with 1 and skips later sites if someone else changes the
     a.setApp('till', APP)
     return {}
   }
-  expect([await apply(), verbs(b)]).toEqual([exits(1, 'a: no longer matches the folder'), ''])
+  expect([await apply(), commandsOf(b)]).toEqual([exits(1, 'a: no longer matches the folder'), ''])
 })
 
 it('`sites apply` does not update the third wave if an app in the first wave has been reverted during the run', async () => {
@@ -111,7 +111,7 @@ it('`sites apply` does not update the third wave if an app in the first wave has
     a.setApp('till', APP)
     return {}
   }
-  expect([await apply(), verbs(c)]).toEqual([exits(1, 'a: no longer matches the folder'), ''])
+  expect([await apply(), commandsOf(c)]).toEqual([exits(1, 'a: no longer matches the folder'), ''])
 })
 
 it.for<[string, object, number, string]>([
@@ -125,8 +125,8 @@ it.for<[string, object, number, string]>([
     write('fleet.yaml', FLEET.replace('soak:', '  - {name: last, sites: [c]}\nsoak:'))
     write('till.yaml', `${APP}data: {}\n`)
     let polls = 0
-    a.readiness = () => (verbs(b) !== '' && polls++ < times ? state : {})
-    expect([await apply('--yes --timeout 2s'), verbs(c)]).toEqual(
+    a.readiness = () => (commandsOf(b) !== '' && polls++ < times ? state : {})
+    expect([await apply('--yes --timeout 2s'), commandsOf(c)]).toEqual(
       error ? [exits(1, error), ''] : [exits(0), 'manifest'],
     )
   },
@@ -146,11 +146,11 @@ it('after a site’s OS rollout has halted, `sites apply` requires --retry for t
   a.nextRollout = { state: 'halted', reason: 'no disk' }
   write('fleet.yaml', FLEET.replace(V1, V2))
   expect(await apply()).toEqual(exits(1, 'is halted: no disk'))
-  expect([await apply(), verbs(a)]).toEqual([exits(1, 'add --retry'), 'upgrade'])
-  expect([await apply('--yes --retry'), verbs(a)]).toEqual([exits(1), 'upgrade,upgrade'])
+  expect([await apply(), commandsOf(a)]).toEqual([exits(1, 'add --retry'), 'upgrade'])
+  expect([await apply('--yes --retry'), commandsOf(a)]).toEqual([exits(1), 'upgrade,upgrade'])
   a.nextRollout = {}
   write('fleet.yaml', FLEET)
-  expect([await apply(), a.rollout?.state, verbs(b)]).toEqual([exits(0), 'done', ''])
+  expect([await apply(), a.rollout?.state, commandsOf(b)]).toEqual([exits(0), 'done', ''])
 })
 
 it('`sites apply` does not time out while a site’s rollout waits for its maintenance window', async () => {
@@ -173,25 +173,28 @@ it('`sites apply` skips an offline site and updates it in a later run, but halts
   expect(await apply()).toMatchObject({ code: 0, stdout: expect.stringContaining('again later for b') })
   b.listen()
   await a.api.close()
-  expect([await apply('--yes --timeout 1ms'), verbs(b)]).toEqual([exits(3, 'no site of the first wave'), ''])
+  expect([await apply('--yes --timeout 1ms'), commandsOf(b)]).toEqual([
+    exits(3, 'no site of the first wave'),
+    '',
+  ])
   const stderr = new Screen()
   const running = apply('--yes', stderr)
   await eventually(() => expect(stderr.text).toContain('starts'))
   a.listen()
-  expect([await running, verbs(b)]).toEqual([exits(0), 'manifest'])
+  expect([await running, commandsOf(b)]).toEqual([exits(0), 'manifest'])
 })
 
 it('`sites apply` requires --delete-volumes to delete a volume, --remove-own-key to remove the user’s operator key, and a matching network name at each site', async () => {
   const { a, b, write, apply } = await setUp()
   a.setApp('till', APP.replace('ConfigMap', 'PersistentVolumeClaim'))
-  expect([await apply(), verbs(a)]).toEqual([exits(1, 'add --delete-volumes'), ''])
+  expect([await apply(), commandsOf(a)]).toEqual([exits(1, 'add --delete-volumes'), ''])
   a.network = 'c'
   expect(await apply('--yes --delete-volumes')).toEqual(exits(1, 'but the folder expects a'))
   write('fleet.yaml', `${FLEET}sites: {a: {network: c}}`)
   expect(await apply('--yes --delete-volumes')).toEqual(exits(0))
   write('common.yaml', `muster: {operators: [${b.id}]}`)
-  expect([await apply(), verbs(a)]).toEqual([exits(1, 'add --remove-own-key'), 'manifest'])
-  expect([await apply('--yes --remove-own-key'), verbs(b)]).toEqual([
+  expect([await apply(), commandsOf(a)]).toEqual([exits(1, 'add --remove-own-key'), 'manifest'])
+  expect([await apply('--yes --remove-own-key'), commandsOf(b)]).toEqual([
     exits(1, 'a key that the folder lists'),
     '',
   ])
@@ -206,12 +209,17 @@ it('if one site fails its pre-checks, `sites apply` updates the rest of that wav
   a.network = b.network = 'other'
   expect(await apply('--dry-run')).toEqual(exits(1, 'set sites.b.network'))
   b.network = 'b'
-  expect([await apply(), ...[a, b, c].map(verbs)]).toEqual([exits(1, 'a: the context a'), '', '', 'manifest'])
+  expect([await apply(), ...[a, b, c].map(commandsOf)]).toEqual([
+    exits(1, 'a: the context a'),
+    '',
+    '',
+    'manifest',
+  ])
   Object.assign(a, { network: 'a', nextRollout: { state: 'halted' } })
   write('fleet.yaml', FLEET.replace(V1, V2))
   await apply()
   write('fleet.yaml', fleet.replace(V1, V2))
-  expect([await apply(), verbs(c)]).toEqual([exits(1, 'add --retry'), 'manifest'])
+  expect([await apply(), commandsOf(c)]).toEqual([exits(1, 'add --retry'), 'manifest'])
 })
 
 it.for([
