@@ -140,15 +140,20 @@ function ownRevision(state: NodeState, plan: Plan): Revision | null {
 
 /**
  * During a settings rollout, k3s servers with different settings may reject each other. Returns the settings with which
- * this server can join, and the servers that accept them. Returns null if this server has already joined, or if every
- * server accepts the newest settings.
+ * this server can join, and the servers that accept them. Returns null if this server has already joined, if every
+ * server accepts the newest settings, or if the settings for the join would undo a version change on this server.
  */
 function ownJoinSettings({ state, now }: Step, plan: Plan): JoinSettings | null {
   const { voter, dataBegun, revision } = state.distribution
   // Return null if this server has already joined etcd. A restarting etcd cannot confirm that, so also assume it if the
   // server has etcd data and runs the newest settings.
   if (voter || (dataBegun && revision === newestSettings(plan)?.revision)) return null
-  return joinSettingsOf(plan, (id) => isAlive(state, id, now))
+  const joining = joinSettingsOf(plan, (id) => isAlive(state, id, now))
+  if (joining === null || !dataBegun || revision === null || revision <= joining.revision.revision)
+    return joining
+  // The k3s version of a later revision may have migrated the etcd data, so the server must not return to an earlier one.
+  const started = revisionsInUse(plan).find((one) => one.revision === revision)
+  return started?.settings.version === joining.revision.settings.version ? joining : null
 }
 
 function snapshotWanted(state: NodeState, plan: Plan): string | null {

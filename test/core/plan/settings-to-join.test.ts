@@ -65,6 +65,18 @@ describe('a server that joins k3s during a rollout', () => {
   })
 
   test.each([
+    ['keeps its newer k3s version if it has etcd data', true, { revision: 2, version: 'v1.31.2+k3s1' }],
+    ['returns to the members’ k3s version if it has no etcd data', false, { revision: 0, version: null }],
+  ])('%s when the settings change again during its restart', async (_, dataBegun, order) => {
+    const { world, late } = await changed({ version: 'v1.31.2+k3s1' })
+    workUntil(world, () => orderOf(late).revision === 1)
+    const facts = factsOf(world, late, { healthy: false, voter: false, ready: false, dataBegun })
+    world.tell(late, { kind: 'distribution', facts })
+    configure(world, server('--kubelet-arg=v=3'), true)
+    expect(orderOf(late)).toMatchObject({ ...order, action: 'join', prepare: { revision: 2 } })
+  })
+
+  test.each([
     ['does not cause the rollout to halt if k3s fails with the old settings', '--disable=x', 'running'],
     ['causes the rollout to halt if k3s fails with the new settings', '--kubelet-arg=v=3', 'halted'],
   ])('%s', async (_, flag, state) => {
