@@ -22,6 +22,7 @@ export class FakeSite {
   readonly key = generateKeyPairSync('ed25519').privateKey
   readonly id = peerIdOf(this.key) as NodeId
   readonly commands: Command[] = []
+  readonly failedImages: FailedImage[] = []
   readonly unblocked: { name: string; keepCurrent: boolean | undefined }[] = []
   readonly #apps = new Map<string, AppReport>()
   readonly #texts = new Map<string, string>()
@@ -91,7 +92,7 @@ export class FakeSite {
       status: () => this.#status(),
       settings: () => ({ index: this.commands.length, settings: this.settings }),
       health: async () => ({ apiVersion, machines: [], apps: [], backup: null }),
-      pastUpgrades: () => ({ underWay: null, failed: [] }),
+      pastUpgrades: () => ({ underWay: null, failed: this.failedImages }),
       subscribe: () => () => undefined,
       takeManifest: async ({ text }) => {
         this.#texts.set(sha256Hex(text), text)

@@ -262,7 +262,8 @@ async function checkRepeat(
       return null
     })
   const answer = past && answerToRepeat(past, planned, options.retry === true)
-  if (answer?.ok === false) throw refusedError(answer, { order: planned.order, target: planned.target })
+  const { order, target } = planned
+  if (answer?.ok === false) throw refusedError(answer, { order, target, needsRetry: answer.needsRetry })
   return answer && { message: answer.message, changed: false }
 }
 

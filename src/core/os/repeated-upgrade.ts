@@ -8,8 +8,6 @@ import { osReleaseSchema, policySchema } from '../plan/os-schema.ts'
 import type { StatusRollout } from '../status/status.ts'
 
 export const FAILED_IMAGES_MAX = 64
-/** Ends the hint of each CLI error about an image that has already failed. */
-export const RETRY_HINT = 'add --retry'
 
 export const failedImageSchema = z.object({ digest: z.string().max(256), reason: z.string().max(512) })
 export type FailedImage = z.infer<typeof failedImageSchema>
@@ -50,7 +48,7 @@ export function answerToRepeat(
   { underWay, failed }: PastUpgrades,
   { target, policy }: ImageUpgrade,
   isRetry: boolean,
-): CommandAnswer | null {
+): (CommandAnswer & { readonly needsRetry?: true }) | null {
   if (underWay !== null && target.images.every(({ digest }) => isImageOf(underWay.target, digest))) {
     const start = `the upgrade to ${underWay.target.version ?? 'this image'} is already under way`
     if (sameBytes(encode([target.images, policy]), encode([underWay.target.images, underWay.policy])))
@@ -67,7 +65,8 @@ export function answerToRepeat(
         )
       : null
   }
-  return isRetry ? null : failedImageError(failed, target, RETRY_HINT)
+  const refusal = isRetry ? null : failedImageError(failed, target, 'add --retry')
+  return refusal && { ...refusal, needsRetry: true }
 }
 
 /** Refuses an image that has failed before. `howToRetry` completes the hint. */

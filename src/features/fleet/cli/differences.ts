@@ -22,7 +22,6 @@ import {
 import { untilRolledOut, type WaitOptions } from '../../../cli/rollout/wait.ts'
 import { ConfigError } from '../../../config/config-error.ts'
 import { chartManifest } from '../../../config/manifest/chart-manifest.ts'
-import { RETRY_HINT } from '../../../core/os/repeated-upgrade.ts'
 import { DEFAULT_POLICY } from '../../../core/plan/os.ts'
 import { rolloutOutcome } from '../../../core/status/rollout-outcome.ts'
 import { hasKubernetes, osRolloutOf, type StatusDocument } from '../../../core/status/status.ts'
@@ -94,7 +93,9 @@ export const compareImage: Comparison = async ({ image, window, options, context
   const { release: target, files } = image
   const { text } = rolloutOutcome(status, 'os')
   if (state === 'failed' && !options.retry)
-    throw new CliError('MUSTER_E_REFUSED', text, `if the folder’s image was not the cause, ${RETRY_HINT}`)
+    throw new CliError('MUSTER_E_REFUSED', text, 'if the folder’s image was not the cause, add --retry', {
+      needsRetry: true,
+    })
   const policy = { ...DEFAULT_POLICY, window, acceptDowntime: options.acceptDowntime === true }
   const planned: PlannedUpgrade = {
     target,

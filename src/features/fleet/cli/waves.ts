@@ -4,7 +4,6 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { failureOf } from '../../../cli/framework/failure.ts'
 import { ConfigError, type ConfigIssue } from '../../../config/config-error.ts'
-import { RETRY_HINT } from '../../../core/os/repeated-upgrade.ts'
 import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
 import { NEW_SOAK, type Soak, type SoakRules, soakAfter } from '../core/soak.ts'
 import type { Site } from './differences.ts'
@@ -33,6 +32,8 @@ export class WaveRunner {
   readonly #progress: Progress
   readonly #timeoutMs: number
   readonly #read = limitConcurrency(READS_MAX)
+  /** The names of the sites whose latest survey found that the folder's image has already failed there. */
+  readonly #needRetry = new Set<string>()
 
   constructor(waves: readonly Wave<SiteRun>[], timeoutMs: number, progress: Progress) {
     this.#waves = waves
@@ -42,6 +43,7 @@ export class WaveRunner {
 
   survey(sites: readonly SiteRun[]): Promise<void> {
     return this.#each(sites, async (site) => {
+      this.#needRetry.delete(site.name)
       const found = await survey(site)
       if ('offline' in found) return this.#progress.set(site.report, 'offline', found.offline)
       site.report.differences = found.lines
@@ -101,7 +103,8 @@ export class WaveRunner {
    * must not keep a revert from the others. Only an image that has already failed in this wave spreads no further.
    */
   async #pass(all: readonly SiteRun[], rules: SoakRules): Promise<void> {
-    if (inState(all, 'differs', 'current').length === 0 || all.some(needsRetry)) return
+    if (inState(all, 'differs', 'current').length === 0 || all.some(({ name }) => this.#needRetry.has(name)))
+      return
     const sites = inState(all, 'differs', 'current', 'passed')
     const steps = [
       () => this.#change(inState(sites, 'differs'), rules),
@@ -170,18 +173,17 @@ export class WaveRunner {
     )
   }
 
-  #fail({ report, options }: SiteRun, error: unknown): void {
+  #fail({ name, report, options }: SiteRun, error: unknown): void {
     const failure = failureOf(error)
     if (failure === null) throw error
     if (error instanceof ConfigError)
       for (const issue of error.faults) this.mistakes.set(issue.message, issue)
+    if (failure.data.needsRetry === true) this.#needRetry.add(name)
     const isKeyGone = options.removeOwnKey && failure.code === 'MUSTER_E_API_KEY'
     const hint = isKeyGone ? 'continue with a key that the folder lists' : failure.hint
     this.#progress.set(report, 'failed', failure.explanations[0]?.message ?? failure.message, hint)
   }
 }
-
-const needsRetry = ({ report }: SiteRun): boolean => report.hint?.endsWith(RETRY_HINT) === true
 
 const pollMsFor = (sites: readonly SiteRun[], { soakMs }: SoakRules): number =>
   Math.max(Math.min(POLL_MS, soakMs / 4 || POLL_MS), sites.length * POLL_MS_PER_SITE)
