@@ -33,7 +33,12 @@ export const diskMutants: readonly Mutant[] = [
     'working.length > 0',
     'true',
   ),
-  bug('a partition stores a clear key', 'core/unlock-servers', 'drop.length === bindings.length', 'true'),
+  bug(
+    'a partition leads to a stored clear key',
+    'core/unlock-servers',
+    'drop.length === bindings.length',
+    'true',
+  ),
   bug(
     'the key of an evicted machine is deleted',
     'core/unlock-servers',

@@ -6,7 +6,7 @@ const file = 'failover/lost-machines.ts'
 export const failoverMutants: readonly Mutant[] = [
   {
     seedKind: 'failover',
-    name: 'failover: an unreachable daemon is enough',
+    name: 'failover: a machine is marked as failed although it answers probes',
     file: 'failover/witness.ts',
     from: 'const unreachable = unanswered.filter(',
     to: 'const unreachable = probing.request.nodes.filter(',
@@ -20,7 +20,7 @@ export const failoverMutants: readonly Mutant[] = [
   },
   {
     seedKind: 'failover',
-    name: 'failover: a witness does not listen for the daemon',
+    name: 'failover: a witness ignores messages from the suspected machine',
     file: 'failover/witness.ts',
     from: 'unanswered.filter((id) => !isHeardSince(state, id, at))',
     to: 'unanswered',
@@ -49,7 +49,7 @@ export const failoverMutants: readonly Mutant[] = [
   },
   {
     seedKind: 'failover',
-    name: 'failover: it cannot be switched off',
+    name: 'failover: disabling failover has no effect',
     file,
     from: '.failoverAfterMs ?? 0',
     to: '.failoverAfterMs || 6_000',

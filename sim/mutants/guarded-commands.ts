@@ -30,7 +30,7 @@ export const guardedCommandMutants: readonly Mutant[] = [
   },
   {
     seedKind: 'guarded-commands',
-    name: 'guarded command: it begins without a permit',
+    name: 'guarded command: a command starts without a permit',
     schedule: 'guarded-command-the-lock-is-released-by-a-timeout',
     file: 'guarded-commands/guarded-command.ts',
     from: '  if (asking !== null && state.acts.permitted === attempt) {\n',
@@ -50,7 +50,7 @@ export const guardedCommandMutants: readonly Mutant[] = [
   },
   {
     seedKind: 'guarded-commands',
-    name: 'guarded command: the leader goes down itself',
+    name: 'guarded command: the leader runs a command without transferring leadership',
     schedule: 'guarded-command-the-lock-is-released-by-a-timeout',
     file: 'plan/changes/guarded-command.ts',
     from: '  node === leader && plan.voters.length > 1\n',

@@ -21,7 +21,7 @@ export const k3sMutants: readonly Mutant[] = [
     },
   },
   {
-    name: 'rollout: the leader’s own server is not the last',
+    name: 'rollout: the leader is upgraded before other servers',
     schedule: 'rollout-a-permit-ignores-the-health-of-other-servers',
     file: 'rollouts/rollout-steps.ts',
     from: "  return isLast ? 'is the leader, and goes last of the servers' : null\n",
@@ -45,7 +45,7 @@ export const k3sMutants: readonly Mutant[] = [
     },
   },
   {
-    name: 'rollout: a failure does not halt it',
+    name: 'rollout: a failed step does not halt the rollout',
     file: 'rollouts/rollout-steps.ts',
     from: "    propose(step, { kind: 'halt', node, number, reason })\n",
     to: '',
@@ -62,20 +62,20 @@ export const k3sMutants: readonly Mutant[] = [
     },
   },
   {
-    name: 'rollout: a lock ends without the new settings',
-    schedule: 'rollout-a-failure-does-not-halt-it',
+    name: 'rollout: a server releases the lock before it runs the new settings',
+    schedule: 'rollout-a-failed-step-does-not-halt-the-rollout',
     file: 'rollouts/held-lock.ts',
     from: '  if (!facts.healthy || !facts.voter || !runsNewest(plan, facts)) return\n',
     to: '  if (!facts.healthy || !facts.voter) return\n',
   },
   {
-    name: 'rollout: an agent is finished when it is ready, whatever it runs',
+    name: 'rollout: a ready agent with the old settings counts as upgraded',
     file: 'rollouts/settings-rollout.ts',
     from: '  return told.ready && told.revision === revision && (settings.version ?? told.version) === told.version\n',
     to: '  return told.ready && revision >= 0 && settings !== null\n',
   },
   {
-    name: 'rollout: no snapshot is waited for',
+    name: 'rollout: an upgrade does not wait for the datastore snapshot',
     schedule: 'rollout-a-permit-ignores-the-health-of-other-servers',
     file: 'rollouts/held-lock.ts',
     from: '  return wanted === null || wanted.taken || snapshot === wanted.name\n',
@@ -88,7 +88,7 @@ export const k3sMutants: readonly Mutant[] = [
     to: '  if (step > 9)\n',
   },
   {
-    name: 'rollout: all get the new settings at once',
+    name: 'rollout: all machines get the new settings at once',
     schedule: 'rollout-a-permit-ignores-the-health-of-other-servers',
     file: 'plan/revisions.ts',
     from: '  if (target === null || rollout === null || hasMoved(plan, node)) return target\n',
@@ -100,7 +100,7 @@ export const k3sMutants: readonly Mutant[] = [
     },
   },
   {
-    name: 'rollout: it never ends',
+    name: 'rollout: a finished rollout is never marked as done',
     schedule: 'rollout-a-permit-ignores-the-health-of-other-servers',
     file: 'rollouts/settings-rollout.ts',
     from: "    propose(step, { kind: 'rolled', number })\n",
@@ -120,7 +120,7 @@ export const k3sMutants: readonly Mutant[] = [
     to: 'agentSecret !== null',
   },
   {
-    name: 'secrets: the agents’ secret is the servers’',
+    name: 'secrets: agents receive the servers’ secret',
     schedule: 'secrets-old-secrets-are-forgotten-as-soon-as-they-are-rotated',
     file: 'membership/secrets.ts',
     from: '    current: agentSecretFrom(current, generation),\n',

@@ -4,7 +4,7 @@ import type { Mutant } from './mutant.ts'
 export const levelMutants: readonly Mutant[] = [
   {
     seedKind: 'mixed',
-    name: 'level: it rises while a member is older',
+    name: 'level: the format level is raised although a member does not support it',
     file: 'membership/level-checks.ts',
     from: 'if (older.length === 0) return null\n  return no(`muster on',
     to: 'if (older.length >= 0) return null\n  return no(`muster on',
@@ -25,28 +25,28 @@ export const levelMutants: readonly Mutant[] = [
   },
   {
     seedKind: 'mixed',
-    name: 'level: any new leader raises it',
+    name: 'level: every new leader raises the format level',
     file: 'consensus/roles.ts',
     from: 'isFirst: certified.index === 0',
     to: 'isFirst: true',
   },
   {
     seedKind: 'mixed',
-    name: 'level: a state with only a signed entry looks old',
+    name: 'level: the format level of the stored state ignores an uncommitted entry',
     file: 'state.ts',
     from: 'certified, voting.accepted, consent',
     to: 'certified, consent',
   },
   {
     seedKind: 'mixed',
-    name: 'level: a genesis has new fields',
+    name: 'level: the genesis contains fields of a newer format level',
     file: 'bootstrap/proposal.ts',
     from: 'settingsAt(FIRST_LEVEL, state.settings.cluster)',
     to: 'state.settings.cluster',
   },
   {
     seedKind: 'mixed',
-    name: 'level: a new field is written before it rises',
+    name: 'level: a new field is written before the format level is raised',
     file: 'plan/changes.ts',
     from: "isNew && has(plan, 'plan.history.version')",
     to: 'isNew',

@@ -21,7 +21,7 @@ export const membershipMutants: readonly Mutant[] = [
     to: '',
   },
   {
-    name: 'voters: a change counts by the old majority only',
+    name: 'voters: a change commits with a majority of only the old voters',
     file: 'plan/joint-config.ts',
     from: 'const sets = [outgoing, incoming]',
     to: 'const sets = [outgoing]',
@@ -34,7 +34,7 @@ export const membershipMutants: readonly Mutant[] = [
     to: '  return next({ datastore: { ...datastore, ...changes }, commands: [] }, node)\n',
   },
   {
-    name: 'voters: two leave at once',
+    name: 'voters: one change removes two voters',
     schedule: 'departed-removed-nodes-are-not-notified',
     file: 'plan/changes/membership.ts',
     from: '  const voters = plan.voters.filter((id) => id !== node)\n',
@@ -69,21 +69,21 @@ export const membershipMutants: readonly Mutant[] = [
     },
   },
   {
-    name: 'membership: a server that was ever unreachable is dead',
+    name: 'membership: downtime is not reset when a server returns',
     file: 'membership/downtime.ts',
     from: 'members.delete(id)\n      continue\n',
     to: 'continue\n',
   },
   {
     name: 'membership: dead servers are never replaced',
-    schedule: 'membership-a-server-that-was-ever-unreachable-is-dead',
+    schedule: 'membership-downtime-is-not-reset-when-a-server-returns',
     file: 'membership/server-replacement.ts',
     from: '>= replaceAfterMs && !isCountedOn',
     to: '>= replaceAfterMs * 1e6 && !isCountedOn',
   },
   {
     name: 'membership: nobody is promoted',
-    schedule: 'membership-a-server-that-was-ever-unreachable-is-dead',
+    schedule: 'membership-downtime-is-not-reset-when-a-server-returns',
     file: 'membership/server-replacement.ts',
     from: '  return count < target(plan) && spares >=',
     to: '  return count < 0 && spares >=',
@@ -100,7 +100,7 @@ export const membershipMutants: readonly Mutant[] = [
     },
   },
   {
-    name: 'membership: a joiner is named before the dead one is gone',
+    name: 'membership: a new server joins before the dead server is removed',
     file: 'rollouts/priorities.ts',
     from: '  serversChange,\n',
     to: '',
@@ -137,7 +137,7 @@ export const membershipMutants: readonly Mutant[] = [
     },
   },
   {
-    name: 'admission: nobody asks for approval',
+    name: 'admission: machines are admitted without the required approval',
     schedule: 'secrets-a-secret-known-to-a-revoked-node-counts-as-rotated',
     file: 'plan/changes/admission.ts',
     from: "const isOpen = plan.settings.admission === 'open'",
@@ -156,14 +156,14 @@ export const membershipMutants: readonly Mutant[] = [
     to: '  const settings = { ...plan.settings }\n',
   },
   {
-    name: 'departed: the address is given again',
+    name: 'departed: the address of a removed node is reused',
     schedule: 'secrets-a-secret-known-to-a-revoked-node-counts-as-rotated',
     file: 'plan/changes/membership.ts',
     from: '    departed: all.filter((one) => one !== forgotten),\n',
     to: '    departed: all.filter((one) => one !== forgotten),\n    ...{ nextAddress: plan.nextAddress - 1 },\n',
   },
   {
-    name: 'departed: the name is given again',
+    name: 'departed: the name of a removed node is reused',
     file: 'plan/changes/membership.ts',
     from: '    ...[...plan.members, ...plan.departed].map(({ name }) => name),\n',
     to: '    ...plan.members.map(({ name }) => name),\n',

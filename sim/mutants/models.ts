@@ -16,10 +16,10 @@ const NOTHING_FIRST = {
 
 export const modelMutants: readonly Mutant[] = [
   // Either safeguard alone is sufficient. With both removed, two leaders can commit different voter sets.
-  { name: 'voters: the new majority counts alone', ...NEW_MAJORITY },
-  { name: 'voters: a leader begins with no entry of its own', ...NOTHING_FIRST },
+  { name: 'voters: joint consensus is disabled', ...NEW_MAJORITY },
+  { name: 'voters: a new leader skips its no-op entry', ...NOTHING_FIRST },
   {
-    name: 'voters: the new majority counts alone, and a leader begins with no entry of its own',
+    name: 'voters: joint consensus is disabled, and a new leader skips its no-op entry',
     ...NOTHING_FIRST,
     also: NEW_MAJORITY,
   },
@@ -30,7 +30,7 @@ export const modelMutants: readonly Mutant[] = [
     to: 'Math.max(certified.index, voting.accepted?.index ?? 0) + 1',
   },
   {
-    name: 'voters: a new one signs in a term that it never entered',
+    name: 'voters: a new voter signs without adopting the leader’s term',
     file: 'consensus/replication.ts',
     from: "  if (state.replication.role === 'idle' && !catchUpTerm(step, from, message)) return\n",
     to: '',

@@ -60,7 +60,7 @@ export const osMutants: readonly Mutant[] = [
   },
   {
     seedKind: 'slots',
-    name: 'os: an image stays armed when its rollout step is over',
+    name: 'os: a trial boot stays scheduled after the rollout step ends',
     file: 'os/os-rollout-step.ts',
     from: "    return { kind: isWanted ? 'stage' : 'rest' }\n",
     to: "    return { kind: facts.armed !== null ? 'wait' : isWanted ? 'stage' : 'rest' }\n",
@@ -144,7 +144,7 @@ export const osMutants: readonly Mutant[] = [
   },
   {
     seedKind: 'slots',
-    name: 'os: a success needs no digest',
+    name: 'os: an upgrade counts as successful without checking the booted digest',
     file: 'plan/causes.ts',
     from: '    (landing.fault !== null || isImageOf(os.target, landing.digest) !== os.isBack) &&\n',
     to: '',
@@ -163,7 +163,7 @@ export const osMutants: readonly Mutant[] = [
   },
   {
     seedKind: 'slots',
-    name: 'os: an image on trial counts as kept',
+    name: 'os: an image counts as confirmed during its trial boot',
     file: 'rollouts/os-rollout.ts',
     from: '  return bootsWantedImage(os, told) && told.trial === null && told.healthy\n',
     to: '  return bootsWantedImage(os, told)\n',

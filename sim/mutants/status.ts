@@ -3,7 +3,7 @@ import type { Mutant } from './mutant.ts'
 
 export const statusMutants: readonly Mutant[] = [
   {
-    name: 'status: a dead leader is kept under a new term’s number',
+    name: 'status: a dead leader is shown as the leader of a new term',
     schedule: 'replication-two-votes-in-a-term',
     file: 'consensus/election.ts',
     from: '  loseLeader(step)\n  becomeLeaderless(step, proven)\n',
@@ -17,20 +17,20 @@ export const statusMutants: readonly Mutant[] = [
   },
   {
     name: 'status: ready without the datastore',
-    schedule: 'status-nobody-says-that-there-is-no-leader',
+    schedule: 'status-a-missing-leader-is-not-reported',
     file: 'datastore/distribution.ts',
     from: "return !isServer(plan, state.id) || (healthy && isMember)\n    case 'k3s'",
     to: "return !isServer(plan, state.id) || isMember\n    case 'k3s'",
   },
   {
-    name: 'status: a plan under way is shown as the plan',
+    name: 'status: an uncommitted plan is shown as current',
     schedule: 'replication-a-vote-goes-to-a-candidate-with-an-older-log',
     file: 'status/report.ts',
     from: '      planIndex: certified?.index ?? null,',
     to: '      planIndex: state.durable.voting.accepted?.index ?? certified?.index ?? null,',
   },
   {
-    name: 'status: nobody says that there is no leader',
+    name: 'status: a missing leader is not reported',
     file: 'status/problems.ts',
     from: 'now - leaderlessSince >= LEADERLESS_MS\n',
     to: 'now - leaderlessSince >= LEADERLESS_MS * 1e6\n',
@@ -43,8 +43,8 @@ export const statusMutants: readonly Mutant[] = [
     to: '  const unreachable = plan.voters.filter((id) => !isAlive(state, id, now) && id === leader).map(nameOf)',
   },
   {
-    name: 'status: nobody says that machines are missing',
-    schedule: 'status-nobody-says-that-there-is-no-leader',
+    name: 'status: missing machines are not reported',
+    schedule: 'status-a-missing-leader-is-not-reported',
     file: 'status/problems.ts',
     from: '  if (lonely !== null) problems.push(lonely)\n',
     to: '',
@@ -57,13 +57,13 @@ export const statusMutants: readonly Mutant[] = [
     to: '[...distribution.problems]',
   },
   {
-    name: 'status: a key that the machine’s file lacks is encoded',
+    name: 'status: comparing settings encodes an undefined value',
     file: 'kubernetes/settings.ts',
     from: 'encode(a[key] ?? null)',
     to: 'encode(a[key])',
   },
   {
-    name: 'status: a node that was heard once is alive for ever',
+    name: 'status: an unreachable node never times out',
     schedule: 'address-an-unreachable-holder-keeps-the-address',
     file: 'consensus/heartbeats.ts',
     from: 'return now - heard < peerTimeoutMs(state, id) ||',

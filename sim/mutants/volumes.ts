@@ -13,7 +13,7 @@ const JOBS = '../features/volumes/backup-server'
 
 export const volumeMutants: readonly VolumeMutant[] = [
   {
-    name: 'volumes: a backup counts as off site without its app',
+    name: 'volumes: a volume counts as protected off site although no datastore backup there has its app',
     rule: 18,
     faults: ['reinstall'],
     file: `${CORE}/protection.ts`,
@@ -21,7 +21,7 @@ export const volumeMutants: readonly VolumeMutant[] = [
     to: 'true',
   },
   {
-    name: 'volumes: only the next backup copies to a bucket that is back',
+    name: 'volumes: a failed copy to the S3 bucket is not retried until the next backup',
     rule: 18,
     faults: ['bucket'],
     file: `${CORE}/jobs.ts`,
@@ -29,7 +29,7 @@ export const volumeMutants: readonly VolumeMutant[] = [
     to: 'false',
   },
   {
-    name: 'volumes: the backup with the latest date is restored',
+    name: 'volumes: a restore selects the backup by timestamp instead of serial number',
     rule: 19,
     faults: ['jump'],
     file: `${CORE}/snapshots.ts`,
@@ -37,7 +37,7 @@ export const volumeMutants: readonly VolumeMutant[] = [
     to: 'at',
   },
   {
-    name: 'volumes: the backup of an emptied volume is restored',
+    name: 'volumes: a restore defaults to a backup that was made after the volume lost its data',
     rule: 19,
     faults: ['wipe'],
     file: `${CORE}/snapshots.ts`,
@@ -45,7 +45,7 @@ export const volumeMutants: readonly VolumeMutant[] = [
     to: 'true',
   },
   {
-    name: 'volumes: the empty volume of a recreated claim is restored',
+    name: 'volumes: a restore defaults to the empty backup of a recreated PVC',
     rule: 19,
     faults: ['reinstall'],
     file: `${JOBS}/back-up.ts`,
@@ -53,7 +53,7 @@ export const volumeMutants: readonly VolumeMutant[] = [
     to: 'last ? 0',
   },
   {
-    name: 'volumes: one future date expires the backups of a deleted claim',
+    name: 'volumes: one backup dated in the future expires all backups of a deleted PVC',
     rule: 20,
     faults: ['jump', 'reinstall'],
     file: `${CORE}/snapshots.ts`,
@@ -61,7 +61,7 @@ export const volumeMutants: readonly VolumeMutant[] = [
     to: 'sound.some(({ at }) => at - one.at > WEEKS * WEEK_MS)',
   },
   {
-    name: 'volumes: a server that lost its order still deletes the PersistentVolume',
+    name: 'volumes: a backup server deletes the PersistentVolume after losing the lease on its job',
     rule: 20,
     faults: ['freeze'],
     file: `${JOBS}/execute-order.ts`,
@@ -77,7 +77,7 @@ export const volumeMutants: readonly VolumeMutant[] = [
     to: '',
   },
   {
-    name: 'volumes: a lease is judged by two wall clocks',
+    name: 'volumes: lease expiry compares the wall clocks of two machines',
     rule: 21,
     faults: ['skew'],
     file: `${CORE}/jobs.ts`,
@@ -85,7 +85,7 @@ export const volumeMutants: readonly VolumeMutant[] = [
     to: 'Math.abs(view.now - order.at) <',
   },
   {
-    name: 'volumes: a save blocks a restore',
+    name: 'volumes: a restore cannot preempt a pending `volume save`',
     rule: 21,
     faults: ['bucket'],
     file: `${JOBS}/place-order.ts`,
@@ -93,7 +93,7 @@ export const volumeMutants: readonly VolumeMutant[] = [
     to: '',
   },
   {
-    name: 'volumes: a move blocks a restore',
+    name: 'volumes: a restore cannot preempt a pending `volume move`',
     rule: 21,
     faults: ['skew'],
     file: `${JOBS}/place-order.ts`,
@@ -101,7 +101,7 @@ export const volumeMutants: readonly VolumeMutant[] = [
     to: 'false',
   },
   {
-    name: 'volumes: a save waits forever for the bucket',
+    name: 'volumes: a backup never times out if the S3 bucket is unreachable',
     rule: 21,
     faults: ['bucket'],
     file: `${JOBS}/deadlines.ts`,
@@ -109,7 +109,7 @@ export const volumeMutants: readonly VolumeMutant[] = [
     to: 'true',
   },
   {
-    name: 'volumes: a full server keeps getting the backups',
+    name: 'volumes: backups are still assigned to a server whose disk is full',
     rule: 21,
     faults: ['full'],
     file: `${CORE}/jobs.ts`,

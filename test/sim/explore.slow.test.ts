@@ -50,23 +50,23 @@ describe('the model checker', () => {
       'bootstrap',
       '2',
     ],
-    ['lets a minority commit a plan', 'replication: less than a majority', 'plan of 3', '1'],
+    ['lets a minority commit a plan', 'replication: a minority counts as a quorum', 'plan of 3', '1'],
     [
       'makes a new leader reuse a log index that it has already signed',
-      'replication: a new leader issues at an index that it signed',
+      'replication: a new leader reuses a log index that it signed',
       'plan of 3',
       '2',
     ],
     [
       'commits a change of voters with a majority of only the old voters',
-      'voters: a change counts by the old majority only',
+      'voters: a change commits with a majority of only the old voters',
       'leaves',
       '1',
     ],
     ['reuses a withdrawn log index', 'voters: an index that was withdrawn is used again', 'one voter', '1'],
     [
       'lets a new voter sign a plan without adopting the leader’s term',
-      'voters: a new one signs in a term that it never entered',
+      'voters: a new voter signs without adopting the leader’s term',
       'two voters',
       '2',
     ],
@@ -81,8 +81,8 @@ describe('when the model checker lets two partitioned leaders change the set of 
   const rivals = (mutant: string) => explore(mutant, '--only', 'two leaders')
 
   test.each([
-    ['joint consensus', 'voters: the new majority counts alone'],
-    ['a new leader’s no-op entry', 'voters: a leader begins with no entry of its own'],
+    ['joint consensus', 'voters: joint consensus is disabled'],
+    ['a new leader’s no-op entry', 'voters: a new leader skips its no-op entry'],
   ])('no conflicting plans are committed if only one Raft safeguard, %s, is disabled', (_, mutant) => {
     const { status, stdout } = rivals(mutant)
     expect(stdout).toContain('exhausted, no violation')
@@ -91,7 +91,7 @@ describe('when the model checker lets two partitioned leaders change the set of 
 
   test('conflicting plans are committed if both joint consensus and a new leader’s no-op entry are disabled', () => {
     const { status, stdout } = rivals(
-      'voters: the new majority counts alone, and a leader begins with no entry of its own',
+      'voters: joint consensus is disabled, and a new leader skips its no-op entry',
     )
     expect(status).toBe(1)
     expect(stdout).toContain('rule 3 broke: line')
