@@ -259,7 +259,7 @@ class Nemesis {
     const remaining = new Set(schedule[lane].map(({ kind }) => kind))
     const endsAt = this.#watch.elapsedMs() + this.#options.pace.lengthMs
     for (const step of schedule[lane]) {
-      // Waits take time that the seed does not determine.
+      // Check the elapsed time, because the seed does not determine how long the waits take.
       if (remaining.size === 0 && this.#watch.elapsedMs() >= endsAt) return
       remaining.delete(step.kind)
       if (step.waitsUntilHealthy && lane === 'servers') await this.#untilServersHealthy(lanes.servers)

@@ -52,7 +52,7 @@ async function main(args: readonly string[]): Promise<number> {
     })
     try {
       if (!lab.losesUnsynced) throw new Error('a true power cut needs loop devices')
-      await new Lifecycle(await Site.prepare(lab, program, real), { cuts, timeoutMs, onCut, say }).play()
+      await new Lifecycle(await Site.prepare(lab, program, real), { cuts, timeoutMs, onCut, say }).run()
     } catch (error) {
       for (const host of lab.hosts.slice(0, hosts)) await show(host, logs)
       say(`FAILED after cut ${completed.length} (--seed ${own} --nodes ${hosts}): ${errorText(error)}`)

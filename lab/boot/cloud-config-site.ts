@@ -67,7 +67,7 @@ export interface CloudConfigSite extends AsyncDisposable {
   readonly machine: QemuMachine
   readonly token: string
   /** Cuts the power, and boots the machine with these network interfaces. */
-  bootWith(cards: keyof typeof NICS): Promise<void>
+  bootWith(nics: keyof typeof NICS): Promise<void>
   /** Runs a script there, and returns its output. It fails if the machine's host key has changed. */
   ssh(script: string, user?: string): Promise<string>
   /** Retries the script over SSH as root until it succeeds. */
@@ -127,14 +127,10 @@ export async function makeSite(
     machine,
     token,
     ssh,
-    async bootWith(cards) {
-      door = NICS[cards].lan
+    async bootWith(nics) {
+      door = NICS[nics].lan
       await machine.cutPower()
-      await machine.powerOn([
-        ...lan.card(door),
-        ...capture('lan'),
-        ...NICS[cards].bare.flatMap(bareInterface),
-      ])
+      await machine.powerOn([...lan.card(door), ...capture('lan'), ...NICS[nics].bare.flatMap(bareInterface)])
     },
     async waitFor(script) {
       const describe = () => machine.console.slice(-3_000)

@@ -13,7 +13,7 @@ export interface Session extends AsyncDisposable {
   until(text: string): Promise<unknown>
   /** Waits for this question, and types the answer until the command has taken it. */
   answer(question: string, answer: string): Promise<void>
-  /** Ctrl-C. @returns the exit code */
+  /** Sends Ctrl-C, and returns the exit code. */
   end(): Promise<number | undefined>
 }
 

@@ -164,7 +164,7 @@ export function createForgeries(
       kind: 'plan.share',
       certified: {
         ...inventPlan(keys, random, [...known.peers], era(), recordOf(keys, known, keys.id, 1), known.plan),
-        // Nodes skip old plans.
+        // Use a high index, because nodes ignore old plans.
         index: (known.plan?.index ?? 0) + 50,
       },
     }),

@@ -16,7 +16,7 @@ const FIRST_PAUSE_MS = 100
 const DEBOUNCE_MS = 1_000
 
 interface Stack {
-  /** The names and times of its files. */
+  /** The names and modification times of the stack's files. */
   readonly stamp: string
   tries: number
   dueAt: number
@@ -32,7 +32,7 @@ export class Applier {
     this.#directory = directory
   }
 
-  /** A new leader applies all stacks, and knows nothing of directories that vanished before. */
+  /** Forgets all stacks. A new leader reapplies them, and does not prune directories that were deleted earlier. */
   resign(): void {
     this.#stacks.clear()
   }

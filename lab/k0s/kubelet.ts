@@ -34,7 +34,7 @@ export class K0sKubelet {
   readonly #vars: Vars
   readonly #node: K0sNodeSettings
   readonly #isController: boolean
-  /** URLs; the first is in use. */
+  /** The URLs of the API servers. The kubelet uses the first URL. */
   #servers: readonly string[] = []
 
   /** @param isController whether the kubelet uses only the local API server */

@@ -44,7 +44,7 @@ async function ensure(path: string, authority: Pair, subject: Subject): Promise<
   return readPair(path)
 }
 
-/** Needed before the datastore starts. */
+/** Creates the certificates that etcd needs to start. */
 export async function ensureEtcdPki({ pki, etcdPki }: Vars, { peerAddress }: NodeConfig): Promise<void> {
   const authority = await ensureAuthority(join(etcdPki, 'ca'), 'etcd-ca')
   const hosts = ['127.0.0.1', 'localhost']

@@ -14,7 +14,7 @@ const SNAPSHOT = 'etcd-snapshot.db'
 
 const CONFIG = 'k0s.yaml'
 
-/** Datastore, CAs and configuration in one archive, made in TMPDIR like k0s. */
+/** Archives the datastore, the CAs and the configuration. Like k0s, it works in TMPDIR. */
 export async function backup(flags: K0sFlags): Promise<void> {
   const vars = varsOf(flags)
   const directory = flags.text('save-path')

@@ -85,7 +85,7 @@ async function kubernetes(
   return text(pair.crt + pair.key)
 }
 
-/** Only in the fake: signing request, approval and certificate in one call. */
+/** This route exists only in the fake. It submits, approves and signs a certificate request in one call. */
 export const BOOTSTRAP = '/fake/bootstrap'
 
 const Joiner = z.object({ node: z.string().min(1), peerAddress: z.url() })

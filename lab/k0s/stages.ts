@@ -2,7 +2,7 @@
 import { StartStages } from '../kubernetes/stages.ts'
 
 export type K0sStage =
-  // Controllers: has the CA, is in the member list, runs etcd, votes, serves the API.
+  // The stages that only controllers have.
   | 'start'
   | 'authority'
   | 'member-added'

@@ -12,7 +12,7 @@ export type JoinRole = keyof typeof USERS
 export interface JoinToken {
   readonly server: string
   readonly ca: string
-  /** `id.secret`. */
+  /** The token in the form `id.secret`. */
   readonly token: string
 }
 
@@ -60,7 +60,7 @@ const USAGES = {
   worker: 'usage-bootstrap-authentication',
 } as const
 
-/** As `k0s token create` makes it. */
+/** Generates a bootstrap token and its Secret, as `k0s token create` does. */
 export function randomSecret(role: JoinRole): { readonly token: string; readonly secret: Kube } {
   const [id, secret] = [randomBytes(3).toString('hex'), randomBytes(8).toString('hex')]
   const data = { 'token-id': id, 'token-secret': secret, [USAGES[role]]: 'true' }

@@ -1,4 +1,4 @@
-/** `k0s worker`: a kubelet alone. */
+/** `k0s worker`, which runs only a kubelet. */
 import { mkdirSync } from 'node:fs'
 import { baked } from '../kubernetes/baked.ts'
 import { Fatal, log } from '../kubernetes/log.ts'

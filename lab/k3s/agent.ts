@@ -1,4 +1,4 @@
-/** `k3s agent`: start → connected (the token fits the CA) → configured → node-registered. */
+/** `k3s agent`. Its stages are start → connected (the token matches the CA) → configured → node-registered. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
 import { baked, scaled } from '../kubernetes/baked.ts'

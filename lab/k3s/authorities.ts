@@ -37,14 +37,14 @@ export function authorityOf(authorities: Authorities, name: keyof typeof NAMES):
   return { crt: authorities[`${name}.crt`] ?? '', key: authorities[`${name}.key`] ?? '' }
 }
 
-/** Like k3s, it does not sync. */
+/** Writes a private file. Like k3s, it does not call fsync. */
 export function writePrivate(path: string, text: string): void {
   mkdirSync(dirname(path), { recursive: true, mode: 0o700 })
   writeFileSync(path, text, { mode: 0o600 })
   chmodSync(path, 0o600)
 }
 
-/** k3s makes a key that is missing, but never replaces an empty one. */
+/** k3s generates a missing key file, but never replaces an empty key file. */
 export function checkKey(path: string): void {
   if (existsSync(path) && readFileSync(path).length === 0)
     throw new Error(`error loading key from ${path}: <nil>`)
@@ -53,9 +53,9 @@ export function checkKey(path: string): void {
 const RENEWED_MS = 120 * 24 * 3_600_000
 
 /**
- * A start keeps a certificate, unless it is in its last 120 days, lacks a name, or is of another CA. It also
- * keeps one that a power cut has emptied, and fails on it.
- * @param path without `.crt` and `.key`
+ * Reuses a certificate unless it expires within 120 days, lacks a name, or has a different CA. Like k3s, it fails on a
+ * certificate file that a power cut has emptied.
+ * @param path the path without `.crt` or `.key`
  */
 export async function keptCertificate(path: string, authority: Pair, subject: Subject): Promise<Pair> {
   checkKey(`${path}.key`)
@@ -80,7 +80,7 @@ export function saveAuthorities(directory: string, authorities: Authorities): vo
   for (const [file, text] of Object.entries(authorities)) writePrivate(join(directory, 'tls', file), text)
 }
 
-/** Null where a file is missing. */
+/** Reads the CAs from disk. Returns null if a file is missing. */
 export function savedAuthorities(directory: string): Authorities | null {
   const files = [...Object.keys(NAMES).flatMap((name) => [`${name}.crt`, `${name}.key`]), 'service.key']
   const all: Record<string, string> = {}
@@ -92,7 +92,7 @@ export function savedAuthorities(directory: string): Authorities | null {
   return all
 }
 
-/** Where the datastore has this token's bootstrap data. */
+/** Returns the datastore key of the bootstrap data for this token. */
 export const bootstrapKey = (password: string): string =>
   `/bootstrap/${createHash('sha256').update(password).digest('hex').slice(0, 12)}`
 

@@ -20,7 +20,7 @@ export interface K3sServerState {
   readonly authorities: Authorities
   /** A token rotation changes these passwords. */
   passwords: K3sPasswords
-  /** Null with an external datastore, or one that no server can join. */
+  /** Null if the datastore is external, or if other servers cannot join it. */
   readonly member: EmbeddedEtcd | null
   readonly etcd: EtcdGatewayClient
   readonly objects: Objects
@@ -32,7 +32,7 @@ const Bootstrap = z.object({ authorities: Authorities, passwd: StoredPasswd })
 export const openBootstrap = (password: string, text: string): z.infer<typeof Bootstrap> =>
   Bootstrap.parse(decrypt(password, text))
 
-/** Replaces the datastore's bootstrap data by this disk's. */
+/** Overwrites the bootstrap data in the datastore with the local files. */
 export async function saveBootstrap({
   etcd,
   settings,
@@ -44,7 +44,7 @@ export async function saveBootstrap({
   await etcd.put(bootstrapKey(server), encrypt(server, bootstrap))
 }
 
-/** At a start the datastore's bootstrap data replaces the disk's. Only missing data is written there. */
+/** At startup, copies the bootstrap data from the datastore to disk, or to the datastore if it has none. */
 export async function settleBootstrap(state: K3sServerState): Promise<void> {
   const { etcd, passwords, settings } = state
   const { directory } = settings
@@ -55,7 +55,7 @@ export async function settleBootstrap(state: K3sServerState): Promise<void> {
   noteBootstrap(state)
 }
 
-/** A copy of the CAs in this etcd's bootstrap data. The real program reads them without a running etcd. */
+/** The path of a copy of the CAs in etcd's bootstrap data. The real k3s can read them while etcd is stopped. */
 const noted = (directory: string): string => join(directory, 'db/etcd/fake-bootstrap')
 
 export function noteBootstrap({ settings: { directory } }: K3sServerState): void {
@@ -66,7 +66,7 @@ export function noteBootstrap({ settings: { directory } }: K3sServerState): void
 export const storedAuthorities = ({ directory }: ServerSettings): Authorities | null =>
   existsSync(noted(directory)) ? Authorities.parse(JSON.parse(readFileSync(noted(directory), 'utf8'))) : null
 
-/** Since v1.35, k3s does not start on data whose first start was cut off too early. */
+/** Since v1.35, k3s refuses to start if its first start was interrupted before it stored the bootstrap data. */
 export function checkBootstrap({ directory, server }: ServerSettings): void {
   if (isBefore(35) || server !== '' || existsSync(noted(directory))) return
   throw new Error(

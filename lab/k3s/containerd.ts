@@ -1,7 +1,6 @@
 /**
- * Imitates containerd's image import, as far as a power cut matters. It unpacks an image for its first
- * container, and never again. It syncs its record of that, but the files only with `sync_fs`. Here a copy of the
- * archive stands for those files.
+ * Imitates how a power cut affects containerd's images. containerd unpacks an image once, for its first container. It
+ * syncs its metadata, but syncs the files only with `sync_fs`. A copy of the archive represents those files.
  */
 import { spawnSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
@@ -41,7 +40,7 @@ export class Containerd {
     )
   }
 
-  /** @returns how a container of this image ends; null without the image */
+  /** Returns the final phase of a pod with this image, or null if the image is missing. */
   run(image: string): 'Succeeded' | 'Failed' | null {
     const archive = filesIn(join(this.#agent, 'images'), '.tar').find((path) =>
       imagesIn(path).includes(image),
@@ -51,7 +50,7 @@ export class Containerd {
     const snapshot = join(this.#agent, SNAPSHOTS, createHash('sha256').update(bytes).digest('hex'))
     const unpacked = join(snapshot, 'fs/var/tmp/archive')
     if (!existsSync(join(snapshot, 'committed'))) {
-      // containerd begins a new snapshot. ext4 would flush a file that is written over.
+      // Delete the old snapshot first, because ext4 would flush an overwritten file to disk.
       rmSync(snapshot, { recursive: true, force: true })
       mkdirSync(dirname(unpacked), { recursive: true })
       writeFileSync(unpacked, bytes, { flush: this.#syncs })

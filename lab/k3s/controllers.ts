@@ -20,7 +20,7 @@ const NAME = 'etcd.k3s.cattle.io/node-name'
 const ADDRESS = 'etcd.k3s.cattle.io/node-address'
 const ETCD_ROLE = 'node-role.kubernetes.io/etcd'
 const FINALIZERS = ['wrangler.cattle.io/node', 'wrangler.cattle.io/managed-etcd-controller']
-/** 30 s in k3s. Two busy cores need at least 10 s. */
+/** The lease renewal deadline is 30 s in k3s. A busy two-core host needs at least 10 s. */
 const RENEWAL_MS = Math.max(10_000, scaled(30_000))
 
 export class K3sControllers {
@@ -50,7 +50,7 @@ export class K3sControllers {
     this.#every(15_000, () => deploy.round())
     if (!settings.disableAgent) this.#every(2_000, () => this.#label())
     if (settings.critical.DisableCCM !== '') return
-    // By then no other server leads: leases expire after 15 s.
+    // Wait until the previous leader's lease has expired, which takes 15 s.
     setTimeout(() => this.#every(300_000, () => this.#locate()), scaled(20_000))
   }
 
@@ -174,7 +174,7 @@ export class K3sControllers {
     this.#watch.forget(nodeName)
   }
 
-  /** Labels that only a server can know. */
+  /** Sets the server-specific labels on this server's Node. */
   async #label(): Promise<void> {
     const { objects, settings, member, isApiUp } = this.#state
     if (!isApiUp) return

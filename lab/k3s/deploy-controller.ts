@@ -31,7 +31,7 @@ const hashOf = (data: string | Buffer): string => createHash('sha256').update(da
 const gvkOf = (apiVersion: string, kind: string): string =>
   `${apiVersion.includes('/') ? '' : '/'}${apiVersion}, Kind=${kind}`
 
-/** wrangler deletes an object in which this field changes (pkg/apply/reconcilers.go). */
+/** The immutable fields. wrangler deletes an object if such a field changes (pkg/apply/reconcilers.go). */
 const FIXED: Readonly<Record<string, (object: Readonly<Record<string, unknown>>) => unknown>> = {
   Job: ({ spec }) => Object(spec).template,
   Service: ({ spec }) => Object(spec).type,
@@ -53,9 +53,9 @@ export class DeployController {
   readonly #node: string
   readonly #modified = new Map<string, number>()
   readonly #eventTokens = new Map<string, { readonly left: number; readonly at: number }>()
-  /** k3s never forgets a kind that it has seen served, and goes on listing it. */
+  /** k3s keeps listing every kind that the API server has ever served. */
   readonly #seenKinds = new Set<string>()
-  /** From the start until a round has no error, every file is applied whatever its checksum. */
+  /** After startup, checksums are ignored and every file is applied, until one pass succeeds. */
   #isForced = true
 
   constructor(objects: Objects, directory: string, node: string) {
@@ -170,7 +170,7 @@ export class DeployController {
     if (errors.length > 0) throw new Error(errors.join(', '))
   }
 
-  /** An event that repeats is counted in the first one. */
+  /** Records an Event. A repeated Event increments the count of the existing object. */
   async #event({ metadata }: Kube, type: string, reason: string, message: string): Promise<void> {
     const now = performance.now()
     const key = `${metadata.uid} ${type}`

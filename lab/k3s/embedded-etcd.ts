@@ -1,7 +1,6 @@
 /**
- * This server's member of the embedded etcd. With a write-ahead log, the flags cluster-init and server change
- * nothing. Joiners are added as learners, one at a time, each under a name made once. Another server promotes
- * them when they have caught up.
+ * This server's embedded etcd member. Once a write-ahead log exists, --cluster-init and --server have no effect. New
+ * members join one at a time as learners, under a persistent name. Another server promotes them once caught up.
  */
 import { randomUUID } from 'node:crypto'
 import {
@@ -31,7 +30,7 @@ import { endsInOrder, failed, OrderlyExit } from './orderly-exit.ts'
 import type { ServerSettings } from './settings.ts'
 import type { K3sStages } from './stages.ts'
 
-/** How a joiner reaches its server. */
+/** How a joining server connects to an existing server. */
 export interface Introduction {
   readonly url: string
   readonly ca: string
@@ -85,8 +84,8 @@ export class EmbeddedEtcd {
   }
 
   /**
-   * `--cluster-reset`: forgets all other members, then ends the program.
-   * @param rebootstrap takes the CAs from the datastore meanwhile
+   * Implements `--cluster-reset`, which removes all other members and then exits.
+   * @param rebootstrap reads the CAs from the datastore during the reset
    */
   async reset(rebootstrap: () => Promise<void>): Promise<void> {
     const flag = resetFlag(this.#settings)
@@ -145,7 +144,7 @@ export class EmbeddedEtcd {
   }
 
   /**
-   * A joiner's etcd asks the others for the member list before it starts. Old releases ignore that it fails.
+   * A joining etcd fetches the member list from its peers before it starts. Old k3s releases ignore a failure.
    */
   async #hasAskedPeers(): Promise<boolean> {
     try {
@@ -158,14 +157,14 @@ export class EmbeddedEtcd {
     }
   }
 
-  /** Converts this server's SQLite database. */
+  /** Migrates this server's SQLite database to etcd. */
   async #migrate(): Promise<void> {
     const sqlite = sqliteFile(this.#settings)
     log('info', 'Migrating content from sqlite to etcd')
     await restoreSnapshot(this.#place(), join(contentOf(sqlite), 'member/snap/db'))
     writeFileSync(nameFile(this.#settings), this.name, { mode: 0o600 })
     this.#run({ as: 'existing' })
-    // k3s copies keys and values, but no leases: what would have expired stays for ever.
+    // k3s migrates keys and values without their leases, so keys with a TTL never expire afterwards.
     let leased: EtcdEntry[] | null = null
     while (leased === null) leased = await this.client.list(API_SERVERS).catch(() => sleep(100, null))
     for (const { key, value } of leased) await this.client.put(key, value)
@@ -178,7 +177,7 @@ export class EmbeddedEtcd {
         return await this.#enter(introduction)
       } catch (error) {
         const words = goErrorText(error)
-        // Releases before May 2023 exit.
+        // k3s retries after these errors. Releases before May 2023 exit instead.
         const passes =
           !isBefore(24) &&
           error instanceof EtcdRefusal &&
@@ -266,7 +265,7 @@ const Info = z.object({
 })
 
 const sqliteFile = ({ directory }: ServerSettings): string => join(directory, 'db/state.db')
-/** The fake keeps the SQLite file's content in an etcd beside it. */
+/** The fake stores its "SQLite" data in an etcd directory next to the SQLite file. */
 const contentOf = (sqlite: string): string => `${sqlite}-fake`
 
 /** A server without `cluster-init` uses SQLite. */
@@ -298,7 +297,7 @@ export function handleTombstone(settings: ServerSettings): void {
 function memberName(settings: ServerSettings, isForced: boolean): string {
   const file = nameFile(settings)
   if (existsSync(file) && !isForced) return readFileSync(file, 'utf8')
-  // Old releases use the host name, even if the node has another.
+  // Old k3s releases name the member after the host name, even if the node name differs.
   const name = `${isBefore(22) ? hostname() : settings.name}-${randomUUID().slice(0, 8)}`
   mkdirSync(databaseDirectory(settings), { recursive: true, mode: 0o700 })
   writeFileSync(file, name, { mode: 0o600 })

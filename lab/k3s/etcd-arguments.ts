@@ -9,7 +9,7 @@ export interface EtcdPlace {
   readonly name: string
   readonly address: string
   readonly dataDirectory: string
-  /** `server/tls/etcd`. */
+  /** The path of `server/tls/etcd`. */
   readonly keys: string
   readonly more: readonly string[]
 }

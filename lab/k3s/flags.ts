@@ -1,6 +1,6 @@
 /**
- * The flags of k3s v1.35, by command and type. Each is also a key of config.yaml. The fake knows all, to
- * refuse the same as k3s, but implements few.
+ * The flags of k3s v1.35, by command and type. Each flag is also a key of config.yaml. The fake implements few of them,
+ * but lists all so that it rejects the same flags as k3s.
  */
 import { isBefore } from '../kubernetes/baked.ts'
 

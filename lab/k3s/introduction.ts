@@ -1,4 +1,4 @@
-/** A joiner's first contact with a server. It verifies the server's CA before it sends any secret. */
+/** A joining node's first request to a server. The node verifies the server's CA before it sends any secret. */
 import * as z from 'zod'
 import { isBefore } from '../kubernetes/baked.ts'
 import { call, type HttpsReply } from '../kubernetes/https-client.ts'
@@ -44,6 +44,6 @@ export async function askAs(
 
 const Status = z.object({ kind: z.literal('Status'), message: z.string() })
 
-/** The server's message, which old releases leave out. */
+/** Extracts the error message from a server's response. Old k3s releases do not log it. */
 const errorMessageOf = ({ text }: HttpsReply): string | null =>
   isBefore(30) || !text.startsWith('{') ? null : (Status.safeParse(JSON.parse(text)).data?.message ?? null)

@@ -33,7 +33,7 @@ export class K3sKubelet {
     this.#containerd = new Containerd(settings.dataDirectory, settings.pauseImage)
   }
 
-  /** Waits until the server accepts the node, even with the wrong password for its name. */
+  /** Retries until the server accepts the node, even if the server rejects the node password. */
   async enrol(): Promise<void> {
     checkLabels(this.#settings.labels)
     for (;;) {

@@ -20,7 +20,7 @@ export async function startNetworkPolicies(kubelet: K3sKubelet): Promise<void> {
   throw failed(`failed to start networking: unable to initialize network policy controller: ${why}`)
 }
 
-/** Once the kubelet has reported the Node as ready. Waits while the API server does not answer. */
+/** Returns the Node's address once the Node is ready. Waits while the API server is unreachable. */
 async function addressInCluster(kubelet: K3sKubelet): Promise<string | null> {
   for (;;) {
     await sleep(scaled(2_000))

@@ -1,7 +1,6 @@
 /**
- * `server/cred/passwd`: the passwords of joining servers and agents. The datastore keeps a copy for all
- * servers, written if there is none, and by a token rotation. If they differ at a start the copy wins, but
- * with a newer file k3s does not start.
+ * `server/cred/passwd` holds the join passwords of servers and agents. The first start and each token rotation copy it
+ * to the datastore. At startup that copy replaces a differing file, but k3s refuses to start if the file is newer.
  */
 import { existsSync, readFileSync, statSync, utimesSync } from 'node:fs'
 import { join } from 'node:path'

@@ -27,9 +27,9 @@ export function makePodsNetwork(
   if (backend !== 'vxlan') return
   if (makesItAgain) watch(flannelInterface)
   if (networkInterfaces()[NAME] !== undefined) return
-  // k3s numbers its nodes. Here the address' last part is unique enough.
+  // k3s allocates pod subnets in sequence. The fake uses the last octet of the node's address.
   const own = `10.42.${address.split('.').at(-1)}.0`
-  // Not a VXLAN device, which some kernels cannot make.
+  // Use a bridge, because some kernels do not support VXLAN.
   const lines = [
     `link add ${NAME} mtu 1370 type bridge`,
     `address add ${own}/32 dev ${NAME}`,

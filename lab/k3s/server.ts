@@ -134,7 +134,7 @@ interface Prepared {
   readonly introduction: Introduction | null
 }
 
-/** The CAs come from the disk, another server or the datastore, or are made. */
+/** Loads the CAs from the disk, another server or the datastore, or generates new CAs. */
 async function prepared(settings: ServerSettings): Promise<Prepared> {
   const { directory, datastore, server } = settings
   const saved = savedAuthorities(directory)
@@ -330,7 +330,7 @@ const apiOf = (state: K3sServerState): ApiState => ({
 })
 
 function kubernetesCaller(state: K3sServerState, request: IncomingMessage): Caller | null {
-  // The API server ignores a password beside a certificate.
+  // The API server ignores the password if the request has a client certificate.
   const caller = certified(request) ?? callerOf(request, state.passwords)
   return caller === 'wrong' ? null : caller
 }
@@ -389,7 +389,7 @@ async function untilVoter({ member, etcd }: K3sServerState): Promise<void> {
   }
 }
 
-/** After a reset the datastore's CAs replace the disk's, which may be another cluster's. */
+/** After a cluster reset, restores the CAs from the datastore. The CAs on disk may belong to another cluster. */
 async function takeBootstrap(state: K3sServerState): Promise<void> {
   const { etcd, passwords, settings } = state
   await checkToken(state)

@@ -32,7 +32,7 @@ export interface ServerSettings extends K3sNodeSettings {
   readonly clusterInit: boolean
   readonly clusterReset: boolean
   readonly restorePath: string
-  /** Empty for the default below k3s' own directory. */
+  /** An empty string selects the default location in the k3s data directory. */
   readonly snapshotDirectory: string
   readonly disableAgent: boolean
   readonly disableApiServer: boolean

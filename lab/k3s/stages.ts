@@ -2,7 +2,7 @@
 import { StartStages } from '../kubernetes/stages.ts'
 
 export type K3sStage =
-  // Servers.
+  // The stages that only servers have.
   | 'start'
   | 'bootstrapped'
   | 'listening'
@@ -11,7 +11,7 @@ export type K3sStage =
   | 'etcd-started'
   | 'voter'
   | 'api-ready'
-  // Agents.
+  // The stages that only agents have.
   | 'connected'
   | 'configured'
   // Servers and agents.

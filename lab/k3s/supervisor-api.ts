@@ -19,7 +19,7 @@ import { ensurePassword } from './node-password.ts'
 import { writePasswd } from './passwd.ts'
 import { saveSnapshot } from './snapshot.ts'
 
-/** Null where the path is not the supervisor's. */
+/** Handles a supervisor API request. Returns null for any other path. */
 export async function supervise(
   state: K3sServerState,
   request: IncomingMessage,
@@ -47,7 +47,7 @@ export async function supervise(
     case '/db/snapshot':
       return json(await saveSnapshot(state, body))
     case '/v1-k3s/server-bootstrap':
-      // Only the embedded datastore's servers give the CAs here.
+      // Only servers with embedded etcd serve the CAs on this route.
       return state.member === null ? failed(400, 'BadRequest', 'etcd disabled') : json(authorities)
     case '/v1-k3s/readyz':
       return state.isApiUp ? text('ok') : failed(503, 'ServiceUnavailable', 'runtime core not ready')

@@ -1,6 +1,6 @@
 /**
- * k3s unpacks itself before any command but `--version`, once for each version, and runs what it has unpacked. It
- * syncs nothing, and later only asks whether the version is there.
+ * Before any command except `--version`, k3s extracts its binaries, once per version, and runs them. It does not call
+ * fsync, and later checks only that the version's directory exists.
  */
 import { createHash } from 'node:crypto'
 import {
@@ -17,7 +17,7 @@ import { join } from 'node:path'
 import { baked } from '../kubernetes/baked.ts'
 import { Fatal } from '../kubernetes/log.ts'
 
-/** @param dataDirectory of the arguments, else the environment, else k3s' default */
+/** @param dataDirectory the value of --data-dir, which overrides the environment and the default */
 export function unpack(dataDirectory = process.env.K3S_DATA_DIR ?? '/var/lib/rancher/k3s'): void {
   const checksum = createHash('sha256').update(baked.version).digest('hex')
   const own = join(dataDirectory, 'data', checksum)
@@ -28,7 +28,7 @@ export function unpack(dataDirectory = process.env.K3S_DATA_DIR ?? '/var/lib/ran
 }
 
 function extract(own: string, checksum: string): void {
-  // The real program has one such directory, and a lock.
+  // The real k3s uses a single temporary directory, protected by a lock.
   const temporary = `${own}-${process.pid}-tmp`
   mkdirSync(join(temporary, 'bin'), { recursive: true })
   writeFileSync(join(temporary, 'bin/k3s'), baked.version)

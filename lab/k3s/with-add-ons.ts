@@ -10,16 +10,16 @@ import type { Lab } from '../machines/lab.ts'
 import { k3sVersion } from './release.ts'
 
 export const EXAMPLE_APP = readFileSync(join(import.meta.dirname, '../../config/examples/shop.yaml'), 'utf8')
-/** Each start of its pod adds a random line to the page /till/, which is on a volume. */
+/** A test app. Each start of its pod appends a random line to the web page /till/, which is on a volume. */
 export const TILL_APP = readFileSync(join(import.meta.dirname, 'till.yaml'), 'utf8')
 
 const AGENT = '/var/lib/rancher/k3s/agent'
-/** k3s imports the archives in there when it starts. */
+/** k3s imports the image archives in this directory at startup. */
 export const IMAGES_PATH = `${AGENT}/images`
 /** The lab's substitute for the pause image. `supplyAddOns` deletes it, because the release has its own. */
 export const PAUSE_ARCHIVE = `${IMAGES_PATH}/lab-pause.tar`
 export const CONTAINERD_PATH = `${AGENT}/etc/containerd/config-v3.toml.d/lab.toml`
-/** Without CAP_SYS_RESOURCE, which the computer may lack, no container can get a better OOM score than k3s has. */
+/** The host may lack CAP_SYS_RESOURCE, which is needed to give a container a lower oom_score_adj than k3s. */
 export const CONTAINERD =
   "version = 3\n[plugins.'io.containerd.cri.v1.runtime']\nrestrict_oom_score_adj = true\n"
 /** This file points to the machine itself. Otherwise CoreDNS would forward to a name server outside the lab. */
@@ -61,7 +61,7 @@ export async function supplyBuild(folder: string, program: string, images: strin
   }
 }
 
-/** Call it before the daemons start. The machines need an /etc and a /var/lib of their own. */
+/** Installs the add-on images before the daemons start. Each machine needs its own /etc and /var/lib. */
 export async function supplyAddOns(lab: Lab, images: string): Promise<void> {
   const archives = await archivesFor(images, lab.directory)
   for (const host of lab.hosts) {

@@ -11,7 +11,7 @@ interface WithoutKubelet {
   readonly settings: { readonly flannel: 'none'; readonly args: readonly string[] }
 }
 
-/** @param program path. Releases before June 2022 neither know nor need one of the flags. */
+/** @param program the path of k3s. Releases before June 2022 do not support or need one of the flags. */
 export function withoutKubelet(program: string): WithoutKubelet {
   const { stdout } = spawnSync(program, ['server', '--help'], { encoding: 'utf8' })
   const knowsEgress = stdout?.includes('--egress-selector-mode') === true

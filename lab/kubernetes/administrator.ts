@@ -1,7 +1,7 @@
 /** Requests to a machine's API server, as its administrator. */
 import type { LabHost } from '../machines/host.ts'
 
-/** Paths on the machine. */
+/** The paths of the administrator's credentials on the machine. */
 export interface Admin {
   readonly certificate: string
   readonly key: string
@@ -37,7 +37,7 @@ export async function callAs(
   const sent = body === undefined ? [] : ['--header', `content-type: ${type}`, '--data-binary', '@-']
   const { stdout, stderr, exitCode } = await host.exec(
     [
-      // For curl's own user agent API servers indent their answers.
+      // Override the user agent, because the API server pretty-prints its responses for curl.
       ...['curl', '-sS', '--user-agent', 'lab', '--max-time', '60', '--write-out', '\n%{http_code}'],
       ...['--request', method],
       ...['--cert', certificate, '--key', key, '--cacert', authority, ...sent],
@@ -50,7 +50,7 @@ export async function callAs(
   return { status: Number(stdout.slice(end + 1)), text: stdout.slice(0, end) }
 }
 
-/** Null if refused or unanswered. */
+/** Returns the response body, or null if the request fails. */
 export async function rawAs(host: LabHost, admin: Admin, path: string): Promise<string | null> {
   const answer = await callAs(host, admin, 'GET', path).catch(() => null)
   return answer?.status === 200 ? answer.text : null

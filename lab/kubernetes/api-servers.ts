@@ -4,7 +4,7 @@ import type { EtcdGatewayClient } from './etcd-gateway.ts'
 
 export const API_SERVERS = '/registry/masterleases/'
 
-/** `address:port` of fresh announcements. */
+/** Returns `address:port` for each API server that has registered recently. */
 export async function apiServers(etcd: Pick<EtcdGatewayClient, 'list'>): Promise<string[]> {
   return (await etcd.list(API_SERVERS)).map(({ value }) => value).sort()
 }

@@ -4,18 +4,18 @@ import * as z from 'zod'
 const Baked = z.object({
   version: z.string().regex(/^v\d+\.\d+\.\d+\+k(3s|0s\.)\d+$/),
   commit: z.string(),
-  /** Factor for all intervals; 1 is the real program's speed. */
+  /** The multiplier for all intervals. A value of 1 gives the real program's speed. */
   timeScale: z.number().positive(),
 })
 
 export type Baked = z.infer<typeof Baked>
 
-/** `installFake` writes it at the top of the file. */
+/** `installFake` defines this constant at the top of the bundled program. */
 declare const FAKE: unknown
 
 export const baked: Baked = Baked.parse(FAKE)
 
-/** An interval of the real program, at this copy's speed. */
+/** Scales an interval of the real program by the fake's `timeScale`. */
 export const scaled = (ms: number): number => Math.max(20, Math.round(ms * baked.timeScale))
 
 /** Whether this fake imitates a release before Kubernetes 1.`minor`. */

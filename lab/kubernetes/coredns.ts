@@ -1,6 +1,5 @@
 /**
- * The ConfigMap with CoreDNS' Corefile. That of k3s imports another one, `coredns-custom`; that of k0s
- * imports nothing.
+ * The ConfigMap with the Corefile. On k3s the Corefile imports `coredns-custom`, and on k0s it imports nothing.
  */
 import type { KubernetesKind } from '../../src/core/base/settings.ts'
 import { CONFIG_MAPS, KubeError, type Objects } from './objects.ts'

@@ -87,7 +87,7 @@ interface Found {
 const ROUTE =
   /^\/apis\/([a-z0-9.-]+)\/(v[a-z0-9]+)(?:\/namespaces\/([^/]+))?\/([a-z]+)(?:\/([^/]+)(\/status)?)?$/
 
-/** The kinds of all definitions, once for each version. The schema is not looked at. */
+/** Lists the kind of each CRD once per version, without checking its schema. */
 export async function definedKinds(objects: Objects): Promise<ResourceKind[]> {
   return (await objects.list(DEFINITIONS, '')).flatMap(({ spec }) => {
     const { group, names, scope, versions } = Definition.parse(spec)
@@ -177,7 +177,7 @@ export async function serveCustom(
   return json(changed)
 }
 
-/** Updates of the main resource keep the status. The generation counts all but metadata. */
+/** Updates of the main resource keep the status. Any change outside `metadata` increments the generation. */
 function withoutStatus(old: Kube, next: Kube): Kube {
   const { status, metadata, ...rest } = old
   const { status: _, metadata: given, ...wanted } = next
@@ -214,7 +214,7 @@ function admitted({ kind, version, apiVersion }: Found, given: unknown, isStrict
   return Kube.parse({ apiVersion, kind: kind.kind, metadata, ...Object(read.data) })
 }
 
-/** Drops what the schema does not know. */
+/** Removes the fields that the schema does not define. */
 function pruned(schema: Structure, value: unknown, path: string, unknown: string[]): unknown {
   const { properties, items } = schema
   if (Array.isArray(value))
@@ -230,7 +230,7 @@ function pruned(schema: Structure, value: unknown, path: string, unknown: string
   return kept
 }
 
-/** One event per line, until the caller disconnects or time is up. */
+/** Streams one watch event per line, until the client disconnects or the watch times out. */
 async function* watched(
   objects: Objects,
   { kind, namespace }: Found,

@@ -16,7 +16,7 @@ const Written = z.looseObject({
 })
 export type Written = z.infer<typeof Written>
 
-/** Reads YAML as Go does: version 1.1, the last of two equal keys counts, and a list gives its items. */
+/** Parses YAML 1.1 as Go does: the last duplicate key wins. A List is expanded into its items. */
 export function objectsIn(text: string): Written[] {
   if (text.includes('\0')) throw new Error('yaml: control characters are not allowed')
   const options = { version: '1.1', uniqueKeys: false, logLevel: 'error' } as const
@@ -27,7 +27,7 @@ export function objectsIn(text: string): Written[] {
     const value: unknown = JSON.parse(json)
     if (value === null) return []
     if (typeof value !== 'object') throw new Error(`json: cannot unmarshal ${typeof value} into Go value`)
-    // The real message has the whole document, too.
+    // The real error message also includes the whole document.
     if (!('kind' in value)) throw new Error(`Object 'Kind' is missing in '${json}'`)
     return z.array(Written).parse('items' in value ? value.items : [value])
   })

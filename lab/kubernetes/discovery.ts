@@ -28,7 +28,7 @@ export async function discover(objects: Objects, path: string): Promise<object |
   return resources.length === 0 ? null : { kind: 'APIResourceList', resources }
 }
 
-/** Knows only selectors of the form `a=b,c=d`, `a!=b` for fields, and a label's bare key, which asks that it exists. */
+/** Supports only the selectors `a=b,c=d`, `a!=b` for fields, and a bare key for the existence of a label. */
 export function selected(items: readonly Kube[], query: URLSearchParams): Kube[] {
   const pairsOf = (name: string): string[][] =>
     (query.get(name) ?? '').split(',').flatMap((pair) => (pair === '' ? [] : [pair.split('=')]))

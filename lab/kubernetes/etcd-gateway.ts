@@ -29,7 +29,7 @@ export interface EtcdEntry {
 
 export interface EtcdChange extends EtcdEntry {
   readonly kind: 'created' | 'changed' | 'deleted'
-  /** Null where the key is new. */
+  /** The previous value, or null if the key is new. */
   readonly before: string | null
 }
 
@@ -86,7 +86,7 @@ export class EtcdGatewayClient {
     return { entries: kvs, revision: header.revision }
   }
 
-  /** Changes after a revision, until the signal. @returns when etcd exits, or has compacted some of them */
+  /** Yields the changes after a revision until the signal aborts, etcd exits, or the revision is compacted. */
   async *watch(
     prefix: string,
     after: string,
@@ -106,7 +106,7 @@ export class EtcdGatewayClient {
     await this.#ask('/v3/kv/put', { key: to64(key), value: to64(value), lease })
   }
 
-  /** Writes only if the key last changed at `revision`; `0` if it is missing. @returns the new revision */
+  /** Writes only if the key last changed at `revision` (`0` for a missing key), and returns the new revision. */
   async putIf(key: string, value: string, revision: string): Promise<string | null> {
     const put = { request_put: { key: to64(key), value: to64(value) } }
     return this.#transact(key, revision, put)

@@ -1,4 +1,4 @@
-/** A fake's etcd: Debian's, as a child process that dies with its parent, even by SIGKILL. */
+/** Runs Debian's etcd for a fake, as a child process that exits even if its parent gets SIGKILL. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { scaled } from './baked.ts'
 
@@ -35,7 +35,7 @@ export class EtcdProcess {
       // Detect the removal in the log, because etcd 3.4 panics on a status request while it leaves.
       this.#isRemoved ||= /member has been permanently removed|removed from the cluster/.test(this.#last)
     })
-    // By this event all output has been read.
+    // Unlike `exit`, the `close` event fires only after all output has been read.
     this.#child.once('close', () => {
       if (this.#isEnding) return
       if (this.#isRemoved) onRemoved()

@@ -96,7 +96,7 @@ async function checkBudget(objects: Objects, { metadata: { namespace, name, labe
   )
 }
 
-/** Marks the pod; its kubelet removes it. Without a Node it is deleted at once. */
+/** Marks the pod as terminating, for its kubelet to remove. A pod without a Node is deleted immediately. */
 export async function endPod(objects: Objects, namespace: string, name: string): Promise<void> {
   const pod = Pod.parse(await objects.get(PODS, namespace, name))
   if (pod.spec.nodeName === '') {
@@ -119,7 +119,7 @@ const Taint = z.looseObject({ key: z.string(), effect: z.string() })
 const Spec = z.looseObject({ spec: z.looseObject({ taints: z.array(Taint).nullish() }).optional() })
 const taintsOf = (node: Kube): z.infer<typeof Taint>[] => Spec.parse(node).spec?.taints ?? []
 
-/** Each taint exists once. A kubelet may change its own Node only, and no taints. */
+/** Rejects duplicate taints. A kubelet may change only its own Node, and may not change taints. */
 export function checkNodeChange(caller: Caller, name: string, old: Kube, made: Kube): void {
   const taints = taintsOf(made)
   if (new Set(taints.map(({ key, effect }) => `${key}:${effect}`)).size < taints.length)

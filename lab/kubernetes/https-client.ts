@@ -6,7 +6,7 @@ export interface Call {
   readonly method?: string
   /** Null accepts any certificate. */
   readonly ca: string | null
-  /** If the certificate has another name than the URL. */
+  /** The TLS server name, if it differs from the host in the URL. */
   readonly serverName?: string
   readonly cert?: { readonly crt: string; readonly key: string }
   readonly basic?: { readonly user: string; readonly password: string }

@@ -8,7 +8,7 @@ import { execa } from 'execa'
 export interface ContainerImage {
   /** The full image names, with registry and tag. */
   readonly names: readonly string[]
-  /** Files of this machine, at the same paths. */
+  /** The host files to copy into the image, at the same paths. */
   readonly files: readonly string[]
   readonly command: readonly string[]
 }

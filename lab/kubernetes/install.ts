@@ -7,13 +7,13 @@ export interface Copy {
   readonly version: string
   /** Factor of all intervals, by default 0.1: ten times as fast as the real program. */
   readonly timeScale?: number
-  /** Runs the fake; by default this process' own. */
+  /** The Node.js binary that runs the fake. The default is the current binary. */
   readonly node?: string
 }
 
 const bundles = new Map<string, Promise<string>>()
 
-/** Built once per process. */
+/** Bundles the fake, once per process. */
 async function program(kind: 'k3s' | 'k0s'): Promise<string> {
   const made =
     bundles.get(kind) ??

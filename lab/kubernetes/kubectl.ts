@@ -83,7 +83,7 @@ export async function runKubectl(
   }
 }
 
-/** The real one also has the columns ROLES and AGE, before the last. */
+/** Formats `kubectl get nodes`, without the ROLES and AGE columns of the real kubectl. */
 function nodeTable(list: string): string {
   const rows = Nodes.parse(JSON.parse(list)).items.map(({ metadata, status }) => {
     const isReady = status.conditions.some((each) => each.type === 'Ready' && each.status === 'True')

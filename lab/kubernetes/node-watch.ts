@@ -4,7 +4,7 @@ import { type Kube, KubeError, NODES, NodeStatus, type Objects } from './objects
 
 export class NodeWatch {
   readonly #objects: Objects
-  /** Last heartbeats, and when each was first seen; monotonic milliseconds. */
+  /** Each Node's last heartbeat, and the monotonic time in milliseconds at which it was first seen. */
   readonly #heartbeats = new Map<string, { readonly text: string; readonly seenAt: number }>()
 
   constructor(objects: Objects) {

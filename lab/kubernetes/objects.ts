@@ -26,7 +26,7 @@ export const NodeStatus = z.looseObject({
     .default([]),
 })
 
-/** Such as `AlreadyExists`, `NotFound` or `Conflict`. */
+/** An API error with a reason such as `AlreadyExists`, `NotFound` or `Conflict`. */
 export class KubeError extends Error {
   readonly status: number
   readonly reason: string
@@ -151,7 +151,7 @@ export class Objects {
     return { items: entries.map((entry) => withRevision(entry.value, entry.revision)), revision }
   }
 
-  /** Changes after a revision, until the signal. @returns `compacted` if etcd no longer has all of them */
+  /** Yields the changes after a revision until the signal aborts. Returns `compacted` if etcd no longer has them. */
   async *watch(
     kind: ResourceKind,
     namespace: string,
@@ -193,7 +193,7 @@ export class Objects {
     })
   }
 
-  /** An object with finalizers is only marked, and deleted with the last of them. */
+  /** An object with finalizers is only marked as terminating, until its last finalizer is removed. */
   async markForDeletion(name: string, kind = NODES, namespace = ''): Promise<Kube> {
     const deletionTimestamp = new Date().toISOString()
     return this.change(kind, namespace, name, (old) => ({
@@ -208,9 +208,9 @@ export class Objects {
     for (let tries = 0; tries < 20; tries++) {
       const old = await this.get(kind, namespace, name)
       const next = to(old)
-      // As on the real server, a write without a difference is no change for watches.
+      // As on the real API server, a no-op update produces no watch event.
       if (isDeepStrictEqual(next, old)) return old
-      // The server's own fields stay, whatever the writer leaves out.
+      // Keep the server-managed fields, even if the client omits them.
       const kept = Object.fromEntries(
         KEPT.flatMap((key) => (key in old.metadata ? [[key, old.metadata[key]]] : [])),
       )
@@ -234,7 +234,7 @@ export class Objects {
   }
 }
 
-/** Null deletes. `lists` names the key field of lists to merge; others are replaced. */
+/** Applies a merge patch, in which null deletes a field. Lists are replaced unless `lists` has their merge key. */
 export function merge(
   old: unknown,
   patch: unknown,

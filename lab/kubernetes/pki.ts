@@ -9,7 +9,7 @@ const SIGNING = { name: 'ECDSA', hash: 'SHA-256' } as const
 const YEAR_MS = 365 * 24 * 3600 * 1000
 const engine = webcrypto as unknown as Crypto
 
-/** PEM. */
+/** A certificate and its key in PEM format. */
 export interface Pair {
   readonly crt: string
   readonly key: string

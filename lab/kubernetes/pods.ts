@@ -65,7 +65,7 @@ export class Pods {
     return until(what, poll, { timeoutMs, everyMs: 500, describe })
   }
 
-  /** Retried: a new namespace briefly lacks what pods need. */
+  /** Creates the object with retries, because a new namespace briefly rejects pods. */
   #make(kind: string, body: object): Promise<unknown> {
     return this.looks(`it takes ${JSON.stringify(body)}`, async () => {
       const { server, admin } = this.#of

@@ -45,7 +45,7 @@ const Located = z.object({
     addresses: z.array(z.object({ type: z.string(), address: z.string() })).default([]),
   }),
 })
-/** The kubelet's own address, for the cloud provider. */
+/** The annotation in which the kubelet passes its address to the cloud provider. */
 export const PROVIDED = 'alpha.kubernetes.io/provided-node-ip'
 
 const Pods = z.object({
@@ -83,7 +83,7 @@ export class Registration {
         const addresses = this.#addresses()
         const node = { ...known, spec, status: { ...status, addresses } }
         const reply = await this.#api('POST', '/api/v1/nodes', node)
-        // Only new Nodes take taints, and a kubelet may not uncordon its Node.
+        // Taints apply only at a Node's first registration, and a kubelet may not uncordon its Node.
         if (reply.status === 409) await this.#report({ ...known, status })
         else this.#expect(reply)
         log('info', `Successfully registered node ${this.#node.name}`)
@@ -288,7 +288,7 @@ function ready(): object {
   return { type: 'Ready', status: 'True', reason: 'KubeletReady', message, lastHeartbeatTime: now }
 }
 
-/** A kubelet refuses the same key and effect twice. */
+/** Parses taints. Like a kubelet, it rejects two taints with the same key and effect. */
 function taintsOf(texts: readonly string[]): object[] {
   const keys = texts.map((text) => text.replace(/=[^:]*/, ''))
   const twice = texts.find((_, index) => keys.indexOf(keys[index] ?? '') !== index)

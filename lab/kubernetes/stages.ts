@@ -4,7 +4,7 @@
  *
  *     { "stages": { "member-added": { "do": "crash" }, "listening": { "do": "wait", "ms": 5000 } }, "api": { "slowMs": 200 } }
  *
- * `crash` is SIGKILL, `exit` a fatal error with `words`, `hang` never continues, `retry` neither, and logs
+ * `crash` is SIGKILL, `exit` a fatal error with `words`, `hang` never continues, `retry` hangs and logs
  * `words` as an error again and again, `wait` continues late.
  * `times` limits how often, over all starts, counted in `fake.done` beside the file.
  */
@@ -70,7 +70,7 @@ export class StartStages<Stage extends string = string> {
     }
   }
 
-  /** @returns whether the failure is due once more */
+  /** Counts one injection of the stage's failure. Returns false once it has been injected `times` times. */
   #count(stage: Stage, times: number | null): boolean {
     if (times === null) return true
     const done = existsSync(this.#done) ? readFileSync(this.#done, 'utf8').split('\n') : []

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 const SEGMENT = 'member/wal/0000000000000000-0000000000000000.wal'
 /** The size of the length field before each record. */
 const FRAME_BYTES = 8
-/** Checksum, metadata and an empty snapshot. */
+/** A new etcd WAL starts with three records: a checksum, metadata and an empty snapshot. */
 const HEAD_RECORDS = 3
 
 function endOfHead(log: Buffer): number {

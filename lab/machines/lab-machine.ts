@@ -41,7 +41,7 @@ export interface LabMachine {
   limit(limits: Limits): void
   /** The path on the real host. */
   outside(path: string): string
-  /** The machine outlives the lab's process. */
+  /** Keeps the machine running after the lab's process exits. */
   keep(): void
   /** Stops all processes of the machine. Unlike in a frozen cgroup, they can still be killed with the lab. */
   freeze(): void

@@ -85,7 +85,7 @@ export class StatusWatch {
   }
 }
 
-/** One line per host. */
+/** Formats the status of each host as one line. */
 export function describeView(view: LabView): string {
   const lines = [...view.values()].map(({ self, cluster, nodes, distribution, waitingFor, problems }) => {
     const paths = nodes.map((node) => `${node.name}:${node.path}`).join(' ')

@@ -25,7 +25,7 @@ export interface Evidence {
 
 /** The directory of the etcd credentials on every server. */
 export const CREDENTIALS = '/run/muster.run/etcd'
-/** A member may have just lost its leader. */
+/** Allows for an etcd leader election. */
 const TIMEOUT_MS = 60_000
 const ERRORS_SHOWN = 5
 

@@ -9,7 +9,7 @@ import type { KeyValueClient } from '../machines/key-value.ts'
 import type { DatastoreServer } from '../machines/writer.ts'
 import type { Ledger } from './ledger.ts'
 
-/** Leaves two cores enough time for the cluster. */
+/** The delay between writes, which leaves enough CPU time for the cluster on two cores. */
 const PACE_MS = 200
 
 export class Clients {

@@ -14,7 +14,7 @@ import { until } from '../machines/until.ts'
 const LIBRARIES = ['x86_64-linux-gnu', 'aarch64-linux-gnu'].map(
   (triplet) => `/usr/lib/${triplet}/faketime/libfaketime.so.1`,
 )
-/** Seconds: an hour ahead, an hour back, correct again. */
+/** The clock offsets in seconds: one hour ahead, one hour behind, and correct. */
 export const OFFSETS = [3_600, -3_600, 0] as const
 export type Offset = (typeof OFFSETS)[number]
 
@@ -80,7 +80,7 @@ export class Clock {
   }
 }
 
-/** From the Date header of its answer, in milliseconds since 1970. */
+/** Reads the daemon's wall clock from an HTTP Date header, as Unix time in milliseconds. */
 function dateOf(host: LabHost): Promise<number> {
   return new Promise((resolve, reject) => {
     const options = { socketPath: host.place.socket(), path: '/v1/status', timeout: 2_000, agent: false }

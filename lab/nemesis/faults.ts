@@ -60,7 +60,7 @@ export async function injectFault(stage: NemesisStage, lane: Lane, step: Nemesis
       return
     }
     case 'kill-etcd': {
-      // etcd may not be back since the last step.
+      // etcd may still be restarting after the previous fault.
       const pids = await until(`etcd on ${host.name}`, () => etcdOn(host))
       stage.say(host, `${which}kill -9 of its etcd`)
       for (const pid of pids) signal(pid, 'SIGKILL')
@@ -97,7 +97,7 @@ async function cut(
       say(host, `${which}is cut off for ${seconds}`)
       return lab.cut([host], others)
     case 'groups': {
-      // A server is on each side, and the host in the smaller group.
+      // Each side of the partition gets a server, and the target host is on the smaller side.
       const far = random.pick(lanes.servers.filter((server) => server !== host))
       const mixed = random.shuffled(others.filter((other) => other !== far))
       const near = [host, ...mixed.slice(0, random.below(Math.ceil(hosts.length / 2)))]
@@ -122,8 +122,7 @@ async function cut(
 }
 
 /**
- * `fallocate` takes almost everything and fails; `dd` fills the rest, also what the daemon frees by replacing
- * a file.
+ * Fills the disk. `fallocate` takes most of the space, and `dd` takes the rest and any space freed later.
  */
 async function fillDisk({ fleet, say, pass }: NemesisStage, seconds: string, holdMs: number): Promise<void> {
   const host = fleet.smallDisk

@@ -6,7 +6,7 @@ import { type Lab, STATE_PATH } from '../machines/lab.ts'
 import { DISK_PATH } from '../machines/lab-machine.ts'
 import type { Clock } from './clock.ts'
 
-/** For two preallocated segments of etcd's WAL, its database, and little else. */
+/** Just enough space for two preallocated segments of etcd's WAL and its database. */
 const SMALL_DISK_BYTES = 384 * 1024 * 1024
 const IMAGE = 'state.img'
 const NO_ROOM_TO_BEGIN = /cannot (create|use) the state directory [^:]*: ENOSPC/

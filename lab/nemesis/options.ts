@@ -20,7 +20,7 @@ export const USAGE = `usage: npm run lab -- nemesis [--seed N] [--minutes M | --
   --json        one JSON document on standard output at the end; everything else on standard error
   --logs DIR    keeps what the daemons and etcd logged there
 
-exit codes: 0 every check passed, 1 one failed or a fault was not played, 2 wrong usage`
+exit codes: 0 every check passed, 1 one failed or a fault was not injected, 2 wrong usage`
 
 /** The approximate total time before the first fault and after the last. */
 const AROUND_MS = 40_000

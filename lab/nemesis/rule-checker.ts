@@ -52,7 +52,7 @@ export class RuleChecker {
     return this.#ownerOf.size
   }
 
-  /** Terms with a leader. */
+  /** The number of Raft terms that had a leader. */
   get leaders(): number {
     return this.#leaders.size
   }
@@ -150,7 +150,7 @@ export class RuleChecker {
     if (holder !== id) this.#fault('acts', `attempt ${attempt} was permitted to ${holder} and to ${id}`)
     const open = this.#act
     if (open === null || attempt > open.attempt) {
-      // If an initialiser dies the next one takes over, and its new epoch voids what the dead one created.
+      // If the server that initialises the datastore dies, the next server starts over in a new epoch.
       const isNextEpoch = open?.kind === 'initialise' && kind === 'initialise'
       if (open !== null && !this.#ended.has(open.attempt) && !isNextEpoch)
         this.#fault('acts', `attempt ${attempt} (${kind}) began on ${host} before ${open.attempt} had ended`)

@@ -24,7 +24,7 @@ export interface NemesisStep {
   readonly waitsUntilHealthy: boolean
   readonly holdMs: number
   readonly restMs: number
-  /** Seed for the rest: which host, which groups, which direction. */
+  /** The seed for the fault's details, such as the host, the partition groups and the direction. */
   readonly seed: number
 }
 
@@ -75,7 +75,7 @@ function drawLane(seed: number, lane: Lane, options: ScheduleOptions): NemesisSt
   }
   for (const kind of random.shuffled(kinds)) add(kind, true)
   while (spentMs < options.lengthMs) add(random.pick(kinds), false)
-  // The killed daemon needs time to find its etcd: a power cut 0.4 s after its restart would end both.
+  // A restarted daemon needs time to adopt its running etcd, so a power cut must not follow within 0.4 s.
   const afterKill = steps.findIndex(({ kind }) => kind === 'kill') + 1
   return steps.map((step, i) => (i === afterKill ? { ...step, waitsUntilHealthy: true } : step))
 }

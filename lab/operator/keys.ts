@@ -81,7 +81,7 @@ const schemaAt = (key: string): z.core.$ZodType =>
     return inner
   }, musterSchema())
 
-/** Matches values such as 900s, 03:00 or v1.2.3. Example paths, hosts and commands could lead out of the lab. */
+/** Matches values such as 900s, 03:00 or v1.2.3. Paths, hosts and commands could affect systems outside the lab. */
 const SAFE = /^([\w-]+|\d\d:\d\d|\w+\/s|v\d[\w.+]+)$/
 
 const examplesOf = (key: string): unknown[] =>

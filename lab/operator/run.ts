@@ -14,7 +14,7 @@ import type { OperatorSite } from './site.ts'
 import { FOUNDERS, type Step, stepText } from './steps.ts'
 
 /**
- * Timeouts are multiples of the time that `muster status` takes, so that a busy machine plays the
+ * Timeouts are multiples of the time that `muster status` takes, so that a busy machine runs the
  * same scenario more slowly. A command that takes longer than the first goes on in another terminal. After the
  * second it is interrupted, as it must be with `--watch`.
  */
@@ -61,7 +61,7 @@ export class RandomOperator {
   }
 
   /** @throws at the first violation */
-  async play(steps: readonly Step[]): Promise<void> {
+  async runSteps(steps: readonly Step[]): Promise<void> {
     this.#note('founding')
     await this.#found()
     for (const [index, step] of steps.entries()) {

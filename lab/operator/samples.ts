@@ -123,7 +123,7 @@ export const FOR_KEYS: readonly Row<unknown>[] = [
   [/(dir|folder|state|socket)$/, [`${HOME}/folder`]],
 ]
 
-/** For arguments and flags, by `VERB <PLACEHOLDER> DESCRIPTION`, where a flag comes before its placeholder. */
+/** For arguments and flags, by `COMMAND <PLACEHOLDER> DESCRIPTION`, where a flag comes before its placeholder. */
 export const FOR_SUBCOMMANDS: readonly Row<string>[] = [
   [/--socket </, ['/run/muster.sock']],
   [/--key </, [OPERATOR_KEY]],

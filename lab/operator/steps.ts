@@ -31,9 +31,9 @@ type StepFactory = (machines: number) => Step
 export async function drawSteps(seed: number, rounds: number): Promise<Step[]> {
   const random = randomFrom(seed, 'operator')
   const subcommands = (await allSubcommands()).filter(({ name }) => !(name in NOT_DRAWN))
-  const cards = Array.from({ length: rounds }, () => random.shuffled(round(subcommands, random))).flat()
-  const joinsAt = random.below(cards.length / rounds / 2)
-  const steps = cards.map((card, at) => card(at < joinsAt ? FOUNDERS : MACHINES))
+  const factories = Array.from({ length: rounds }, () => random.shuffled(round(subcommands, random))).flat()
+  const joinsAt = random.below(factories.length / rounds / 2)
+  const steps = factories.map((factory, at) => factory(at < joinsAt ? FOUNDERS : MACHINES))
   return steps.toSpliced(joinsAt, 0, { kind: 'join', machine: MACHINES })
 }
 
@@ -55,8 +55,8 @@ function round(subcommands: readonly CliCommand[], random: Random): StepFactory[
   const changing = subcommands.filter(({ name }) => /^config (set|unset|add|remove)$/.test(name))
   const set = changing.filter(({ name }) => name === 'config set')
   const keys = random.shuffled(keysForFiles())
-  const times = (count: number, card: (index: number) => StepFactory): StepFactory[] =>
-    Array.from({ length: count }, (_, index) => card(index))
+  const times = (count: number, factory: (index: number) => StepFactory): StepFactory[] =>
+    Array.from({ length: count }, (_, index) => factory(index))
   return [
     ...subcommands.map((subcommand) => typed(subcommand, 'careful')),
     ...subcommands.filter(() => random.perMille(400)).map((subcommand) => typed(subcommand, 'careless')),

@@ -34,7 +34,7 @@ export class Lifecycle {
   }
 
   /** @throws the error of the first failed check */
-  async play(): Promise<void> {
+  async run(): Promise<void> {
     const powered = this.#power.run(this.#ended.signal).catch((error: unknown) => this.#ended.abort(error))
     try {
       for (const name of STEPS) {

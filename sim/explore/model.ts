@@ -20,7 +20,7 @@ export interface SentMessage {
   readonly message: Message
 }
 
-/** An assertion on a disk or in a message. Two different values for one key violate the rule. */
+/** A key-value pair that a node stored or sent. Two different values for one key violate the rule. */
 export interface StatedValue {
   readonly rule: number
   readonly key: string

@@ -104,8 +104,8 @@ function seesWrongly(
   there: Machine | undefined,
 ): boolean {
   if (shown === undefined || shown.address !== member.address || shown.role !== member.role) return true
-  const isSilent = codes.has(`node.silent.${member.name}`)
-  if (there === undefined) return shown.alive || !isSilent
+  const isUnreachable = codes.has(`node.silent.${member.name}`)
+  if (there === undefined) return shown.alive || !isUnreachable
   if (there.state?.blocked != null) return false
-  return !shown.alive || isSilent
+  return !shown.alive || isUnreachable
 }

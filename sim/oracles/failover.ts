@@ -46,8 +46,8 @@ export function createFailoverOracle(
     )
     if (2 * witnesses.length <= plan.voters.length)
       return 'no majority of the servers has failed to reach its kubelet'
-    const silentMs = now - (receivedAt.get(leader.index)?.get(id) ?? Number.NEGATIVE_INFINITY)
-    if (silentMs > UNDER_WAY_MS && silentMs < 0.95 * waitMs) return `it sent a message ${silentMs} ms ago`
+    const idleMs = now - (receivedAt.get(leader.index)?.get(id) ?? Number.NEGATIVE_INFINITY)
+    if (idleMs > UNDER_WAY_MS && idleMs < 0.95 * waitMs) return `it sent a message ${idleMs} ms ago`
     const lost = world().machineOf(id)
     if (lost === undefined || !isNew) return null
     const talking = plan.voters.filter((voter) => isTalking(world(), world().machineOf(voter), lost))
@@ -56,7 +56,7 @@ export function createFailoverOracle(
       const { state, leftAt } = world().machineOf(member.id) ?? lost
       return state === null && Math.abs(leftAt - lost.leftAt) < UNDER_WAY_MS && now - leftAt < LONG_GONE_MS
     })
-    const wasHeard = silentMs < now - lost.leftAt + UNDER_WAY_MS + 4_500
+    const wasHeard = idleMs < now - lost.leftAt + UNDER_WAY_MS + 4_500
     return wasHeard && 2 * alike.length > plan.members.length
       ? 'most machines became unreachable with it'
       : null

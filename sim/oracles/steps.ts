@@ -12,7 +12,7 @@ interface Effect {
   readonly may?: readonly Field[]
 }
 
-const TURN: readonly Field[] = ['acts', 'act']
+const LOCK: readonly Field[] = ['acts', 'act']
 const ROLLOUT: Effect = { must: ['rollout'] }
 const SERVES: Effect = { must: ['members', 'voters', 'secrets'] }
 const LETS_IN: Effect = { may: ['members', 'nextAddress'] }
@@ -21,16 +21,16 @@ const EFFECTS: Readonly<Record<string, Effect>> = {
   lead: {},
   admitted: { must: ['members', 'nextAddress'] },
   readmitted: { must: ['members', 'departed'] },
-  initialise: { must: [...TURN, 'datastore'] },
-  join: { must: TURN },
+  initialise: { must: [...LOCK, 'datastore'] },
+  join: { must: LOCK },
   initialised: { must: ['act', 'datastore'], may: ['rollout'] },
-  reset: { must: [...TURN, 'datastore'] },
-  restore: { must: [...TURN, 'datastore', 'os'] },
+  reset: { must: [...LOCK, 'datastore'] },
+  restore: { must: [...LOCK, 'datastore', 'os'] },
   restored: { must: ['act', 'datastore'], may: ['rollout'] },
   joined: { must: ['act', 'datastore'], may: ['rollout'] },
-  /** The queue does not change if the lock holder is already last. */
+  /** An abort moves the lock holder to the end of the datastore's join queue, unless it is already last. */
   abort: { must: ['act'], may: ['datastore'] },
-  upgrade: { must: TURN },
+  upgrade: { must: LOCK },
   /** An agent's rollout step is stored in the rollout, not in the disruption lock. */
   declined: { some: ['act', 'os'] },
   upgraded: { must: ['act', 'rollout'] },
@@ -40,7 +40,7 @@ const EFFECTS: Readonly<Record<string, Effect>> = {
   rolled: ROLLOUT,
   promote: SERVES,
   promoted: SERVES,
-  'replace-dead': { must: TURN },
+  'replace-dead': { must: LOCK },
   'datastore-left': { must: ['datastore'] },
   left: { must: ['act', 'voters'], may: ['secrets', 'members', 'departed', 'rollout', 'os', 'errand'] },
   stay: { must: ['act'] },
@@ -49,19 +49,19 @@ const EFFECTS: Readonly<Record<string, Effect>> = {
   'approved-server': LETS_IN,
   revoked: {
     must: ['departed'],
-    may: ['members', 'secrets', 'rollout', 'os', 'errand', 'settings', ...TURN],
+    may: ['members', 'secrets', 'rollout', 'os', 'errand', 'settings', ...LOCK],
   },
   /** A replacement may be admitted in the same change. */
-  remove: { must: TURN, may: ['members', 'nextAddress'] },
+  remove: { must: LOCK, may: ['members', 'nextAddress'] },
   removed: { must: ['members', 'departed'], may: ['secrets', 'rollout', 'os', 'errand', 'act'] },
   replaced: {
     must: ['members', 'departed'],
     may: ['secrets', 'rollout', 'os', 'errand', 'nextAddress', 'act'],
   },
   raised: { must: ['level', 'raisedFrom'] },
-  demote: { must: TURN },
+  demote: { must: LOCK },
   'act-broken': { may: ['act', 'rollout', 'os', 'errand', 'datastore'] },
-  configured: { may: ['settings', 'rollout', ...TURN] },
+  configured: { may: ['settings', 'rollout', ...LOCK] },
   manifest: { may: ['settings'] },
   rotated: { must: ['agentGeneration'], may: ['secrets', 'rollout'] },
   /** This changes whichever rollout is under way. */
@@ -73,7 +73,7 @@ const EFFECTS: Readonly<Record<string, Effect>> = {
   limited: { may: ['os', 'rollout', 'errand'] },
   'rollback-begun': { must: ['os'] },
   /** In a command rollout, the plan also records which machines have run the command. */
-  run: { must: TURN, may: ['errand'] },
+  run: { must: LOCK, may: ['errand'] },
   ran: { must: ['act'], may: ['errand'] },
   returned: { must: ['act'], may: ['errand'] },
   'run-all': { must: ['errand'] },
@@ -81,7 +81,7 @@ const EFFECTS: Readonly<Record<string, Effect>> = {
   'errand-halt': { must: ['errand'] },
   'errand-done': { must: ['errand'] },
   unguarded: {},
-  reboot: { must: TURN },
+  reboot: { must: LOCK },
   rebooted: { must: ['act', 'os'] },
   'fell-back': { must: ['act', 'os'] },
   'os-turn': { must: ['acts', 'os'] },

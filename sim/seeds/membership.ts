@@ -25,14 +25,14 @@ export const withMembership: ScheduleExtension = (schedule, random) => {
   // Remove a server at the worst moment, just after another server has gone down.
   if (count >= 3 && random.perMille(300)) {
     const at = 10_000 + random.below(Math.max(1, calmAt - 10_000))
-    const [off, gone, taker] = [random.below(count), random.below(count), random.below(count)]
+    const [off, gone, issuer] = [random.below(count), random.below(count), random.below(count)]
     const outage = { point: null, skip: 0, power: true, offMs: 45_000 }
     faults.push({ at, machine: off, kind: 'crash', ...outage })
     const verb = random.pick(['remove', 'demote', 'revoke'] as const)
     const late = at + random.pick([4_000, 20_000])
     faults.push({
       at: late,
-      machine: taker,
+      machine: issuer,
       other: gone,
       kind: 'command',
       verb,

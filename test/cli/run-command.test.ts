@@ -69,7 +69,7 @@ describe('muster run', () => {
     daemon.drainAnswers.push({
       ok: false,
       message: 'shop/till-0 did not leave',
-      hint: 'mend it',
+      hint: 'fix it',
       later: false,
     })
     const stuck = await lockRun(script('exit 7'), {}, '--drain')

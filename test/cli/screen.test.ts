@@ -52,9 +52,9 @@ describe('the status screen on a machine’s console', () => {
 
   it('shows only the most severe problem and its hint, followed by the number of other problems', () => {
     const text = shown(
-      withProblems({ severity: 'warning', message: 'slight' }, { message: 'grave', hint: 'mend it' }),
+      withProblems({ severity: 'warning', message: 'slight' }, { message: 'grave', hint: 'fix it' }),
     )
-    expect(text).toMatch(/error: grave.*\n {2}hint: mend it\nand 1 more/)
+    expect(text).toMatch(/error: grave.*\n {2}hint: fix it\nand 1 more/)
     expect(text).not.toContain('slight')
   })
 

@@ -208,7 +208,7 @@ describe('a Kairos (EdgeVPN) token that e-mail software has wrapped over several
 
   it('still matches a cluster that was formed with only the first line of the token', () => {
     const lines = mailed(tokenOf(0), '\n').split('=\n')
-    const founded = configWith(lines[0] ?? '').settings.networkId
-    expect(asBootstrapped(configWith(lines.join('= ')), founded).settings.networkId).toBe(founded)
+    const original = configWith(lines[0] ?? '').settings.networkId
+    expect(asBootstrapped(configWith(lines.join('= ')), original).settings.networkId).toBe(original)
   })
 })

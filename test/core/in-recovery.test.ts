@@ -30,7 +30,7 @@ async function withStandIn(code: StandIn['code'], count = 3) {
   if (machine === undefined || other === undefined) throw new Error('there are no three servers')
   const { disk } = machine
   world.switchOff(machine)
-  slots.set(world.actors.indexOf(machine), { code, message: 'it fell', hint: 'mend it' })
+  slots.set(world.actors.indexOf(machine), { code, message: 'it fell', hint: 'fix it' })
   machine.outbox.length = 0
   world.switchOn(machine)
   const repair = (): void => {

@@ -16,7 +16,7 @@ import { describeView } from '../../lab/machines/watch.ts'
 import type { HistoryEntry, StatusDocument } from '../../src/core/status/status.ts'
 import { atLeast, defined } from '../defined.ts'
 
-/** Far above what any condition takes. Three real k3s servers need about four minutes to form a cluster. */
+/** A generous timeout for each wait. Three real k3s servers need about four minutes to form a cluster. */
 export const TIMEOUT_MS = process.env.K3S_BIN || process.env.K0S_BIN ? 900_000 : 280_000
 /** A status request costs a daemon about 4 ms of CPU time, so fast polling slows down the cluster under test. */
 const SLOWEST_POLL_MS = 500

@@ -7,13 +7,13 @@ import { cleanStale } from '../../lab/machines/registry.ts'
 import { until } from '../../lab/machines/until.ts'
 import { ownArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
 import { makeNodes, sha256 } from '../host/downloads/nodes.ts'
-import { directoryOf, MODES, play, start, startWith } from './demo.ts'
+import { directoryOf, MODES, runDemo, start, startWith } from './demo.ts'
 
 it.for(MODES)(
   '`npm run demo` with the options $mode succeeds and prints the output line expected for those options',
   { timeout: 900_000 },
   async ({ mode, shows }) => {
-    expect(await play(...mode)).toContain(shows)
+    expect(await runDemo(...mode)).toContain(shows)
   },
 )
 

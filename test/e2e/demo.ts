@@ -43,7 +43,7 @@ interface Check {
 }
 
 /** Runs the demo, asserts that all checks pass, and returns their names. */
-export async function play(...mode: string[]): Promise<readonly string[]> {
+export async function runDemo(...mode: string[]): Promise<readonly string[]> {
   const demo = start('--json', ...mode)
   const code = await demo.ended
   const { checks } = JSON.parse(await demo.stdout) as { readonly checks: readonly Check[] }

@@ -21,7 +21,7 @@ it('a random sequence of operator commands causes no daemon crash or internal er
   const operator = new RandomOperator(site, (line) => {
     if (TEST_TRACE) process.stderr.write(`${line}\n`)
   })
-  await operator.play(steps).catch((error: unknown) => {
+  await operator.runSteps(steps).catch((error: unknown) => {
     const again = `TEST_SEED=${TEST_SEED} TEST_LONG=${Number(TEST_LONG)} npm run test:all -- test/e2e/random-operator.slow.test.ts`
     throw new Error(`${operator.transcript.join('\n')}\n\n${errorText(error)}\n\nplay it again: ${again}`)
   })

@@ -29,7 +29,7 @@ describe('a three-server k0s cluster', () => {
         return ['leader.none', 'datastore-lost'].every((code) => codes.includes(code))
       })
       await runMuster(left, 'recover', '--yes', '--why', 'fire')
-      // If muster dies now, it leaves an etcd with the data running, which the next start must cope with.
+      // Killing muster now leaves an etcd running on the data, which the next daemon must handle.
       await untilSeen([left], 'a copy is made', () => logged(left, 'datastore.kept').length > 0)
       await left.kill9()
       await left.startDaemon()

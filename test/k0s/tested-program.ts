@@ -1,4 +1,4 @@
-/** Which k0s the tests run on. See the same file for k3s. */
+/** Selects the k0s binary under test. See test/k3s/tested-program.ts. */
 import { SKIP_PREFLIGHT, WITHOUT_PARTS } from '../../lab/k0s/in-namespaces.ts'
 import { describeNeedsOn, itNeedsOn, testedProgram } from '../k3s/tested-program.ts'
 

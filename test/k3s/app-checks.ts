@@ -10,7 +10,7 @@ import { TIMEOUT_MS } from './machines.ts'
 
 export interface AppCluster {
   readonly server: LabHost
-  /** The server, and the agent if the program can run one here. */
+  /** The server, plus an agent if the tested distribution can run a kubelet on this host. */
   readonly members: readonly LabHost[]
   /** Calls Kubernetes as its administrator. */
   call(

@@ -16,7 +16,7 @@ import { callApi, FIRST_VERSION, type K3sMachine, NEXT_VERSION, TIMEOUT_MS } fro
 import { ARCHITECTURE, downloadSettings, publishRelease, type Release } from './releases.ts'
 import { itNeeds, testedK3s } from './tested-program.ts'
 
-/** Three servers, and two agents where there can be any. */
+/** Three servers, plus two agents if the tested k3s can run a kubelet. */
 const COUNT = testedK3s.has.includes('node') ? 5 : 3
 
 describe('in a k3s cluster,', () => {
@@ -174,7 +174,7 @@ describe('in a k3s cluster,', () => {
       ])
     }
     expect(await pids()).toEqual(before)
-    // The wrong file was sent once, not to every machine.
+    // The origin served the file with the wrong checksum only once, not once per machine.
     const logs = hosts.map((host) => [host.name, ...(host.log().match(/^.*"content\..*$/gm) ?? [])])
     expect(origin.sent() - sent, logs.flat().join('\n')).toBeLessThan(1.5 * statSync(next.path).size)
     await apply(server(0), 'first-again', configWith(first))

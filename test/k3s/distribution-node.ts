@@ -65,7 +65,7 @@ interface DaemonOptions {
   readonly within?: readonly string[]
 }
 
-/** What the distribution manages. */
+/** The Kubernetes program (k3s or k0s) that the distribution module manages. */
 export interface ManagedProgram {
   readonly kind: KubernetesKind
   readonly dataDirectory: string

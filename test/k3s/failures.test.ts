@@ -23,7 +23,7 @@ async function fresh({ onTestFinished }: TestContext): Promise<DistributionNode>
 }
 
 describe.concurrent('a cluster’s first k3s server', () => {
-  // Each killed start delays the next, so several machines share the stages.
+  // Each kill increases the restart back-off, so the startup stages are split among several machines.
   const STAGES = [
     ['start', 'listening', 'voter'],
     ['bootstrapped', 'etcd-started', 'api-ready'],

@@ -86,7 +86,7 @@ describe('k3s servers managed by muster', () => {
         'cd /run/lab/disk/muster; for f in *-token; do cat $f; echo; done',
       ])
       const lines = tokens.stdout.split('\n').filter((line) => line !== '')
-      // A joiner's token pins the CA. From agents, a server accepts a bare password.
+      // A joining server's token pins the CA. Agents may join with a bare password.
       expect(lines.some((line) => line.startsWith(`K10${a.facts?.clusterId}::`))).toBe(true)
       const passwords = lines.map((line) => line.split(':').at(-1) ?? '')
       expect(new Set(passwords).size).toBe(2)
@@ -180,7 +180,7 @@ describe('k3s servers managed by muster', () => {
 
   itNeeds(['fake'], 'add only one etcd member for a server that keeps crashing while joining', async () => {
     const e = defined(all[4])
-    // Each killed start delays the next, so several machines share the stages.
+    // Each kill increases the restart back-off, so the startup stages are split among several machines.
     for (const stages of [
       ['bootstrapped', 'member-added', 'voter'],
       ['listening', 'etcd-started', 'api-ready'],

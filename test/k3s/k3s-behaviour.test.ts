@@ -14,7 +14,7 @@ import {
 import { expectOneByOne } from './shared-checks.ts'
 import { itNeeds, testedK3s } from './tested-program.ts'
 
-/** Old releases give the status line, newer ones the server's message. */
+/** Old k3s releases log the HTTP status, and newer releases log the server's error message. */
 const REFUSED = /401 Unauthorized|: not authorized/
 
 /** The tests build on each other. */
@@ -24,7 +24,7 @@ describe('k3s', () => {
   let b: K3sMachine
   let c: K3sMachine
   let d: K3sMachine
-  /** `K10…::server:…`, and its CA hash. */
+  /** The server token (`K10…::server:…`), and the CA hash in it. */
   let token: string
   let pin: string
 
@@ -94,7 +94,7 @@ describe('k3s', () => {
         'token CA hash does not match the Cluster CA certificate hash',
       ],
       [`K10${pin}::server:wrong`, REFUSED],
-      // The agents' token lets no server join.
+      // A server cannot join with the agent token.
       [`K10${pin}::server:agent-secret`, REFUSED],
     ] as const
     for (const [given, words] of bad) {
@@ -111,13 +111,13 @@ describe('k3s', () => {
       'server',
       serverAt(a),
       `--token=${token}`,
-      // Without it, newer releases may not read the other servers' settings, and compare nothing.
+      // Without this flag, newer releases may fail to read the other servers' settings, and skip the comparison.
       '--agent-token=agent-secret',
       '--cluster-cidr=10.99.0.0/16',
     ])
     expect(exitCode).toBe(1)
     expect(stderr).toContain('critical configuration value mismatch')
-    // The real one names the flag since releases of 2022.
+    // The real k3s names the mismatched flag only in releases since 2022.
     if (testedK3s.has.includes('fake'))
       expect(stderr).toContain('critical configuration mismatched: cluster-cidr')
     await b.wipe()
@@ -323,7 +323,7 @@ describe('k3s', () => {
         data: { motto: 'one token' },
       })
       expect(status).toBe(201)
-      // A reset keeps what this member knows to be committed, which may come a moment after the answer.
+      // A cluster reset keeps only entries that this member knows are committed, so read the write back first.
       expect(await a.raw('/api/v1/namespaces/default/configmaps/kept')).toContain('one token')
       for (const machine of [a, b, c]) await machine.kill()
       const reset = ['server', '--cluster-reset', `--token=${token}`, '--agent-token=agent-secret']

@@ -126,7 +126,7 @@ export class K3sMachine {
     return this.host.exec([this.#program, ...args, ...more], { timeoutMs })
   }
 
-  /** Kills k3s, and so its etcd. */
+  /** Kills k3s, including its embedded etcd. */
   async kill(): Promise<void> {
     await this.#signal('SIGKILL')
   }
@@ -283,7 +283,7 @@ export class K3sWriter {
   }
 }
 
-/** Polls, because this member learns late of another's promotion, and lists a learner until then. */
+/** Polls the etcd member list, because a member may still list a promoted peer as a learner. */
 export const expectVoters = (
   member: { voters(): Promise<string[]> },
   names: readonly string[],

@@ -17,11 +17,11 @@ export interface ManifestCluster {
   readonly cluster: Cluster
   readonly hosts: readonly LabHost[]
   readonly servers: readonly LabHost[]
-  /** Asks that server's Kubernetes as its administrator. */
+  /** Gets a path from that server's Kubernetes API as the administrator. */
   get(server: LabHost, path: string): Promise<AdminResponse>
 }
 
-/** Each version adds an object, which an earlier one would delete. */
+/** Each manifest version adds an object, so reapplying an earlier version would delete that object. */
 const shop = (version: number): string =>
   Array.from(
     { length: version },

@@ -30,7 +30,7 @@ export interface PodTestSetup {
   settings(more: { readonly images: readonly ({ readonly name: string } & Published)[] }): object
   readonly admin: Admin
   readonly kubectl: readonly string[]
-  /** Archives of the program's own images. */
+  /** The archives of the system images of k3s or k0s. */
   readonly bundles: readonly string[]
   /** Returns the name of the pause image to build, or null if an archive contains it. */
   pause(host: LabHost): Promise<string | null>

@@ -22,7 +22,7 @@ import { testedK3s } from './tested-program.ts'
 import { UpgradeSite } from './upgrade-site.ts'
 
 const ADDRESS = '10.77.0.100'
-/** Checks also fail for some seconds after the boot of a good image. */
+/** How long a serving check must keep failing. Checks also fail briefly after a good image boots. */
 export const LASTING_MS = 15_000
 export const NO_CONTAINERS = /the pod check fails: .*\/bin\/false/
 

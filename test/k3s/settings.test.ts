@@ -80,7 +80,7 @@ describe('on a k3s server,', () => {
         return
       }
       expect(await config()).toMatch(/^embedded-registry: true$/m)
-      // k3s shares images only for these registries.
+      // The embedded registry mirror shares images only for the registries in this file.
       expect(await sh('cat /etc/rancher/k3s/registries.yaml')).toMatch(/^mirrors:\n {2}"\*": \{\}$/m)
     },
   )

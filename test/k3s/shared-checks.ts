@@ -21,7 +21,7 @@ export async function expectOneByOne(machine: Asked, count: number, log: () => s
   expect(Math.max(...learners)).toBeLessThanOrEqual(1)
 }
 
-/** The next daemon gets the same order, and must leave the running program alone. */
+/** Expects that a restarted daemon with the same desired state does not restart k3s or k0s. */
 export async function expectTakenOver<Machine extends Pick<K3sMachine, 'host' | 'read' | 'pids'>>(
   node: DistributionNode<Machine>,
   order: Partial<KubernetesOrder>,

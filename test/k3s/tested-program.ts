@@ -32,7 +32,7 @@ export interface TestedProgram {
   readonly binary: string | null
   /** The path of the binary to upgrade to, or null if there is none. */
   readonly next: string | null
-  /** Null without a next minor version. */
+  /** The binary of the next minor version, or null if there is none. */
   readonly nextMinor: string | null
   /** The path of the release's image archives, or null if kubelets need no images or pull them. */
   readonly images: string | null
@@ -94,7 +94,7 @@ type Needing = (
   test: (context: TestContext) => Promise<void>,
 ) => void
 
-/** If its needs are not met, the test is listed as skipped. */
+/** Defines a test that is skipped if a required capability is missing. */
 export const itNeedsOn =
   (on: TestedProgram): Needing =>
   (needs, name, test) => {

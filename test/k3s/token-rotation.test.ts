@@ -153,7 +153,7 @@ describeNeeds(['node', 'rotation'], 'during a token rotation,', () => {
     [],
     'all machines become ready again after each k3s server is killed twice and the whole cluster then loses power',
     async () => {
-      // The first start reads the passwords in the datastore, the second what the first one wrote.
+      // Restart twice: the first start reads the passwords from the datastore, and the second from the disk.
       for (const server of [a, a, b, b]) {
         const before = await server.machine.pids()
         await server.machine.kill()

@@ -27,7 +27,7 @@ it.each([
   async (_, files) => {
     a.apply('stop', { clusterId })
     await a.until('it has ended', ({ running }) => !running)
-    // A version that muster has checked is synced, and cannot be torn.
+    // Remove muster's marker too, because verified files are synced and a power cut cannot truncate them.
     const tear = `cd /var/lib/rancher/k3s && rm -f data/current/.muster-checked && find ${files} -type f -print -exec truncate -s 0 {} +`
     expect((await a.machine.host.exec(['sh', '-c', tear])).stdout).toContain('admin.kubeconfig')
     a.apply('run', { clusterId })

@@ -108,7 +108,7 @@ itNeeds(
   },
 )
 
-// The real k3s 1.36.3 did this in one of six starts with expired certificates.
+// The real k3s 1.36.3 had this failure in one of six starts with expired certificates.
 itNeeds(
   ['fake'],
   'muster restarts k3s if k3s cannot connect to its own API because of an expired certificate',

@@ -1,4 +1,4 @@
-/** Steps of test/pods/volumes-with-app.test.ts. They need CoreDNS, and the till on another machine than its backup server. */
+/** Steps of test/pods/volumes-with-app.test.ts. They need CoreDNS, and the app must not run on its backup server. */
 import { expect } from 'vitest'
 import { EXAMPLE_APP } from '../../lab/k3s/with-add-ons.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
@@ -17,7 +17,7 @@ interface Site {
 const inTill = ({ kubectl }: Site, script: string) =>
   kubectl('exec', 'deploy/till', '--', 'sh', '-ec', script)
 
-/** Leaves 2 GB in the till's folder `photos`. */
+/** Leaves 2 GB of data in the folder `photos` of the test app's volume. */
 export async function backsUpWithoutFailedCalls(site: Site): Promise<void> {
   const { lab, hosts, kubectl, muster } = site
   await muster(`app apply ${lab.share('example.yaml', EXAMPLE_APP)} --yes`)

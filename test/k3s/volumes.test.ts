@@ -240,7 +240,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
       server,
       `for file in ${repository}/data/*/*; do echo rotten | dd of=$file seek=20 bs=1 conv=notrunc; done`,
     )
-    // Without its record, the daily check is due.
+    // Deleting the record of the last daily check makes the next check due immediately.
     expect(await callApi(server, 'DELETE', RECORD)).toMatchObject({ status: 200 })
     expect((await tries('volume save till')).stderr).toContain('cannot be read back')
     expect(await problems()).toEqual(['volume.damaged.default/till'])
@@ -276,7 +276,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
 
   it('is moved to another machine if the user runs `node remove` for the agent and accepts the offer to move the volume', async () => {
     if ((await till()).machine !== agent.name) await muster(`volume move till --to ${agent.name} --yes`)
-    // Each answer waits for its question.
+    // Answer each confirmation prompt only after it has appeared.
     const answers = `for asked in 1 2; do until [ "$(grep -c 'y/N' /run/typed)" = $asked ]; do sleep 0.5; done; echo y; done`
     const remove = `script -qefc '${SHARED_PATH}/muster node remove ${agent.name}' /run/typed`
     expect(await sh(server, `: >/run/typed; ${answers} | ${remove}`)).toContain(

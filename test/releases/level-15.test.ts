@@ -77,7 +77,7 @@ it('a cluster that was updated from muster 0.2.0 and raised to format level 16 r
   await agent.untilStatus('the format level is 16', (status) => status.cluster.level === 16, TIMEOUT_MS)
   expect(await typed(agent, 'config', 'print', '--plan')).toBe(settings)
 
-  // The older command, as on a laptop, still reads and changes the settings.
+  // The older CLI, which a laptop may still have, can read and change the settings.
   for (const host of hosts) host.install(before)
   expect(await typed(agent, 'config', 'print', '--plan')).toBe(settings)
   await typed(server, 'config', 'set', 'failover_after', '50s', '--yes')

@@ -48,7 +48,7 @@ describe.each([RELEASE_BEFORE, LEVEL_15_RELEASE])('in a cluster of muster releas
       await untilReady(hosts)
       const [server, agent] = [hostOf('server'), hostOf('agent')]
 
-      // 0.2.0 has only these eight streams for the order.
+      // Occupy all eight RPC streams, which 0.2.0 also needs for the shutdown request.
       const count = roles.length === 2 ? 8 : 0
       const follows = Promise.allSettled(
         Array.from({ length: count }, () =>

@@ -116,11 +116,11 @@ describe('a simulated k3s cluster', () => {
 test('a revoked k3s server is removed from the plan and the datastore, and its Node is deleted', async () => {
   const calm = await simulate(five)
   const { voters } = planOf(calm.machine(0))
-  const [taker, target] = calm.machines.flatMap(({ keys, index }) =>
+  const [issuer, target] = calm.machines.flatMap(({ keys, index }) =>
     voters.includes(keys.id) ? [index] : [],
   )
-  if (taker === undefined || target === undefined) throw new Error('no servers')
-  const about = { at: 90_000, machine: taker, other: target, as: 'agent', authorized: true } as const
+  if (issuer === undefined || target === undefined) throw new Error('no servers')
+  const about = { at: 90_000, machine: issuer, other: target, as: 'agent', authorized: true } as const
   const run = await simulate({
     ...five,
     faults: [{ ...about, kind: 'command', verb: 'revoke' }],
@@ -129,7 +129,7 @@ test('a revoked k3s server is removed from the plan and the datastore, and its N
   ends(run)
   const revoked = run.machine(target)
   expect(problemsOf(revoked)).toContain('node.revoked')
-  expect(planOf(run.machine(taker)).departed).toMatchObject([{ id: revoked.keys.id, why: 'revoked' }])
+  expect(planOf(run.machine(issuer)).departed).toMatchObject([{ id: revoked.keys.id, why: 'revoked' }])
   expect(run.count('datastore members removed')).toBe(1)
   expect(run.count('k3s nodes deleted')).toBe(1)
 })

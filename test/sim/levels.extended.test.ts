@@ -7,7 +7,7 @@ import { FIRST_LEVEL, LEVEL, levelOf } from '../../src/core/base/levels.ts'
 import { ends, planOf, simulate } from './run-scenario.ts'
 
 const ALL = [0, 1, 2]
-const founded: Scenario = {
+const initial: Scenario = {
   expect: 3,
   machines: ALL.map(() => ({ release: 'oldest' })),
   membership: { replaceAfterMs: 0 },
@@ -42,7 +42,7 @@ describe('after an update from muster 0.2.0 and a recovery from the loss of quor
       FIRST_LEVEL,
     ],
   ])('%s', async (_, faults, level) => {
-    const run = await simulate({ ...founded, faults: [...updated, ...recovered, ...faults], calmAt: 180_000 })
+    const run = await simulate({ ...initial, faults: [...updated, ...recovered, ...faults], calmAt: 180_000 })
     ends(run)
     const left = run.machine(2)
     expect(planOf(left).voters).toEqual([left.keys.id])

@@ -134,10 +134,10 @@ describe('simulated server loss:', () => {
 
   test('a server catches up with the new set of voters if it was offline while another server was being removed', async () => {
     const { servers } = await roles()
-    const [sleeper, gone, giver] = servers
-    if (sleeper === undefined || gone === undefined || giver === undefined) throw new Error('no servers')
+    const [sleeper, gone, issuer] = servers
+    if (sleeper === undefined || gone === undefined || issuer === undefined) throw new Error('no servers')
     const scenario: Scenario = { ...five, membership: { promote: 'any', replaceAfterMs: 0 } }
-    const faults = [command(60_000, giver, 'remove', gone), crash(75_000, sleeper, 30_000)]
+    const faults = [command(60_000, issuer, 'remove', gone), crash(75_000, sleeper, 30_000)]
     const run = await simulate({ ...scenario, faults, calmAt: 106_000 })
     ends(run)
     const plan = planOf(run.machine(sleeper))
@@ -149,20 +149,20 @@ describe('simulated server loss:', () => {
 describe('a revoked machine', () => {
   test('needs an operator’s approval to rejoin after it is wiped and has a new key', async () => {
     const { servers, agents } = await roles()
-    const [giver] = servers
+    const [issuer] = servers
     const [out] = agents
-    if (giver === undefined || out === undefined) throw new Error('no agent')
+    if (issuer === undefined || out === undefined) throw new Error('no agent')
     const faults: Fault[] = [
-      command(60_000, giver, 'revoke', out),
+      command(60_000, issuer, 'revoke', out),
       { at: 80_000, machine: out, kind: 'wipe', offMs: 1_000 },
     ]
     const run = await simulate({ ...five, faults, calmAt: 82_000 })
     ends(run)
-    const plan = planOf(run.machine(giver))
+    const plan = planOf(run.machine(issuer))
     const back = run.machine(out)
     expect(plan.departed.map(({ id }) => id)).toEqual(back.formerIds)
     expect(plan.members.map(({ id }) => id)).not.toContain(back.keys.id)
     expect(stageOf(back)).toBe('joining')
-    expect(problemsOf(run.machine(giver))).toContain('node.pending')
+    expect(problemsOf(run.machine(issuer))).toContain('node.pending')
   })
 })

@@ -83,7 +83,7 @@ test('the simulator reports a violation if a machine has the problem mesh.failed
     code: 'mesh.failed',
     severity: 'error',
     message: 'it failed',
-    hint: 'mend it',
+    hint: 'fix it',
   } as const
   const { read } = await scenario([failed])
   expect(read().join()).toContain('does not show mesh.failed')

@@ -327,11 +327,11 @@ describe('adding a server to the datastore:', () => {
     const { world, first, joiner } = await joining()
     world.until(() => planIn(first).plan.datastore.aborted.includes(joiner.id))
     const { plan } = planIn(first)
-    const turnOf = (node: NodeId): DisruptionLock => ({ kind: 'join', node, attempt: plan.acts + 1 })
+    const lockOf = (node: NodeId): DisruptionLock => ({ kind: 'join', node, attempt: plan.acts + 1 })
     const name = plan.members.find(({ id }) => id === joiner.id)?.name
     const other = plan.members.find(({ id }) => id !== joiner.id && id !== first.id)
-    expect(evictedBy(world, first, { act: turnOf(other?.id ?? first.id) })).toEqual([name])
-    expect(evictedBy(world, first, { act: turnOf(joiner.id) })).toEqual([])
+    expect(evictedBy(world, first, { act: lockOf(other?.id ?? first.id) })).toEqual([name])
+    expect(evictedBy(world, first, { act: lockOf(joiner.id) })).toEqual([])
   })
 
   test('a server whose join timed out gets to retry before the other servers if it is already an etcd member', async () => {

@@ -243,7 +243,7 @@ describe('validation of a new cluster generation', () => {
 })
 
 describe('a proposal to recover from the loss of quorum', () => {
-  test('is refused by every server and agent while the cluster still has a leader', async () => {
+  test('is refused on servers while the cluster has a leader, and on agents because they are not servers', async () => {
     const world = await settled({ count: 4 })
     const voters = planIn(world.actor(0)).plan.voters
     for (const actor of world.actors) {

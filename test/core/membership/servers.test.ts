@@ -246,7 +246,7 @@ describe('a leader', () => {
 
   test('hands leadership to a server in etcd if the leader is outside etcd and a stale etcd member must be removed after a quorum recovery', async () => {
     const hands = async ({
-      isNewEra = true,
+      isRecovered = true,
       isListed = true,
       isNameTaken = false,
     } = {}): Promise<boolean> => {
@@ -255,13 +255,13 @@ describe('a leader', () => {
       const datastore = { ...plan.datastore, members: [server.id, other.id] }
       const name = isNameTaken ? first.name : 'host-9'
       amend(leader, { settings: plan.settings, datastore, departed: [gone({ name })] })
-      if (isNewEra) state.genesisId = planIn(leader).base
+      if (isRecovered) state.genesisId = planIn(leader).base
       look(view({ members: isListed ? [...members, { ...first, name: 'host-9' }] : members }))
       const successor = sent(leader, 'resign').at(-1)?.successor ?? null
       return successor === server.id || successor === other.id
     }
     expect(await hands()).toBe(true)
-    expect(await hands({ isNewEra: false })).toBe(false)
+    expect(await hands({ isRecovered: false })).toBe(false)
     expect(await hands({ isListed: false })).toBe(false)
     expect(await hands({ isNameTaken: true })).toBe(false)
   })

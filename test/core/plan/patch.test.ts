@@ -10,8 +10,8 @@ import { formed, planIn } from '../harness.ts'
 
 const world = await formed({ count: 3, expect: 3 })
 const { crypto } = world.actor(0).keys
-const { plan: founded } = planIn(world.actor(0))
-const [first] = atLeast(1, founded.members)
+const { plan: initial } = planIn(world.actor(0))
+const [first] = atLeast(1, initial.members)
 
 const named = (number: number): Member => ({
   ...first,
@@ -30,7 +30,7 @@ const plans = fc
   .map(({ members, agents, acts, lines }): Plan => {
     const role = (number: number): Member['role'] => (agents.includes(number) ? 'agent' : 'server')
     return {
-      ...founded,
+      ...initial,
       acts,
       members: [...members].sort((a, b) => a - b).map((number) => ({ ...named(number), role: role(number) })),
       history: Array.from({ length: lines }, (_, i) => ({
@@ -78,7 +78,7 @@ describe('a diff between two plans', () => {
   })
 
   test('contains only the new member when one machine joins a cluster of a thousand members', () => {
-    const base: Plan = { ...founded, members: Array.from({ length: 1_000 }, (_, i) => named(i)) }
+    const base: Plan = { ...initial, members: Array.from({ length: 1_000 }, (_, i) => named(i)) }
     const plan: Plan = { ...base, members: [...base.members, named(1_000)] }
     const patch = patchBetween(crypto, base, 7, plan)
     expect(patch?.members.map(({ id }) => id)).toEqual(['n1000'])
@@ -87,10 +87,10 @@ describe('a diff between two plans', () => {
   })
 
   test('does not reproduce the new plan’s hash when applied to the wrong base plan', () => {
-    const base: Plan = { ...founded, members: [named(1)] }
-    const plan: Plan = { ...founded, members: [named(1), named(2)] }
+    const base: Plan = { ...initial, members: [named(1)] }
+    const plan: Plan = { ...initial, members: [named(1), named(2)] }
     const patch = defined(patchBetween(crypto, base, 7, plan))
-    const wrong = patched({ ...founded, members: [named(3)] }, patch)
+    const wrong = patched({ ...initial, members: [named(3)] }, patch)
     expect(planHashOf(crypto, wrong)).not.toBe(planHashOf(crypto, plan))
   })
 })

@@ -15,7 +15,7 @@ import { STOCK, TILL_DOWN } from '../../host/observe/health/fixtures.ts'
 /** Three servers whose clock advances by ten seconds with each check of the apps. */
 class Servers {
   readonly directory = mkdtempSync(join(tmpdir(), 'muster-outages-'))
-  readonly running = new Map<string, { readonly notices: EventDelivery; readonly watch: OutageWatch }>()
+  readonly running = new Map<string, { readonly delivery: EventDelivery; readonly watch: OutageWatch }>()
   /** Null while Kubernetes does not answer. */
   apps: AppHealth[] | null = [TILL_DOWN]
   leader = 0
@@ -34,7 +34,7 @@ class Servers {
     })
     const directory = join(this.directory, node(n).name)
     mkdirSync(directory, { recursive: true })
-    const notices = startEventDelivery({
+    const delivery = startEventDelivery({
       clock: SYSTEM_CLOCK,
       directory,
       status,
@@ -47,7 +47,7 @@ class Servers {
     })
     const watch = startOutageWatch({
       status,
-      stored: notices.storedOutages,
+      stored: delivery.storedOutages,
       onBug: rethrow,
       pollMs: 5,
       members: () => membersIn(ready),
@@ -62,13 +62,13 @@ class Servers {
         })()
       },
     })
-    this.running.set(node(n).id, { notices, watch })
+    this.running.set(node(n).id, { delivery, watch })
   }
 
   async stop(n: number): Promise<void> {
-    const { notices, watch } = this.running.get(node(n).id) ?? {}
+    const { delivery, watch } = this.running.get(node(n).id) ?? {}
     this.running.delete(node(n).id)
-    await Promise.all([notices?.stop(), watch?.stop()])
+    await Promise.all([delivery?.stop(), watch?.stop()])
   }
 
   /** Waits for far longer than any grace period. */
@@ -79,7 +79,7 @@ class Servers {
 
   async allHave(...events: string[]): Promise<void> {
     await eventually(() => {
-      const all = [...this.running.values()].map(({ notices }) => notices.recent())
+      const all = [...this.running.values()].map(({ delivery }) => delivery.recent())
       for (const own of all) expect(own).toEqual(all[0])
       expect(all[0]?.map(({ event }) => event)).toEqual(events)
     })

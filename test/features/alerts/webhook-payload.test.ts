@@ -76,7 +76,7 @@ afterEach(() => {
 async function test(format: EventFormat, path = '/shop'): Promise<{ ok: boolean; message: string }> {
   const address = server.address()
   const port = typeof address === 'object' ? address?.port : 0
-  const notices = startEventDelivery({
+  const delivery = startEventDelivery({
     clock: SYSTEM_CLOCK,
     directory,
     status: readyStatus,
@@ -91,8 +91,8 @@ async function test(format: EventFormat, path = '/shop'): Promise<{ ok: boolean;
     deliveredByOthers: async () => new Set<string>(),
     log: () => undefined,
   })
-  const answer = await notices.test()
-  await notices.stop()
+  const answer = await delivery.test()
+  await delivery.stop()
   return answer
 }
 

@@ -4,7 +4,7 @@ import { unreachableError } from '../../../src/host/net/rpc/client.ts'
 import { readyStatus } from './fixtures.ts'
 
 const SHOP = { name: 'shop', sha256: 'a'.repeat(64) }
-type Other = 'stores' | 'hangs' | 'is silent'
+type Other = 'stores' | 'hangs' | 'is down'
 
 function spreadTo(others: readonly Other[], role: 'server' | 'agent' = 'server') {
   const { self } = readyStatus()
@@ -17,7 +17,7 @@ function spreadTo(others: readonly Other[], role: 'server' | 'agent' = 'server')
   async function* answer(id: string | null): AsyncGenerator<unknown> {
     const other = others[Number(id)]
     if (other === 'hangs') await new Promise(() => undefined)
-    if (other === 'is silent') throw unreachableError(`node-${id}`)
+    if (other === 'is down') throw unreachableError(`node-${id}`)
 
     yield SHOP.sha256
   }
@@ -28,13 +28,13 @@ function spreadTo(others: readonly Other[], role: 'server' | 'agent' = 'server')
 test.each<[string, readonly Other[]]>([
   ['the cluster’s only server has stored it', []],
   ['two of three servers have stored it, even if the third hangs', ['hangs', 'stores']],
-  ['two of three servers have stored it, even if the third is unreachable', ['is silent', 'stores']],
+  ['two of three servers have stored it, even if the third is unreachable', ['is down', 'stores']],
 ])('a submitted Kubernetes manifest is accepted once %s', async (_, others) => {
   expect(await spreadTo(others)).toEqual({ ok: true, sha256: SHOP.sha256 })
 })
 
 test('a manifest that is not stored on a majority of the servers is rejected, and the error names the unreachable servers', async () => {
-  expect(await spreadTo(['stores', 'is silent', 'is silent', 'is silent'])).toMatchObject({
+  expect(await spreadTo(['stores', 'is down', 'is down', 'is down'])).toMatchObject({
     ok: false,
     message: expect.stringContaining('node-1 does not answer'),
   })

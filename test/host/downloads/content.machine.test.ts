@@ -112,15 +112,15 @@ describe('peer-to-peer file distribution', {
 
   it('stays within the configured download and upload rate limits', async () => {
     const bytes = noise(2 * MEBIBYTE)
-    for (const side of ['giver', 'taker'] as const) {
+    for (const side of ['upload', 'download'] as const) {
       const nodes = testNodes()
       const limit = { bytesPerSecond: MEBIBYTE }
-      const provider = await nodes.start(side === 'giver' ? limit : {})
-      const receiver = await nodes.start(side === 'taker' ? limit : {})
+      const provider = await nodes.start(side === 'upload' ? limit : {})
+      const receiver = await nodes.start(side === 'download' ? limit : {})
       const { sha256: digest } = await provider.content.adoptLocal(await nodes.file(bytes))
       const start = performance.now()
       await receiver.content.ensure({ sha256: digest, size: bytes.length, url: null, name: 'file' })
-      // Half a second's worth may pass at once, and the last wait comes after the last byte.
+      // The limiter allows a burst of half a second, and its final delay follows the last byte.
       expect(performance.now() - start, side).toBeGreaterThan(1_000)
     }
   })

@@ -37,7 +37,7 @@ beforeAll(async () => {
     response.end(url.endsWith('.txt') ? `${SUM}  k3s\n` : 'k3s itself')
   })
   proxy = createServer()
-  // RFC 9110, section 9.3.6. Every name leads to the origin.
+  // Handle CONNECT (RFC 9110, section 9.3.6) by tunnelling every host name to the origin.
   proxy.on('connect', (request, client) => {
     tunnels.push(request.url ?? '')
     const upstream = connect(portOf(origin), '127.0.0.1', () => {

@@ -88,7 +88,7 @@ describe('when muster writes the cluster’s machine names to /etc/hosts, the fi
       vi.unstubAllEnvs()
       rmSync(tools, { recursive: true })
     })
-    // The copy is made between reading and renaming.
+    // muster runs `cp` between reading and replacing the file, so a fake `cp` can inject a concurrent edit.
     const script = `#!/bin/sh\n[ -e "$0.done" ] || echo 192.0.2.1 printer >> "$2"\n: > "$0.done"\n`
     writeFileSync(join(tools, 'cp'), script, { mode: 0o755 })
     vi.stubEnv('PATH', `${tools}:${process.env.PATH}`)

@@ -101,7 +101,7 @@ test('a machine does not schedule a trial boot of its staged OS image if the rol
 describe('a machine that upgrades its OS in a rollout', () => {
   test('performs these steps in order: stage the image, drain, schedule the trial boot, reboot, confirm the image, uncordon', async () => {
     let slots = start()
-    // Its maintenance window is not known yet.
+    // The controller does not know the maintenance window yet.
     await expectFacts({ isOpen: false })
     slots.apply(order({ kind: 'stage' }))
     await expectFacts({ isOpen: true, staged: 1, drained: null, trial: null })

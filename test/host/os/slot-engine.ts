@@ -23,7 +23,7 @@ export interface TestMachine {
   boot(): Promise<string>
   remove?(): Promise<void>
   /** During a shutdown the system's tool does not answer. */
-  readonly isSilent?: boolean
+  readonly isUnresponsive?: boolean
   /** The file with muster's own record. */
   readonly record?: string
 }
@@ -57,7 +57,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
     /** Runs the operation twice to check idempotence, unless the machine is already shutting down. */
     async function twice(operation: () => Promise<void>): Promise<void> {
       await operation()
-      if (machine.isSilent !== true) await operation()
+      if (machine.isUnresponsive !== true) await operation()
     }
 
     it('reports no staged image, trial boot or fallback on a machine that has never been upgraded', async () => {
@@ -74,7 +74,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(staged).toMatchObject({ staged: { digest: target.digest }, trial: null, fallback: null })
       if (!engine.declares.stageArms) expect(staged.next.slot).toBe(before)
       await engine.arm({ attempt: 7, digest: target.digest })
-      if (machine.isSilent !== true) {
+      if (machine.isUnresponsive !== true) {
         const { trial } = await status()
         expect(trial).toMatchObject({ attempt: 7, digest: target.digest, isBooted: false })
       }
@@ -140,7 +140,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       await (await machine.engine()).confirm(5)
       expect((await status()).reversible).toBe(5)
       await (await machine.engine()).rollback(5, 'all machines went back')
-      // Until the reboot it can be undone.
+      // The upgrade counts as reversible until the machine reboots.
       const { declares } = await machine.engine()
       if (!declares.rollbackReboots) expect((await status()).reversible).toBe(5)
       for (let i = 0; i < 2; i++) expect(await machine.boot()).toBe('v1')
@@ -231,7 +231,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       for (const attempt of [1, 2]) {
         if (attempt === 1 || engine.declares.stageArms) await engine.stage(target)
         await engine.arm({ attempt, digest: target.digest })
-        if (machine.isSilent === true) notApplicable(test, 'an engine that arms without a reboot')
+        if (machine.isUnresponsive === true) notApplicable(test, 'an engine that arms without a reboot')
         expect((await status()).trial).toMatchObject({ attempt, isBooted: false })
       }
       expect(await machine.boot()).toBe('v2')
@@ -270,7 +270,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       mkdirSync(full)
       const engine = await machine.engine()
       await twice(() => engine.rollback(1, 'it fills the disk'))
-      if (machine.isSilent !== true) expect((await engine.status()).trial).toBeNull()
+      if (machine.isUnresponsive !== true) expect((await engine.status()).trial).toBeNull()
       expect(await machine.boot()).toBe('v1')
       expect((await status()).fallback).toMatchObject({ attempt: 1 })
       rmdirSync(full)

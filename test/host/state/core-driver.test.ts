@@ -313,7 +313,7 @@ describe('the daemon’s consensus event loop', () => {
   it('keeps running if a diagnostic check throws, and reports the exception as a problem', async () => {
     const { settings } = given()
     let polls = 0
-    // Only the comparison of this machine's file with the plan asks whether the file names keys.
+    // Only the comparison of the local configuration with the plan reads `operators`, so inject the bug there.
     const cluster = { ...CLUSTER }
     const node = run({ settings: { ...settings, expect: 1, settleMs: 0, cluster } })
     await eventually(() => expect(node.status().cluster.leader).toBe(own.id))

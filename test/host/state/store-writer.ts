@@ -1,4 +1,4 @@
-/** For store.extended.test.ts: saves numbers from the next full hundred on, and reports which are on disk. */
+/** For store.extended.test.ts: saves a counter, starting at the next multiple of 100, and reports each write. */
 import { openStateStore } from '../../../src/host/state/store.ts'
 
 const directory = process.argv[2]

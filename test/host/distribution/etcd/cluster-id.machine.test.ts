@@ -83,7 +83,7 @@ describe('an etcd member that is restored from a snapshot', () => {
     await a.restore()
     a.output = ''
     void a.start().catch(() => undefined)
-    // The member follows the former members, or crashes because its log differs from what their leader expects.
+    // The restored member rejoins its old cluster, or crashes because its log differs from that leader's log.
     await eventually(() => expect(a.output).toMatch(/became follower at term ([3-9]|\d\d)|out of range/))
   })
 

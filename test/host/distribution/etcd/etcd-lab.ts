@@ -287,7 +287,7 @@ export class EtcdLab {
   }
 }
 
-/** Occupies the port until the result is called. */
+/** Occupies the port, and returns a function that releases it. */
 export async function occupy(address: string, port: number): Promise<() => Promise<void>> {
   const server = createServer()
   server.listen(port, address)

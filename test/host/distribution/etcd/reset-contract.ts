@@ -38,7 +38,7 @@ export function resetContract(
     expect(b.facts.members).toHaveLength(2)
     expect(existsSync(join(b.directory, 'data.aside-1-1/etcd/member/wal'))).toBe(true)
     expect(await b.etcdctl('get', 'motto')).toBe('motto\none token')
-    // A member with its old data must not get in by accident.
+    // A member that still has its old data must not join the reset cluster.
     run(c.start())
     await c.until('it does not serve', ({ running, healthy }) => running && !healthy)
     expect(b.facts.healthy).toBe(true)

@@ -82,7 +82,7 @@ describe('muster’s handling of k0s arguments', () => {
       '--disable-components=metrics-server,control-api',
       'disable-components=control-api',
     ],
-    // Running clusters may have this flag.
+    // This flag must stay allowed, because existing clusters may use it.
     ['accepts the user’s flag', '--disable-components=system-rbac', null],
   ])('%s `%s`', (_, word, flag) => {
     expect(reservedFlag('k0s', [word])?.name ?? null).toBe(flag)

@@ -101,7 +101,7 @@ describe('the k0s cluster data on a machine', () => {
     ])
       expect(existsSync(join(aside, path))).toBe(true)
     expect(existsSync(join(paths.images, 'airgap.tar'))).toBe(true)
-    // Interrupted before the CA with the marker was moved.
+    // Simulate an interruption before the CA directory, which holds the marker, was moved.
     put(join(paths.pki, 'ca.key'))
     expect(await setAside(paths, 1)).toBe(join(paths.data, 'server.aside-1-2'))
   })

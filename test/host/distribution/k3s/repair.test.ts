@@ -27,7 +27,7 @@ const root = useEmptyDirectory()
 
 const at = (path: string): string => join(root, 'data', path)
 
-/** Below k3s' data directory. Null removes a file. */
+/** Writes files relative to the k3s data directory. A null value deletes the file. */
 function put(files: Readonly<Record<string, string | null>>): void {
   for (const [path, text] of Object.entries(files)) {
     mkdirSync(dirname(at(path)), { recursive: true })

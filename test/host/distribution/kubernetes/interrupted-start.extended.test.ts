@@ -17,7 +17,7 @@ import {
 import { useSharedDirectory } from '../../../directories.ts'
 import { k3sOrder, member } from '../k3s/fixtures.ts'
 
-/** New releases exit if etcd has a log without the CAs. */
+/** A fake k3s. Like recent releases, it exits if etcd has a write-ahead log but no stored CAs. */
 const K3S = (log: string, starts: string): string => `#!/bin/sh
 [ "$1" = --version ] && echo 'k3s version v1.35.1+k3s1 (c5b15879)' && exit
 echo "$*" >>${starts}

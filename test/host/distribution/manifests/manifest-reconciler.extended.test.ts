@@ -131,7 +131,7 @@ describe('the manifest reconciler', () => {
   test('does not delete the file of a manifest that is removed from the plan and immediately added again', async () => {
     const { order, seen, downloads } = started()
     order([])
-    // The first pass begins here, and reads the directory.
+    // Yield, so that the first reconciliation starts and reads the directory.
     await Promise.resolve()
     order([shop, bar])
     await expect.poll(downloads).not.toEqual([])

@@ -40,7 +40,7 @@ describe('when announcing its addresses to peers, a machine', () => {
     )
     expect(made).toMatchObject({
       lanAddress: '192.0.2.1',
-      // Hole punching tries the first few.
+      // The order matters, because hole punching tries only the first few endpoints.
       endpoints: ['192.0.2.1:51871', '203.0.113.9:40000', '100.64.0.7:51871', '172.17.0.1:51871'],
     })
   })

@@ -52,7 +52,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
     }) => {
       const [a, b] = [lab.host(1), lab.host(2)]
       start(a, [b.peer([NOBODY, `${b.lan}:51871`])])
-      // b knows no endpoint of a, and waits to be found.
+      // b has no endpoint for a, so a must initiate the handshake.
       start(b, [a.peer([])])
       await direct(a)
       await reaches(a, b.mesh)

@@ -9,7 +9,7 @@ import { type AgentOptions, type MeshHost, type MeshLab, makeMeshLab, makeTools,
 
 /** A generous timeout. It is not a performance requirement. */
 export const WAIT = { timeout: 180_000, interval: 50 }
-/** WireGuard renews keys after 120 s, which would bring any machine back. */
+/** Shorter than WireGuard's 120 s rekey interval, after which any peer would reconnect anyway. */
 export const BEFORE_KEYS_EXPIRE = { timeout: 90_000, interval: 50 }
 /** The message type of WireGuard's handshake response. */
 export const RESPONSE = 2

@@ -43,7 +43,7 @@ const wanted = fc.record({
       behind: fc.constantFrom<string[]>([], ['10.42.1.0/24'], ['10.42.1.0/24', '192.168.7.0/24']),
       endpoint: fc.option(endpoint, { nil: null }),
     }),
-    // src/host/net/mesh/usable-peers.ts gives every address to one peer.
+    // Peers never share an address, because src/host/net/mesh/usable-peers.ts removes duplicates.
     {
       comparator: (a, b) =>
         a.publicKey === b.publicKey ||
@@ -225,7 +225,7 @@ const UNKNOWN: WireguardPeer = {
   sentBytes: 0,
 }
 
-/** Like `wg set` (wg(8)): a peer takes an address from the one that had it. */
+/** Simulates `wg set`: assigning an allowed IP to a peer removes it from its previous peer. */
 function applyArguments(before: WireguardDump, args: readonly string[], publicKey: string): WireguardDump {
   let own = before.publicKey
   let listenPort = before.listenPort

@@ -7,7 +7,7 @@ import type { Network } from '../../../../src/host/net/p2p/types.ts'
 export interface AgentStart {
   /** In libp2p's protobuf encoding, as base64. */
   readonly privateKey: string
-  /** This byte, repeated, is the token. */
+  /** The network token consists of repetitions of this byte. */
   readonly token: number
   readonly listen: readonly string[]
   readonly peers: readonly string[]

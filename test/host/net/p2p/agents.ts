@@ -31,7 +31,7 @@ export interface AgentHost {
 }
 
 export interface Agents {
-  /** An agent in this namespace. */
+  /** Starts an agent in the test's own network namespace. */
   agent(options: Partial<AgentStart>): Promise<Agent>
   /**
    * Creates a host on the switch, by default with a multicast route. `options.network` holds the first three octets

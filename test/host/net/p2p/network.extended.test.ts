@@ -84,7 +84,7 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
     })
     const b = await peers.start({ peers: [`127.0.0.1:${port}`] })
     await vi.waitFor(() => expect(connectedTo(b)).toEqual(ids(a)), SOON)
-    // The other configured address is dialled as often.
+    // Both configured addresses are dialled equally often, so these failures count the attempts.
     await vi.waitFor(() => expect(failures.length).toBeGreaterThan(2), SOON)
     expect(new Set(failures)).toEqual(new Set(['unreachable']))
     expect(a.network.problems().filter(({ message }) => message.includes(`:${port}`))).toEqual([])

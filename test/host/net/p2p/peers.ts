@@ -19,7 +19,7 @@ export const text = (bytes: Uint8Array): string => new TextDecoder().decode(byte
 export const bytes = (words: string): Uint8Array => new TextEncoder().encode(words)
 export const newKey = async (): Promise<Uint8Array> => privateKeyToProtobuf(await generateKeyPair('Ed25519'))
 
-/** This byte, repeated, is the token. */
+/** The network token consists of repetitions of this byte. */
 const OUR_TOKEN = 7
 export const pskOf = (token: number): Uint8Array => new Uint8Array(32).fill(token)
 

@@ -197,7 +197,7 @@ describe.concurrent('in the p2p network,', () => {
     await vi.waitFor(() => expect(a.received).toHaveLength(2), SOON)
     for (const agent of dying) await agent.signal('SIGSTOP')
     a.network.send(ids[0] as NodeId, bytes('anybody there?'))
-    // Otherwise each idle one would stay for IDLE_DEAD_MS.
+    // Both peers must be dropped before the idle timeout (IDLE_DEAD_MS) would drop them anyway.
     const sooner = { ...SOON, timeout: IDLE_DEAD_MS - 10_000 }
     await vi.waitFor(() => expect(a.network.connected()).toEqual([alive.id]), sooner)
     expect(a.count('network.connection.silent')).toBe(2)

@@ -46,14 +46,14 @@ describe('machines with the same rendezvous', () => {
     const id = addressOf(await points.open())
       .split('/')
       .at(-1)
-    const shut = `/ip4/127.0.0.1/tcp/${await freePort()}/p2p/${id}`
-    const { rendezvous } = await machine(makeToken(randomBytes(32), 3, 'shop-12', null), [shut])
+    const closed = `/ip4/127.0.0.1/tcp/${await freePort()}/p2p/${id}`
+    const { rendezvous } = await machine(makeToken(randomBytes(32), 3, 'shop-12', null), [closed])
     const problem = await eventually(() => {
       const [found] = rendezvous.problems()
       expect(found?.code).toBe('rendezvous.unreached')
       return found
     })
-    expect(problem?.message).toContain(`${shut} (connection refused)`)
+    expect(problem?.message).toContain(`${closed} (connection refused)`)
     expect(problem?.hint).toContain('muster.discovery.rendezvous')
   })
 })

@@ -286,9 +286,9 @@ describe('the check that apps are reachable from outside the cluster', () => {
   it('warns about a NodePort Service if kube-proxy is disabled or, in nftables mode, ignores the shared address', async () => {
     const nftables = ['--kube-proxy-arg', 'proxy-mode=nftables']
     const [hint = ''] = await findings(PORT, nftables)
-    const [cure = ''] = /--kube-proxy-arg=[^`]+/.exec(hint) ?? []
+    const [fix = ''] = /--kube-proxy-arg=[^`]+/.exec(hint) ?? []
     expect(hint).toContain('the NodePort shop/till at 192.0.2.10')
-    expect(await findings(PORT, [...nftables, cure])).toEqual([])
+    expect(await findings(PORT, [...nftables, fix])).toEqual([])
     expect(await findings(SHOP, nftables)).toEqual([])
     expect(await findings(PORT, ['--disable-kube-proxy'])).toEqual(one('Cilium'))
   })

@@ -105,7 +105,7 @@ export class RpmOstreeFake extends Deployments {
   }
 
   #run([verb, ...args]: readonly string[]): string | ReturnType<ToolFake> {
-    // As on Fedora CoreOS, where Zincati drives updates. Atomic Host is older than drivers.
+    // On Fedora CoreOS, Zincati is the update driver. Atomic Host predates update drivers.
     const hasDriver = this.#command.length === 1
     const ref = args.at(-1) ?? ''
     if (verb === 'deploy' || verb === 'rebase') {

@@ -9,7 +9,7 @@ import type { SlotEngine, StageTarget } from '../../../../src/host/os/slot-engin
 import { SCRATCH } from '../scratch.ts'
 import type { TestMachine, Version } from '../slot-engine.ts'
 
-/** A string means exit code 0. */
+/** A fake program. A string result is its stdout, with exit code 0. */
 export type ToolFake = (args: readonly string[]) => string | Partial<ProgramResult>
 
 /** `systemctl is-active` prints one word per unit. */

@@ -204,7 +204,7 @@ export class SnapperFake extends FakeOs {
 }
 
 export class SnapFake extends FakeOs {
-  /** The last one is enabled. */
+  /** The installed snap revisions, of which the last is enabled. */
   #revisions = [1]
   /** The default revision. */
   #kernel = 1
@@ -213,7 +213,7 @@ export class SnapFake extends FakeOs {
   #isFailed = false
   /** After a refresh or revert, snapd stops responding and reboots a minute later (snapd: HandleRestart, doReboot). */
   isGoingDown = false
-  get isSilent(): boolean {
+  get isUnresponsive(): boolean {
     return this.isGoingDown
   }
   readonly #hasLinks: boolean
@@ -252,7 +252,7 @@ export class SnapFake extends FakeOs {
           this.isGoingDown = true
           return this.#try(this.#revisions.at(-2) ?? 1)
         case 'changes': {
-          // Something else may have failed later.
+          // The failed kernel refresh is not necessarily the latest failed change.
           const failures = [
             '2    Error   today at 19:50 UTC  today at 19:50 UTC  Refresh "pc-kernel" snap',
             '3    Error   today at 19:51 UTC  today at 19:51 UTC  Change configuration of "core" snap',

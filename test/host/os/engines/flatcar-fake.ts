@@ -71,7 +71,7 @@ export class FlatcarFake extends FakeOs {
     cgpt: (args) => this.#disk.cgpt(args.map((word) => this.#resolved(word))),
   }
 
-  /** Started by flatcar-update, or by update_engine itself. */
+  /** Installs an update, as triggered by flatcar-update or by update_engine itself. */
   update(version: string): string {
     const other = this.#booted === 'USR-A' ? 'USR-B' : 'USR-A'
     this.#versions.set(other, version)

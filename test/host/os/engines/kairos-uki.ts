@@ -88,7 +88,7 @@ export class KairosUkiFake extends FakeOs {
       const [, role = '', left, done = '0'] = /^(\w+)(?:\+(\d+)(?:-(\d+))?)?\.conf$/.exec(entry) ?? []
       const version = this.#images.get(`/efi/EFI/kairos/${role}.efi`) ?? ''
       if (version !== 'dies') {
-        // systemd-bless-boot
+        // Mark the boot as good, as systemd-bless-boot does.
         this.#rename(entry, `${role}.conf`)
         this.#running = { role, version }
         return version

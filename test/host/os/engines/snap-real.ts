@@ -62,7 +62,7 @@ export function realSnap(unpacked: string): Shell {
   const output = execFileSync('unshare', [...namespaces, 'sh', '-c', PREPARE, unpacked, state, ASK], {
     encoding: 'utf8',
     stdio: ['ignore', 'pipe', 'ignore'],
-    // Nothing else notices that snapd has exited.
+    // Without a timeout, the query would hang if snapd exited.
     timeout: 120_000,
     env: { PATH: '/usr/sbin:/usr/bin:/sbin:/bin', HOME: '/root', LC_ALL: 'C' },
   }).split('\0')

@@ -14,7 +14,7 @@ async function fake(): Promise<Shell> {
   await machine.shell.run('snap', ['refresh', '--revision=4', 'pc-kernel'])
   await machine.boot()
   await machine.shell.run('snap', ['refresh', '--revision=2', 'pc-kernel'])
-  // It still answers for some seconds.
+  // snapd keeps responding for a few seconds after a refresh.
   machine.isGoingDown = false
   await machine.remove()
   return machine.shell

@@ -63,7 +63,7 @@ export class FakeSnapshots implements Snapshots {
   remove(): void {}
 }
 
-/** btrfs' minimum. */
+/** The minimum size of a btrfs file system. */
 const BYTES = 128 * 1024 * 1024
 
 /** Needs root. */

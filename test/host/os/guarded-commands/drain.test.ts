@@ -48,12 +48,12 @@ it('a machine stays drained across a reboot, and is uncordoned once the disrupti
 
 it('if the drain before a guarded command fails, the caller gets an error that names the pod that was not evicted and suggests a fix', async () => {
   const { start } = machine(() =>
-    Promise.reject(new DrainError('shop/till-0 did not leave', 'mend its budget')),
+    Promise.reject(new DrainError('shop/till-0 did not leave', 'fix its budget')),
   )
   const part = start()
   await expect
     .poll(() => part.ask(7))
-    .toEqual({ ok: false, later: false, message: 'shop/till-0 did not leave', hint: 'mend its budget' })
+    .toEqual({ ok: false, later: false, message: 'shop/till-0 did not leave', hint: 'fix its budget' })
 })
 
 it('releasing a guarded command’s disruption lock cancels an unfinished drain and uncordons the Node', async () => {

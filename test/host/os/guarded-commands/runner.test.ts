@@ -63,7 +63,7 @@ function start(options: Partial<GuardedCommandRunnerOptions> = {}) {
 it('a guarded command is not run a second time if the plan changes after the command has started', async () => {
   const { part, verdicts, asked } = start()
   part.apply(order(`echo "$DEBIAN_FRONTEND" >>${note()}`))
-  // The plan changed for another reason, and names the process.
+  // Simulate an unrelated plan change, after which the desired state includes the running process.
   part.apply(order('', { process: asked[0] ?? '' }))
   await expect.poll(() => verdicts).toEqual([[7, null]])
   expect(readFileSync(note(), 'utf8')).toBe('noninteractive\n')

@@ -71,7 +71,7 @@ const pack: Record<Packing, (bytes: Buffer) => Buffer> = {
 }
 
 export interface BuiltContainer {
-  /** By digest, in hex. */
+  /** The blobs, keyed by hexadecimal digest. */
   readonly blobs: ReadonlyMap<string, Buffer>
   readonly manifest: Buffer
 }
@@ -253,7 +253,7 @@ export async function startRegistry(
         return refuse(401, { 'www-authenticate': offered })
       }
     }
-    // skopeo asks this first.
+    // skopeo starts with this API version check.
     if (path === '/v2/') return response.end('{}')
     const [, kind, target = ''] = /^\/v2\/os\/test\/(manifests|blobs)\/(?:sha256:)?([^?]+)/.exec(path) ?? []
     if (kind === 'blobs' && registry.elsewhere !== null) {
@@ -261,7 +261,7 @@ export async function startRegistry(
     }
     const bytes = (kind === 'manifests' ? registry.manifests : registry.blobs).get(target)
     if (bytes === undefined) return refuse(404)
-    // Like distribution, for clients that do not accept the manifest's type.
+    // Like the Docker registry, return 404 if the client does not accept the manifest's media type.
     const kindOf = /^{"schemaVersion":2,"mediaType":"([^"]+)"/.exec(bytes.toString('latin1', 0, 200))?.[1]
     if (kindOf !== undefined && !request.headers.accept?.includes(kindOf)) return refuse(404)
     const start = Number(/^bytes=(\d+)-$/.exec(request.headers.range ?? '')?.[1] ?? 0)

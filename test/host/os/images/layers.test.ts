@@ -27,7 +27,7 @@ it('extracting a container image layer writes files through a lower layer’s di
   writeFileSync(join(upper, 'lib.64/.wh.old'), '')
   symlinkSync('lib.64/deep', join(upper, 'points'))
   const layer = join(work, 'layer.tar')
-  // Without directory entries: one for `lib.64` would replace the symlink.
+  // Omit directory entries, because an entry for `lib.64` would replace the symlink.
   const files = ['lib.64/deep/new', 'lib.64/same', 'lib.64/.wh.old', 'points']
   execFileSync('tar', ['-c', '-f', layer, '-C', upper, ...files])
 

@@ -33,7 +33,7 @@ function programWith(sections: Readonly<Record<string, Buffer>>): string {
   return putFile(join(directory, 'active.efi'), Buffer.concat(parts))
 }
 
-/** Like AuroraBoot: cpio in Zstandard, with names from the root. */
+/** Builds a UKI like AuroraBoot: the initrd is a zstd-compressed cpio archive with paths from the root. */
 function imageOf(files: readonly string[]): string {
   const root = join(directory, 'root')
   for (const file of files) {
@@ -49,7 +49,7 @@ function imageOf(files: readonly string[]): string {
   return programWith({ '.linux': Buffer.from('a kernel'), '.initrd': zstdCompressSync(archive) })
 }
 
-it('muster finds a file by name anywhere in the initrd of a unified kernel image', {
+it('muster reports which of the given paths exist in the initrd of a unified kernel image', {
   tags: ['busybox-static'],
 }, async () => {
   const path = imageOf(['etc/os-release', 'usr/bin/muster', 'usr/bin/sh', 'usr/lib/x'])

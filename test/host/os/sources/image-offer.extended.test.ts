@@ -104,7 +104,7 @@ describe('an OS container image in a registry', () => {
         },
       ],
     })
-    // Another machine gets it from a peer, not from the registry.
+    // A second machine gets the image from a peer, not from the registry.
     registry.asked.length = 0
     const there = join(work, 'there.img')
     const path = await fetchImage(

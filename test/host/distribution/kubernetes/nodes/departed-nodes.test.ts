@@ -77,7 +77,7 @@ describe('an etcd learner', () => {
   it('is removed from etcd after being unhealthy for 10 s if its machine’s join was abandoned', async () => {
     expect(await lasts({}, ['bob'], null)).toBe(10_000)
     expect(await lasts({ name: '' }, [], 90_000)).toBe(90_000)
-    // Its snapshot may take minutes over a slow link. It may also have lost its data, which blocks its next join.
+    // A learner's snapshot may take minutes on a slow link. But a learner without data cannot rejoin until removed.
     expect(await lasts({}, [], 90_000)).toBe(600_000)
     expect(await lasts({}, [], null)).toBeNull()
   })

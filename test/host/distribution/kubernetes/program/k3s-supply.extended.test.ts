@@ -90,7 +90,7 @@ interface Machine {
   readonly sources: ProgramSources
   readonly bundled: ReturnType<SupplyOptions['bundled']>[number][]
   order: KubernetesOrder
-  isSilent: boolean
+  isUnreachable: boolean
   program: InstalledProgram | null
 }
 
@@ -130,11 +130,11 @@ async function machine(name: string, traits: Traits = {}): Promise<Machine> {
       Promise.all(
         others()
           .filter(({ order }) => whom === 'members' || order.role === 'server')
-          .map(async ({ order, supply, isSilent }) => ({
+          .map(async ({ order, supply, isUnreachable }) => ({
             id: order.self.id,
             name: order.self.name,
             isServer: order.role === 'server',
-            versionReport: isSilent ? null : await supply.versionReport(request),
+            versionReport: isUnreachable ? null : await supply.versionReport(request),
           })),
       ),
   }
@@ -145,7 +145,7 @@ async function machine(name: string, traits: Traits = {}): Promise<Machine> {
     sources: { ...plain, supply: supply.find.bind(supply) },
     bundled: [],
     order: k3sOrder({ role, action: 'stop', self: member(name, '10.86.0.9') }),
-    isSilent: false,
+    isUnreachable: false,
     program: null,
   }
   machines.push(made)
@@ -222,7 +222,7 @@ describe('a new cluster that needs a k3s binary', () => {
 
   it('waits 30 s for an unreachable server, which might have the binary, before downloading k3s from the internet', async () => {
     const a = await machine('a')
-    ;(await machine('b')).isSilent = true
+    ;(await machine('b')).isUnreachable = true
     expect(await attempt(a)).toMatchObject({ code: 'k3s.on-its-way' })
     expect(mirror.requests).toEqual([])
     skip(30_000)
@@ -252,11 +252,11 @@ describe('a running cluster', () => {
     const [a, b] = [await machine('a', { own: OLDER }), await machine('b', { role: 'agent', tested: LATER })]
     await gets(a, OLDER)
     await found(a)
-    a.isSilent = true
+    a.isUnreachable = true
     await attempt(b)
     skip(30_000)
     expect(await attempt(b)).toMatchObject({ code: 'k3s.no-binary' })
-    a.isSilent = false
+    a.isUnreachable = false
     await gets(b, OLDER)
     expect(mirror.requests).toEqual([])
   })

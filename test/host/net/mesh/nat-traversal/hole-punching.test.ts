@@ -28,7 +28,7 @@ class Side {
     return `${this.name}:1`
   }
 
-  /** Source address and port outside of its router. */
+  /** Returns the source address and port after NAT. */
   leavesAs(to: string): string {
     const known = this.#sentTo.get(to)
     const port = this.router === 'symmetric' ? this.#sentTo.size + 2 : 1

@@ -72,7 +72,7 @@ describe('the distributed hash table (DHT) for peer discovery', { timeout: 300_0
     for (const peer of [a, b]) {
       expect(peer.log.filter(({ event }) => event === 'network.dht.refused')).toHaveLength(1)
     }
-    // The forger stores it, and serves it.
+    // Lookups must reject the forged record, although the attacker still serves it.
     expect([await found(a), await found(b)]).toEqual([[], []])
     a.network.publish(KEY, bytes('term 5'))
     await vi.waitFor(async () => expect(await found(b)).toContain('term 5'), SOON)

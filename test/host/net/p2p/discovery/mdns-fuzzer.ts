@@ -1,6 +1,6 @@
 /**
- * A machine on the LAN that repeats others' mDNS packets broken: bits flipped, truncated, with wrong lengths.
- * Arguments: the service to query, and the number of packets.
+ * Replays mDNS packets from the LAN with flipped bits, truncated data or wrong lengths. The arguments are the service
+ * to query and the number of packets.
  */
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
@@ -43,7 +43,7 @@ function broken(packet: Uint8Array): Uint8Array {
 const received: Uint8Array[] = []
 const enough = new Promise<void>((resolve) => {
   socket.on('message', (packet) => {
-    // The first flag marks an answer.
+    // The QR bit marks a DNS response.
     if (((packet[2] ?? 0) & 0x80) === 0 || received.length >= 3) return
     received.push(packet)
     if (received.length === 3) resolve()

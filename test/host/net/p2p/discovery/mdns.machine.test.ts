@@ -51,7 +51,7 @@ describe('with mDNS discovery,', () => {
     const received = fuzzer.exec(`${process.execPath} ${script} _lab7._udp.local ${fuzzer.ip} 3000`)
     expect(Number(received)).toBe(3)
     for (const host of ours) {
-      // A dead process would not answer.
+      // The response proves that the process has not crashed.
       expect(await host.agent.problems()).toEqual([])
       expect(host.agent.connected()).toEqual(others(host))
     }

@@ -61,7 +61,7 @@ it('a machine falls back to a relay within 2 s if a peer does not answer, or aft
   expect(await askedAfter((ip) => ip === IP)).toBeLessThanOrEqual(11)
 })
 
-it('a machine always tries the lowest-latency relay first, and tries each of the other relays over repeated connection attempts', () => {
+it('a machine prefers relays that it dialled itself, tries the one with the lowest latency first, and varies the others between attempts', () => {
   const relays = [180, 90, null, 12, 200, 70, 60, 95].map((ms) => ({ isDialled: true, ms }))
   const near = { isDialled: false, ms: 1 }
   const tries = Array.from({ length: 500 }, () => rankRelays(shuffled([...relays, near])))

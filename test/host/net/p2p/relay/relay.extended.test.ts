@@ -150,7 +150,7 @@ describe('a relay', () => {
     const stream = asked.unwrap()
     const piece = new Uint8Array(64 * 1024)
     let sent = 0
-    // A relay without backpressure would take everything.
+    // A relay without backpressure would buffer all the data.
     const isStuck = async (): Promise<boolean> =>
       !stream.send(piece) &&
       (await drained(stream, 2_000).then(

@@ -29,7 +29,7 @@ function setUp(): Fixture {
   const real = slotDisk({ mountPoint: here, oemPoint: root, recoveryPoint: root })
   const disk = mountedOnDemand(real, async (act) => {
     visits += 1
-    // Fails if it is mounted.
+    // This rename simulates the mount, and fails if the partition is already mounted.
     renameSync(away, here)
     try {
       return await act()

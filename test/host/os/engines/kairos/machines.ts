@@ -110,7 +110,7 @@ export class KairosTestMachine {
     })
   }
 
-  /** Cuts the power in this step. @returns whether it was reached */
+  /** Cuts the power at this step, and returns whether the operation reached the step. */
   async isCut(step: number, isTorn: boolean, act: () => Promise<unknown>): Promise<boolean> {
     this.steps.length = 0
     this.#cutAfter = step

@@ -16,7 +16,7 @@ async function machineOn(grub: Grub): Promise<KairosTestMachine> {
   return machine
 }
 
-// Cuts within each step of an upgrade to a good image, with muster's GRUB, are in engine.extended.test.ts.
+// engine.extended.test.ts covers power cuts within the steps of a successful upgrade with muster's GRUB.
 describe.each<readonly [Grub, string, PreparedImage, readonly boolean[]]>([
   ['muster', 'a good image', v2, [false]],
   ['muster', 'an image that panics', panics, [false, true]],

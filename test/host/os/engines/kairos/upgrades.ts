@@ -34,7 +34,7 @@ export async function cutInEveryStep(
     }
     const where = `cut in step ${step + 1}, after ${machine.steps.join(', ')}`
     const after = await machine.boot()
-    // The cut step may have armed the trial.
+    // The interrupted step may already have scheduled the trial boot.
     const allowed = image === good ? ['v1', good.version] : ['v1']
     expect(allowed, where).toContain(after.version)
     expect(after.slot, where).not.toBe('recovery')
