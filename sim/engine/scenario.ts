@@ -35,6 +35,7 @@ export interface Scenario {
   readonly settleMs?: number
   readonly byzantine?: ByzantinePlan
   readonly calmAt?: number
+  readonly boundMs?: number
   readonly endAt?: number
 }
 
@@ -81,7 +82,7 @@ export function scheduleOf(scenario: Scenario): Schedule {
     crypto: 'symbolic',
     encoded: false,
     calmAt: scenario.calmAt ?? 1_000,
-    boundMs: 600_000,
+    boundMs: scenario.boundMs ?? 600_000,
     endAt: scenario.endAt ?? null,
   }
 }
