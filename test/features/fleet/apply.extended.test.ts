@@ -222,6 +222,13 @@ it('if one site fails its pre-checks, `sites apply` updates the rest of that wav
   expect([await apply(), commandsOf(c)]).toEqual([exits(1, 'add --retry'), 'manifest'])
 })
 
+it('an image that failed in an earlier rollout at one site reaches no other site of the wave', async () => {
+  const { a, c, write, apply } = await setUp()
+  a.failedImages.push({ digest: V2, reason: 'till: no boot' })
+  write('fleet.yaml', FLEET.replace('[a]', '[a, c]').replace(V1, V2))
+  expect([await apply(), commandsOf(c)]).toEqual([exits(1, 'add --retry'), ''])
+})
+
 it.for([
   ['a misspelt key', 'soak:', 'saok:', ':4: saok: unknown key'],
   ['a duration without a unit', '400ms', '5', ':4: soak: must be a duration'],
