@@ -151,7 +151,7 @@ function ownJoinSettings({ state, now }: Step, plan: Plan): JoinSettings | null 
   const joining = joinSettingsOf(plan, (id) => isAlive(state, id, now))
   if (joining === null || !dataBegun || revision === null || revision <= joining.revision.revision)
     return joining
-  // The k3s version of a later revision may have migrated the etcd data, so the server must not return to an earlier one.
+  // The k3s version of a later revision may have migrated the etcd data, so keep the server off an earlier version.
   const started = revisionsInUse(plan).find((one) => one.revision === revision)
   return started?.settings.version === joining.revision.settings.version ? joining : null
 }
