@@ -63,25 +63,6 @@ const apart = (own: string): Plugin => ({
   },
 })
 
-/** npm installs up to twenty copies of the same version of these packages. Each copy would cost memory and start-up time. */
-const DUPLICATED = /node_modules\/(uint8arrays|uint8arraylist|protons-runtime)\//
-
-/** Replaces each file of those packages with the file of the first copy in package-lock.json. */
-const deduplicated: Plugin = {
-  name: 'deduplicated',
-  setup: ({ onLoad }) => {
-    const locked: Record<string, { integrity?: string }> = JSON.parse(textOf('package-lock.json')).packages
-    onLoad({ filter: DUPLICATED }, ({ path }) => {
-      const [, copy = '', file = ''] = /(node_modules\/.*)\/(dist\/.*)/.exec(path) ?? []
-      const integrity = locked[copy]?.integrity
-      const first = integrity && Object.keys(locked).find((each) => locked[each]?.integrity === integrity)
-      return !first || first === copy
-        ? null
-        : { contents: `export * from ${JSON.stringify(join(ROOT, first, file))}` }
-    })
-  },
-}
-
 const textOf = (file: string): string => readFileSync(join(ROOT, file), 'utf8')
 
 /** The modules whose exports are computed at build time. */
@@ -172,7 +153,7 @@ async function makeBundle(file: string): Promise<Metafile['inputs']> {
       'process.env.NODE_ENV': '"production"',
       'process.env.MUSTER_COMMIT': JSON.stringify(file === BUNDLE ? (commitOf(ROOT)?.name ?? '') : ''),
     },
-    plugins: [apart(file), inlined, deduplicated],
+    plugins: [apart(file), inlined],
   })
   const output = outputFiles?.[0]
   if (metafile === undefined || output === undefined) throw new Error('esbuild made no file')
