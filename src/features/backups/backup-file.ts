@@ -25,6 +25,7 @@ import { FIRST_LEVEL, has } from '../../core/base/levels.ts'
 import { digestSchema } from '../../core/base/record.ts'
 import { backupKey, type Token } from '../../core/base/token.ts'
 import { commentReader, commentWriter } from '../../core/old-formats/backup.ts'
+import { hashFile } from '../../host/base/files/checksum.ts'
 import { makeDirectoryDurably, moveDurably, writeDurably } from '../../host/base/files/durable-file.ts'
 import {
   backupSecretsSchema,
@@ -182,9 +183,7 @@ export async function checkBackup(path: string, what = path): Promise<CheckedBac
   try {
     const { size } = await file.stat()
     const { about, id } = await headOf(file, what)
-    const found = createHash('sha256')
-    for await (const chunk of createReadStream(path, { end: Math.max(0, size - SUM_BYTES - 1) }))
-      found.update(chunk)
+    const found = await hashFile('sha256', file, { bytes: size - SUM_BYTES })
     const expected = await bytesAt(file, size - SUM_BYTES, SUM_BYTES)
     if (!found.digest().equals(expected)) throw damaged(what, 'its checksum is wrong')
     return { id, about, bytes: size }

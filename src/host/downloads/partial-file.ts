@@ -1,9 +1,9 @@
 /** Writes and hashes a partly downloaded file, which peers can read while it grows. */
-import { createHash, type Hash } from 'node:crypto'
+import type { Hash } from 'node:crypto'
 import { constants } from 'node:fs'
 import { type FileHandle, open, rename, rm, stat, truncate } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { pipeline } from 'node:stream/promises'
+import { hashFile } from '../base/files/checksum.ts'
 import { syncDirectory } from '../base/files/durable-file.ts'
 import type { ServedFile } from './serve-files.ts'
 
@@ -32,10 +32,7 @@ export class PartialFile implements ServedFile {
   static async open(path: string): Promise<PartialFile> {
     const file = await open(path, constants.O_RDWR | constants.O_CREAT, MODE)
     try {
-      const sum = createHash('sha256')
-      const all = file.createReadStream({ start: 0, autoClose: false, highWaterMark: 1024 ** 2 })
-      await pipeline(all, sum, { end: false })
-      return new PartialFile(path, file, sum, all.bytesRead)
+      return new PartialFile(path, file, await hashFile('sha256', file), (await file.stat()).size)
     } catch (error) {
       await file.close()
       throw error

@@ -1,8 +1,8 @@
 /** Saves a snapshot like `etcdctl snapshot save`: the database, followed by its SHA-256. */
-import { createHash } from 'node:crypto'
-import { createReadStream, createWriteStream } from 'node:fs'
+import { createWriteStream } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { pipeline } from 'node:stream/promises'
+import { hashFile } from '../../base/files/checksum.ts'
 import type { ClientCredentials } from '../kubernetes/api.ts'
 import { connectEtcd } from './client.ts'
 
@@ -22,8 +22,7 @@ async function checkSnapshot(path: string): Promise<void> {
   await using file = await open(path, 'r')
   const { size } = await file.stat()
   if (size <= SUM_BYTES) throw new Error('etcd sent an empty snapshot')
-  const sum = createHash('sha256')
-  for await (const chunk of createReadStream(path, { end: size - SUM_BYTES - 1 })) sum.update(chunk)
+  const sum = await hashFile('sha256', file, { bytes: size - SUM_BYTES })
   const expected = Buffer.alloc(SUM_BYTES)
   await file.read(expected, 0, SUM_BYTES, size - SUM_BYTES)
   if (!sum.digest().equals(expected)) throw new Error('the snapshot does not match its checksum')

@@ -8,7 +8,8 @@
  *                base64(signature over (signature ‖ trusted comment))
  */
 import { createHash, createPublicKey, type KeyObject, verify } from 'node:crypto'
-import { createReadStream } from 'node:fs'
+import { open } from 'node:fs/promises'
+import { hashFile } from '../../base/files/checksum.ts'
 import { SlotError } from '../slot-engine.ts'
 
 export interface MinisignKey {
@@ -81,8 +82,8 @@ export async function verifySignature(
   signature: MinisignSignature,
   keys: readonly MinisignKey[],
 ): Promise<string> {
-  const hash = createHash('blake2b512')
-  for await (const chunk of createReadStream(path)) hash.update(chunk as Uint8Array)
+  await using file = await open(path)
+  const hash = await hashFile('blake2b512', file)
   return verifyDigest(hash.digest(), signature, keys)
 }
 
