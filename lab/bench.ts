@@ -46,11 +46,16 @@ const BENCHES: Readonly<Record<string, Measure>> = {
   failover,
   idle: withRealK3s(idle),
   k3s: (bench) => k3sFormation({ ...bench, runs: Math.ceil(bench.runs / 3) }),
-  cuts: inShop((shop, { runs, say }) => shop.open().then(() => cutsInARow(shop, runs, say))),
-  faults: inShop((shop, { say }) => shop.open().then(() => shortFaults(shop, say))),
-  move: inShop((shop, { say }) => shop.open().then(() => saveAndMove(shop, say))),
-  updates,
+  apps: inShop(async (shop, { runs, say }) => {
+    await shop.open()
+    return [
+      ...(await cutsInARow(shop, runs, say)),
+      ...(await shortFaults(shop, say)),
+      ...(await saveAndMove(shop, say)),
+    ]
+  }),
   fleet,
+  updates,
   soak: inShop(soak),
 }
 
@@ -65,7 +70,7 @@ const USAGE = `usage: npm run bench -- [--only NAME] [--runs R] [--idle-seconds 
   --json             one JSON document on standard output
 
 K3S_BIN=/path/to/k3s, or K0S_BIN with K0S_IMAGES, puts the real program under \`k3s\`.
-idle, cuts, faults, move and soak need K3S_BIN, and the release's archive of images in K3S_IMAGES.`
+idle, apps and soak need K3S_BIN, and the release's archive of images in K3S_IMAGES.`
 
 interface Options extends Omit<Bench, 'program' | 'say'> {
   readonly only: readonly string[]

@@ -9,7 +9,7 @@ import type { BenchKubernetes } from './kubernetes.ts'
 
 const JOIN_TOKEN = '/run/join-token'
 
-/** Resolves when all are ready as muster means it: API and Node. */
+/** Resolves when the API server and the Node of every server are ready. */
 export async function startByHand(
   kubernetes: BenchKubernetes,
   hosts: readonly LabHost[],
@@ -39,14 +39,14 @@ export async function startByHand(
 }
 
 const LOG = '/run/by-hand.log'
-/** Restarts it as k3s' own unit does: old releases of k3s exit while another server is being admitted. */
+/** Restarts the server whenever it exits, like k3s' own unit. Old k3s releases exit while another server joins. */
 const KEPT = `while :; do "$@" >> ${LOG} 2>&1; sleep 5; done`
 
 function run({ program, args }: BenchKubernetes, host: LabHost, ...words: string[]): void {
   host.spawn(['sh', '-c', KEPT, 'sh', program, ...words, ...args])
 }
 
-/** @param through a ready server's address; null for the first */
+/** @param through a ready server's address; null for the first server */
 function startK3s(kubernetes: BenchKubernetes, host: LabHost, through: string | null): void {
   const way = through === null ? '--cluster-init' : `--server=https://${through}:6443`
   run(kubernetes, host, 'server', way, '--token=by-hand')

@@ -85,8 +85,10 @@ async function breakMesh({ lab, watch }: Setting, run: number, command: string):
   // The daemon checks a quiet mesh less often, but a cluster with Kubernetes always has traffic.
   peer.spawn(['ping', '-i', '0.2', '-w', '8', address])
   await until('the mesh works', answers(peer, address))
-  await sleep(3_000 + 1_000 * Math.random())
-  return await secondsUntil(answers(peer, address), () =>
-    host.exec(['ip', ...command.split(' '), MESH_INTERFACE]),
-  )
+  await sleep(3_000)
+  const repairAfter = (line: string): Promise<number> =>
+    secondsUntil(answers(peer, address), () => host.exec(['ip', ...line.split(' '), MESH_INTERFACE]))
+  // A repair shows that a periodic check has just run, so the next fault waits for a whole interval.
+  await repairAfter('route flush dev')
+  return await repairAfter(command)
 }

@@ -32,7 +32,7 @@ export function spread(samples: readonly number[]): Spread {
   return { min: at(0), median, max: at(sorted.length - 1) }
 }
 
-/** Median over target: good is at most 1 for `below`, at least 1 for `at-least`. */
+/** Returns the median divided by the target. */
 export function ratio(figure: Figure): number | null {
   if (figure.target === null || figure.samples.length === 0) return null
   return spread(figure.samples).median / figure.target.value
@@ -44,7 +44,7 @@ export function isMet(figure: Figure): boolean | null {
   return figure.target.bound === 'below' ? value < 1 : value >= 1
 }
 
-/** `name  min / median / max unit (runs)  target  ratio`. */
+/** Formats a figure as `name  min / median / max unit (runs)  target  ratio`. */
 export function formatFigure(figure: Figure): string {
   const { min, median, max } = spread(figure.samples)
   const runs = `${figure.samples.length} sample${figure.samples.length === 1 ? '' : 's'}`
@@ -56,7 +56,7 @@ export function formatFigure(figure: Figure): string {
   return `${line}; ${bound} ${plain(figure.target.value)}: ${verdict}, ratio ${plain(ratio(figure) ?? Number.NaN)}`
 }
 
-/** Three significant digits. */
+/** Rounds to three significant digits. */
 function plain(value: number): string {
   if (!Number.isFinite(value)) return '-'
   if (Math.abs(value) >= 100) return value.toFixed(0)

@@ -5,7 +5,7 @@ import type { Figure } from './figure.ts'
 import { type BenchKubernetes, kubernetesOf } from './kubernetes.ts'
 import { type Bench, startAll, withLab } from './setting.ts'
 
-/** For the real programs on a busy machine. */
+/** The timeout allows for the real k3s or k0s on a busy host. */
 const TIMEOUT_MS = 1_200_000
 const SERVERS = 3
 

@@ -1,6 +1,6 @@
 /**
- * The Kubernetes of a benchmark: by default the fake k3s, which waits as long as k3s does, but computes
- * nothing. K3S_BIN or K0S_BIN names the real program, which then runs with kubelets.
+ * Selects a benchmark's distribution. The default is the fake k3s, which has the delays of k3s but not its CPU
+ * load. K3S_BIN or K0S_BIN names the real program, which then runs with kubelets.
  */
 import { constants } from 'node:fs'
 import { join } from 'node:path'
@@ -21,13 +21,13 @@ const TIME_SCALE = 1
 export interface BenchKubernetes {
   readonly kind: 'k3s' | 'k0s'
   readonly isReal: boolean
-  /** Path on the machines. */
+  /** The path of the binary on the lab machines. */
   readonly program: string
   readonly args: readonly string[]
   readonly admin: Admin
   /** The configuration keys below `distribution:`. */
   readonly settings: Readonly<Record<string, unknown>>
-  /** Call it before the machines are powered on. */
+  /** Installs the distribution. Call this before the daemons start. */
   prepare(lab: Lab): Promise<void>
 }
 

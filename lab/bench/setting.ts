@@ -15,7 +15,7 @@ export interface Bench {
   readonly runs: number
   readonly idleSeconds: number
   readonly soakMinutes: number
-  /** On stderr. */
+  /** Prints a progress message on stderr. */
   say(line: string): void
 }
 
@@ -39,10 +39,10 @@ export async function withLab<T>(
     hosts,
     config: configuration(common),
     program: bench.program,
-    // Fixed paths of k3s and k0s.
+    // k3s and k0s write to fixed paths, so each machine needs its own copy of these directories.
     ownDirectories: isKubernetes(distribution) ? ['/etc', '/var/lib', '/var/log'] : [],
   })
-  // Each poll costs both sides some milliseconds.
+  // Poll less often in large labs, because each status request costs CPU time.
   const watch = new StatusWatch(() => lab.hosts, hosts > 5 || isKubernetes(distribution) ? 400 : 100)
   try {
     return await use({ lab, watch })

@@ -53,7 +53,7 @@ async function type(host: LabHost, line: string, env = ON_LAPTOP): Promise<strin
   return stdout.trim() || 'done'
 }
 
-/** @param slot the system that the machine has. Without one it gets the whole file, as 0.2.0 does. */
+/** Returns the transferred MiB. `slot` is the machine's installed OS image, or null to upload the whole file. */
 async function send({ lab }: Setting, disk: string, slot: string | null): Promise<number> {
   const [member] = lab.hosts
   if (member === undefined) throw new Error('the lab has no machine')

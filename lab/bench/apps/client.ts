@@ -9,10 +9,10 @@ import { text } from 'node:stream/consumers'
 
 export interface Request {
   readonly site: string
-  /** When it began; milliseconds since 1970. */
+  /** The start of the request, as Unix time in milliseconds. */
   readonly at: number
   readonly tookMs: number
-  /** Null if it succeeded. */
+  /** The reason for the failure, or null if the request succeeded. */
   readonly failure: string | null
 }
 
@@ -30,7 +30,7 @@ async function read(site: string, at: number): Promise<void> {
     get(`http://${address}/?${at}`, options, resolve).on('error', reject),
   )
   const page = await text(response)
-  // Another app may answer in the place of one without pods.
+  // Check the body, because the Ingress routes to another app while the requested app has no pods.
   if (!page.includes(`the ${site}.`)) throw new Error(`${response.statusCode} ${page.slice(0, 40)}`)
 }
 

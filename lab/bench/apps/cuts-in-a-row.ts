@@ -1,4 +1,4 @@
-/** Power cuts that last until the apps answer again. Only muster moves a pod in between. */
+/** Measures the downtime after power cuts. Each machine stays off until the apps answer again. */
 import { type Figure, inSeconds } from '../figure.ts'
 import { outageOf, rolesOf, type Say } from './outage.ts'
 import { eventually, type Shop, SITES, TRAEFIK } from './shop.ts'

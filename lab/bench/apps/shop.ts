@@ -1,4 +1,4 @@
-/** Three servers with the real k3s, the example app, one with a single replica, one with a volume, and a client at the shared address. */
+/** Runs three servers with the real k3s, three sample apps, and a client that sends requests to the shared address. */
 import { spawn } from 'node:child_process'
 import { constants } from 'node:fs'
 import { join } from 'node:path'
@@ -28,7 +28,7 @@ export const SITES = {
 } as const
 export type Site = keyof typeof SITES
 
-/** The example's Ingress takes every name that no other has. */
+/** Returns the example app with one replica and its own host name. The original Ingress matches all other hosts. */
 export const onePod = (site: string): string =>
   EXAMPLE_APP.replaceAll(/(name|app): shop/g, `$1: ${site}`)
     .replace('the shop.', `the ${site}.`)

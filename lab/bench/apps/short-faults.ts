@@ -22,7 +22,7 @@ async function measure(
   seconds: number,
   say: Say,
 ): Promise<Figure[]> {
-  // That is the worst case: its k3s ends when it cannot renew their lease.
+  // The controllers' machine is the worst case, because k3s exits when the controllers cannot renew their lease.
   const host = await eventually('the controllers run', async () =>
     shop.serverCalled(await holderOf(shop, 'kube-controller-manager')),
   )
