@@ -112,10 +112,10 @@ describe('the failover of an unreachable machine’s workloads', () => {
     ['keeps a Lease of the host rack-10 if the failed host is rack-1', 'rack-10_5c2f', 'rack-1', false],
     ['keeps a Lease of the host rack-1_b if the failed host is rack-1', 'rack-1_b_5c2f', 'rack-1', false],
     ['releases no leader election Lease if the machine’s host name is unknown', 'rack-1_5c2f', null, false],
-  ])('%s', async (_, holder, hostName, isFreed) => {
+  ])('%s', async (_, holder, hostName, isReleased) => {
     const api = kubernetes(heldBy(holder))
     await markAsFailed(api, { ...machine, hostName }, false, noVolumes)
-    expect(api.changes).toEqual(isFreed ? ['PATCH kube-scheduler'] : [])
+    expect(api.changes).toEqual(isReleased ? ['PATCH kube-scheduler'] : [])
   })
 
   const TAINTED = {
@@ -269,9 +269,9 @@ describe('the failover of an unreachable machine’s workloads', () => {
   it.each([
     ['on a repeated run if the kubelet is still unreachable', '7', true],
     ['even if the Node still has the taint of an earlier failure', '8', false],
-  ])('releases the machine’s leader election Lease %s', async (_, lease, isAgain) => {
+  ])('releases the machine’s leader election Lease %s', async (_, lease, isRepeat) => {
     const api = kubernetes({ 'rack-1': TAINTED, ...leased(lease), ...heldBy('rack-1_5c2f') })
-    await markAsFailed(api, machine, isAgain, noVolumes)
+    await markAsFailed(api, machine, isRepeat, noVolumes)
     expect(api.changes).toContain('PATCH kube-scheduler')
   })
 
@@ -359,15 +359,15 @@ it.each([
   ['keeps a custom value even if pod failover is enabled', '30\n', true, '30\n'],
 ])('the kernel’s conntrack SYN timeout %s', async (_, before, isOn, after) => {
   const directory = testDirectory()
-  const knob = putFile(join(directory, 'timeout'), before)
+  const sysctlFile = putFile(join(directory, 'timeout'), before)
   const asked = Promise.withResolvers<void>()
   const loop = shortenConntrackTimeout(() => {
     asked.resolve()
     return isOn
-  }, knob)
+  }, sysctlFile)
   await asked.promise
   await loop.stop()
-  expect(readFileSync(knob, 'utf8')).toBe(after)
+  expect(readFileSync(sysctlFile, 'utf8')).toBe(after)
 })
 
 it('the list of apps that a rollout waits for contains exactly the Deployments, StatefulSets and DaemonSets with fewer ready pods than desired', async () => {

@@ -50,13 +50,13 @@ it('a machine that runs only the mesh tells the download cache that no Kubernete
       ...{ ...report, ...paths, expected },
       kubernetes: { ...kubernetes, root: directory, content, drainTimeoutMs: 1, clusterName: 'test' },
     })
-  const [alone, waiting] = [start('none'), start('k3s')]
+  const [meshOnly, waiting] = [start('none'), start('k3s')]
   onTestFinished(async () => {
-    await Promise.all([alone.stop(), waiting.stop()])
+    await Promise.all([meshOnly.stop(), waiting.stop()])
   })
   // A k3s machine also gets this desired state until it knows its settings.
   waiting.apply({ kind: 'none' })
   expect(kept).toEqual([])
-  alone.apply({ kind: 'none' })
+  meshOnly.apply({ kind: 'none' })
   expect(kept).toEqual([[]])
 })

@@ -7,7 +7,7 @@ import { BLOCK_BYTES, idsOf, lackingIn } from '../../../src/host/downloads/block
 import { ContentStore } from '../../../src/host/downloads/store.ts'
 import { MEBIBYTE, noise, sha256, testNodes } from './nodes.ts'
 
-/** @returns how many bytes the receiver lacked */
+/** Transfers the bytes as a delta, and returns how many bytes the receiver did not already have. */
 async function exchange(index: BlockIndex, bytes: Uint8Array): Promise<number> {
   const piece = await index.pieceOf(await idsOf(bytes), bytes.length)
   if (piece === null) throw new Error('the IDs were refused')
@@ -23,13 +23,13 @@ describe('a delta transfer of part of an OS image', () => {
     const old = Array.from({ length: 6 }, () => noise(BLOCK_BYTES))
     const slots = [old.slice(0, 4), old.slice(3)].map((blocks) => nodes.file(Buffer.concat(blocks)))
     const index = await BlockIndex.of(await Promise.all(slots))
-    const free = [...old, Buffer.alloc(BLOCK_BYTES)]
-    const choices = fc.array(fc.nat(free.length + 1), { minLength: 1, maxLength: 30, size: 'max' })
+    const reusable = [...old, Buffer.alloc(BLOCK_BYTES)]
+    const choices = fc.array(fc.nat(reusable.length + 1), { minLength: 1, maxLength: 30, size: 'max' })
     await fc.assert(
       fc.asyncProperty(choices, fc.nat(BLOCK_BYTES - 1), async (chosen, tail) => {
-        const bytes = Buffer.concat([...chosen.map((i) => free[i] ?? noise(BLOCK_BYTES)), noise(tail)])
+        const bytes = Buffer.concat([...chosen.map((i) => reusable[i] ?? noise(BLOCK_BYTES)), noise(tail)])
         expect(await exchange(index, bytes)).toBe(
-          chosen.filter((i) => i >= free.length).length * BLOCK_BYTES + tail,
+          chosen.filter((i) => i >= reusable.length).length * BLOCK_BYTES + tail,
         )
       }),
       { numRuns: 40 },
@@ -68,18 +68,18 @@ describe('downloading an OS image from a peer', () => {
 
   it.each([0, 10_001])(
     'reuses blocks from a similar local image if the download starts at byte offset %d',
-    async (had) => {
+    async (offset) => {
       const nodes = testNodes()
       const artefact = await (await nodes.start()).content.adoptLocal(await nodes.file(image))
       const directory = await nodes.directory()
       const part = await (await ContentStore.open(directory)).partial(artefact.sha256)
-      await part.append(image.subarray(0, had))
+      await part.append(image.subarray(0, offset))
       await part.close()
       const { content, log } = await nodes.start({ directory })
       const path = await content.ensure(artefact, { similar: [await nodes.file(old)] })
       expect(sha256(await readFile(path))).toBe(artefact.sha256)
       const fields = log.find(({ event }) => event === 'content.fetched')?.fields
-      expect(fields?.fromPeers).toBe(image.length - had)
+      expect(fields?.fromPeers).toBe(image.length - offset)
       expect(fields?.sentByPeers).toBeLessThan(0.55 * MEBIBYTE)
     },
   )

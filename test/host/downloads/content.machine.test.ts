@@ -10,8 +10,9 @@ import { artefactOf, type ContentNode, MEBIBYTE, noise, sha256, testNodes } from
 const SOON = { timeout: 120_000, interval: 20 }
 
 /**
- * A node asks the origin itself if the node before it stalls for a few seconds, as it can on a busy disk. Tests that
- * count the origin's bytes disable these timeouts. test/core/file-sources.test.ts covers them with a fake clock.
+ * A node downloads from the origin server itself if the peer that it waits for stalls for a few seconds, which can
+ * happen on a busy disk. Tests that count the origin's bytes disable these timeouts. test/core/file-sources.test.ts
+ * covers the timeouts with a fake clock.
  */
 function disableOriginFallback(): void {
   const timeouts: Record<'CONTENT_SETTLE_MS' | 'DOWNLOAD_STAGGER_MS' | 'CONTENT_STALL_MS', number> = timing
@@ -150,12 +151,12 @@ describe('peer-to-peer file distribution', {
     const origin = await nodes.origin(noise(MEBIBYTE))
     const { content, directory } = await nodes.start()
     const artefact = artefactOf(noise(MEBIBYTE), origin.url)
-    const leaving = new AbortController()
-    const given = content.ensure(artefact, { signal: leaving.signal }).catch(String)
+    const controller = new AbortController()
+    const pending = content.ensure(artefact, { signal: controller.signal }).catch(String)
     await vi.waitFor(() => expect(content.problems()[0]?.code).toBe('content.checksum'), SOON)
     expect(await readdir(directory)).not.toContain(artefact.sha256)
-    leaving.abort(new Error('nobody wants it any more'))
-    expect(await given).toContain('nobody wants it any more')
+    controller.abort(new Error('nobody wants it any more'))
+    expect(await pending).toContain('nobody wants it any more')
   })
 
   it('lets only one machine download from a URL, even if the URL serves data with the wrong checksum', async () => {
@@ -167,8 +168,8 @@ describe('peer-to-peer file distribution', {
     for (let i = 0; i < 4; i++) all.push(await nodes.start())
     await allConnected(all)
     const artefact = artefactOf(noise(MEBIBYTE), origin.url)
-    const leaving = new AbortController()
-    const { signal } = leaving
+    const controller = new AbortController()
+    const { signal } = controller
     const ensure = ({ content }: ContentNode): Promise<string> =>
       content.ensure({ ...artefact, size: null }, { signal }).catch(String)
     const hasLogged = ({ log }: ContentNode): boolean => log.some(({ event }) => event === 'content.failed')
@@ -181,19 +182,19 @@ describe('peer-to-peer file distribution', {
       await vi.waitFor(() => expect(all.some(hasLogged)).toBe(true), SOON)
     })
     onTestFinished(() => slowDisk.mockRestore())
-    const given = all.map(ensure)
+    const pending = all.map(ensure)
     await vi.waitFor(() => expect(all.every(hasLogged)).toBe(true), SOON)
     for (const { content } of all) expect(content.problems()[0]?.message).toContain(sha256(wrong))
     for (const node of all) expect(node.count('content.liar')).toBe(0)
     // A node that starts later learns of the mismatch too.
     const late = await nodes.start()
     await allConnected([...all, late])
-    given.push(ensure(late))
+    pending.push(ensure(late))
     await vi.waitFor(() => expect(hasLogged(late)).toBe(true), SOON)
     expect(late.content.problems()[0]?.code).toBe('content.checksum')
     expect(origin.sent).toBeLessThan(1.2 * wrong.length)
-    leaving.abort(new Error('nobody wants it any more'))
-    await Promise.all(given)
+    controller.abort(new Error('nobody wants it any more'))
+    await Promise.all(pending)
   })
 
   it('downloads a file again if the stored copy is corrupt', async () => {
@@ -219,7 +220,7 @@ describe('peer-to-peer file distribution', {
     const artefact = artefactOf(bytes, origin.url)
     const { stdout } = await promisify(execFile)(await content.ensure(artefact))
     expect(stdout).toBe('started\n')
-    // The operating system's images are not known yet.
+    // Nothing is deleted until every user of the cache (OS, bundles and apps) has listed the files that it needs.
     expect(await content.keep([])).toEqual([])
     expect(await content.keep([artefact.sha256], 'os')).toEqual([])
     expect(await content.keep([], 'bundles')).toEqual([])

@@ -2,13 +2,13 @@ import { expect, it } from 'vitest'
 import { SLICE_BYTES } from '../../../src/host/downloads/file-protocol.ts'
 import { FlowWindow } from '../../../src/host/downloads/get-file.ts'
 
-interface Line {
+interface Link {
   readonly bytesPerSecond: number
   readonly roundTripMs: number
 }
 
 /** Simulates a one-minute transfer. Returns the longest queueing delay and the utilisation of the link. */
-function minuteOn({ bytesPerSecond, roundTripMs }: Line): {
+function simulateMinute({ bytesPerSecond, roundTripMs }: Link): {
   readonly queueMs: number
   readonly share: number
 } {
@@ -38,8 +38,8 @@ it.each([
   ['a LAN', { bytesPerSecond: 12_500_000, roundTripMs: 1 }],
 ])(
   'a file transfer uses over 75 percent of the bandwidth of %s, with under 1.1 s of queueing delay',
-  (_, line) => {
-    const { queueMs, share } = minuteOn(line)
+  (_, link) => {
+    const { queueMs, share } = simulateMinute(link)
     expect(share).toBeGreaterThan(0.75)
     expect(queueMs).toBeLessThan(1_100)
   },

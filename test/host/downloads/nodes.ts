@@ -66,7 +66,7 @@ export interface Nodes {
 
 export function makeNodes(): Nodes {
   const peers = makePeers()
-  const ends: (() => Promise<unknown>)[] = []
+  const cleanups: (() => Promise<unknown>)[] = []
   const revoked = new Set<NodeId>()
   const agents = new Set<NodeId>()
   const members = new Set<NodeId>()
@@ -74,7 +74,7 @@ export function makeNodes(): Nodes {
 
   const directory = async (): Promise<string> => {
     const path = await mkdtemp(join(tmpdir(), 'muster-content-'))
-    ends.push(() => rm(path, { recursive: true, force: true }))
+    cleanups.push(() => rm(path, { recursive: true, force: true }))
     return path
   }
   return {
@@ -130,12 +130,12 @@ export function makeNodes(): Nodes {
         },
       }
       dialled.push(peer.address)
-      ends.unshift(node.end)
+      cleanups.unshift(node.end)
       return node
     },
     async origin(content) {
       const origin = await startOrigin(content)
-      ends.unshift(origin.kill)
+      cleanups.unshift(origin.kill)
       return origin
     },
     async liar(artefact, bytes) {
@@ -153,11 +153,11 @@ export function makeNodes(): Nodes {
       })
       members.add(peer.id)
       dialled.push(peer.address)
-      ends.unshift(() => peer.network.stop())
+      cleanups.unshift(() => peer.network.stop())
       return peer.id
     },
     async end() {
-      for (const end of ends.splice(0)) await end()
+      for (const end of cleanups.splice(0)) await end()
       await peers.end()
     },
   }
@@ -213,7 +213,7 @@ async function streamBody(origin: TestOrigin, response: ServerResponse, body: Ui
 
 export const noise = (length: number): Uint8Array => new Uint8Array(randomBytes(length))
 
-/** Nodes that stop with the running test. */
+/** Creates a set of nodes that is stopped when the current test finishes. */
 export function testNodes(): Nodes {
   const nodes = makeNodes()
   onTestFinished(() => nodes.end())

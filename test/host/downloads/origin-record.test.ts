@@ -48,7 +48,7 @@ describe('when a peer reports that a download URL serves a corrupt file, the loc
     record.failed(checksumMismatch(ARTEFACT, 'there', WRONG), WRONG, true, 0)
     expect(record.wrong(0)).toBe(WRONG)
     expect(record.isReported).toBe(true)
-    // Other nodes retry before the node that has just tried.
+    // The node that has just tried waits longer, so that other nodes retry first.
     expect([record.hasFailed(4 * MINUTE_MS - 1), record.hasFailed(4 * MINUTE_MS)]).toEqual([true, false])
   })
 

@@ -10,18 +10,18 @@ const root = useEmptyDirectory()
 const BYTES = noise(20 * MEBIBYTE)
 const SUM = sha256(BYTES)
 
-/** Appends the missing bytes up to `end`. */
+/** Appends the missing bytes up to `end`, and returns the offset at which the download resumed. */
 async function fill(store: ContentStore, end = BYTES.length): Promise<number> {
   const part = await store.partial(SUM)
-  const begun = part.bytes
-  for (let at = begun; at < end; at += 64 * 1024)
+  const resumedAt = part.bytes
+  for (let at = resumedAt; at < end; at += 64 * 1024)
     await part.append(BYTES.subarray(at, Math.min(end, at + 64 * 1024)))
   if (end < BYTES.length) await part.close()
   else {
     expect(part.sum()).toBe(SUM)
     await store.complete(SUM, part)
   }
-  return begun
+  return resumedAt
 }
 
 describe('a partial download', () => {

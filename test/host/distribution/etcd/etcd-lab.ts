@@ -1,5 +1,5 @@
 /**
- * Members of real etcd clusters on loopback, each with its own directory. `close` ends all started processes
+ * Members of real etcd clusters on loopback, each with its own directory. `close` kills all started processes
  * by their IDs.
  */
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
@@ -36,7 +36,7 @@ export type EtcdOrder = Extract<DistributionOrder, { kind: 'etcd' }>
 export const GENESIS = digest('a1'.repeat(32))
 export const SECRET = new Uint8Array(32).fill(7)
 
-/** The distribution under test. */
+/** One machine that runs the etcd distribution under test. */
 export class EtcdLabMember {
   readonly self: DatastoreMember
   readonly directory: string
@@ -111,8 +111,8 @@ export class EtcdLabMember {
     this.distribution.apply(this.order(action, more))
   }
 
-  async until(what: string, isSo: (facts: DistributionFacts) => boolean): Promise<void> {
-    await until(`${this.self.name}: ${what}`, () => isSo(this.facts), {
+  async until(what: string, condition: (facts: DistributionFacts) => boolean): Promise<void> {
+    await until(`${this.self.name}: ${what}`, () => condition(this.facts), {
       timeoutMs: WAIT_MS,
       everyMs: 25,
       describe: () => JSON.stringify([this.facts, this.events]),
@@ -238,14 +238,14 @@ export class EtcdLab {
     return path
   }
 
-  /** An `etcd` that first kills the daemon that starts it. */
+  /** Writes an `etcd` wrapper script that kills the daemon that starts it, and returns the script's path. */
   killer(then: 'etcd runs' | 'nothing runs'): string {
     const last = then === 'etcd runs' ? `exec ${ETCD} "$@"` : 'exit 1'
     const script = `[ "$1" = --version ] && exec ${ETCD} --version\nkill -9 $PPID\n${last}`
     return this.program(`killer-${then === 'etcd runs' ? 'starts' : 'only'}`, script)
   }
 
-  /** etcdctl cannot raise this alarm. */
+  /** Raises etcd's NOSPACE alarm through the HTTP API, because etcdctl cannot raise alarms. */
   async raiseSpaceAlarm(member: EtcdLabMember): Promise<void> {
     const keys = join(member.runDirectory, 'etcd')
     const client = readFileSync(join(keys, 'client.pem'))
@@ -256,9 +256,9 @@ export class EtcdLab {
       key: client,
     })
     outgoing.end(JSON.stringify({ action: 'ACTIVATE', alarm: 'NOSPACE' }))
-    const [answer] = await once(outgoing, 'response')
-    answer.resume()
-    if (answer.statusCode !== 200) throw new Error(`etcd refuses the alarm: ${answer.statusCode}`)
+    const [response] = await once(outgoing, 'response')
+    response.resume()
+    if (response.statusCode !== 200) throw new Error(`etcd refuses the alarm: ${response.statusCode}`)
   }
 
   /** Fills the member's disk until `room` is called. */

@@ -115,15 +115,15 @@ describe('the etcd log file', () => {
 
   it('is searched for an exit reason only in the lines that were written since etcd last started', () => {
     const log = new OutputLog(join(directory, 'etcd.log'))
-    const lastWords = (since: number): string => exitReason(log.tail(since)).text
-    expect(lastWords(0)).toBe('nothing')
+    const reasonSince = (since: number): string => exitReason(log.tail(since)).text
+    expect(reasonSince(0)).toBe('nothing')
     appendFileSync(log.path, logLine('fatal', 'the run before'))
     const offset = log.size()
-    expect(lastWords(offset)).toBe('nothing')
+    expect(reasonSince(offset)).toBe('nothing')
     appendFileSync(log.path, logLine('fatal', 'this run'))
-    expect(lastWords(offset)).toBe('this run')
+    expect(reasonSince(offset)).toBe('this run')
     log.rotate(1)
     appendFileSync(log.path, logLine('fatal', 'after'))
-    expect(lastWords(offset + 10_000)).toBe('after')
+    expect(reasonSince(offset + 10_000)).toBe('after')
   })
 })

@@ -148,7 +148,7 @@ describe('the clean-up of stale etcd members', () => {
     plan: { gone?: string[]; evict?: string[]; known?: DatastoreMember[] },
     more: Partial<typeof timeouts> = {},
   ): Promise<string[]> {
-    const surplus = new OrphanedMembers()
+    const orphans = new OrphanedMembers()
     const removed: string[] = []
     for (const [now, members] of seen) {
       const { api } = cluster([...members])
@@ -158,7 +158,7 @@ describe('the clean-up of stale etcd members', () => {
         isOwn: each.id === '1',
         isHealthy: each.name !== '' && !each.isLearner,
       }))
-      const found = await surplus.remove(
+      const found = await orphans.remove(
         { members: observed },
         { known, gone: [], evict: [], ...plan },
         { ...timeouts, ...more },

@@ -1,4 +1,4 @@
-/** Tests for a reset of the datastore: one member continues with its data, the others join it again. */
+/** Tests for a reset of the datastore: one member continues with its data, and the others rejoin. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'

@@ -173,17 +173,17 @@ describe('the k0s network configuration', () => {
 
   it('causes a warning on a 32-bit ARM agent that the node-local load balancer of k0s may not run there', async () => {
     const agent = orderOf({ role: 'agent' })
-    const around = { machine: MACHINE, version: 'v1.36.1+k0s.0' }
-    expect(await k0sWarnings(agent, paths, around, 'arm')).toMatchObject([{ code: 'k0s.no-balancer' }])
-    expect(await k0sWarnings(agent, paths, around, 'x64')).toEqual([])
+    const context = { machine: MACHINE, version: 'v1.36.1+k0s.0' }
+    expect(await k0sWarnings(agent, paths, context, 'arm')).toMatchObject([{ code: 'k0s.no-balancer' }])
+    expect(await k0sWarnings(agent, paths, context, 'x64')).toEqual([])
   })
 
   it('triggers the warning k0s.old-network if k0s.yaml still has the outdated setting `overlay-type: subnet`', async () => {
     const root = testDirectory()
     const config = join(root, 'k0s.yaml')
-    const around = { machine: MACHINE, version: 'v1.36.1+k0s.0' }
-    const warningsNow = () => k0sWarnings(orderOf(), { ...paths, config }, around)
-    const text = k0sYaml(k0sClusterConfig(orderOf(), { ...around, machine: { ...MACHINE, mtu: 1_280 } }))
+    const context = { machine: MACHINE, version: 'v1.36.1+k0s.0' }
+    const warningsNow = () => k0sWarnings(orderOf(), { ...paths, config }, context)
+    const text = k0sYaml(k0sClusterConfig(orderOf(), { ...context, machine: { ...MACHINE, mtu: 1_280 } }))
     writeFileSync(config, text)
     expect(await warningsNow()).toEqual([])
     writeFileSync(config, text.replace('overlay-type: full', 'overlay-type: subnet'))

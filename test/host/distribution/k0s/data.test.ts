@@ -39,7 +39,7 @@ const orderOf = (more: Partial<KubernetesOrder<'k0s'>> = {}): KubernetesOrder<'k
   kind: 'k0s',
   ...more,
 })
-const libraryOf = (ensure: ArtefactStore['ensure']): ArtefactStore => ({
+const artefactStore = (ensure: ArtefactStore['ensure']): ArtefactStore => ({
   ensure,
   offer: async () => undefined,
   find: async () => null,
@@ -76,7 +76,7 @@ describe('the k0s cluster data on a machine', () => {
     expect(readData(paths)).toMatchObject({ isPresent: true, hasLog: false })
   })
 
-  it('is moved to a new backup directory, with the kubelet’s credentials, when muster sets the data aside', async () => {
+  it('can be moved to a new backup directory together with the kubelet’s credentials, while image archives stay in place', async () => {
     const marker = { genesis: orderOf().genesis, epoch: 1 }
     await writeMarker(paths.marker, marker)
     for (const path of [
@@ -111,7 +111,7 @@ describe('the k0s cluster CA', () => {
   it('is downloaded from other members and verified against the checksum in the plan', async () => {
     const fetched = put(join(root, 'fetched'), CA)
     const ensure = vi.fn<ArtefactStore['ensure']>().mockResolvedValue(fetched)
-    const authority = new ClusterCa(paths, libraryOf(ensure))
+    const authority = new ClusterCa(paths, artefactStore(ensure))
     const order = orderOf({ clusterId: CA_SUM })
     expect(() => authority.text(order)).toThrow(
       expect.objectContaining({ problem: expect.objectContaining({ code: 'k0s.no-authority' }) }),

@@ -59,14 +59,14 @@ const runOptions: K3sConfigInput = {
 }
 const configFor = (
   more: Partial<KubernetesOrder<'k3s'>> = {},
-  around: Partial<K3sConfigInput> = {},
-): Record<string, unknown> => parse(configYaml(k3sConfig(orderOf(more), { ...runOptions, ...around })))
+  overrides: Partial<K3sConfigInput> = {},
+): Record<string, unknown> => parse(configYaml(k3sConfig(orderOf(more), { ...runOptions, ...overrides })))
 
 describe('the k3s config.yaml', () => {
   it('sets longer etcd timeouts for high-latency servers, unless k3s is too old to support `etcd-arg`', () => {
     const settings = { ...plainKubernetes(), etcdHeartbeatMs: 1_000 }
-    const pace = ['heartbeat-interval=1000', 'election-timeout=10000']
-    expect(configFor({ settings })['etcd-arg']).toEqual(pace)
+    const timeoutArgs = ['heartbeat-interval=1000', 'election-timeout=10000']
+    expect(configFor({ settings })['etcd-arg']).toEqual(timeoutArgs)
     expect(configFor({ settings }, { version: 'v1.21.3+k3s1' })).not.toHaveProperty('etcd-arg')
     expect(configFor({ settings, role: 'agent' })).not.toHaveProperty('etcd-arg')
     expect(configFor()).not.toHaveProperty('etcd-arg')
@@ -106,13 +106,13 @@ describe('the k3s config.yaml', () => {
 
   it('still contains `server` and `node-ip` if `distribution.replace_args` turns off muster’s default arguments', () => {
     const args = { args: ['--flannel-backend=host-gw'], env: {}, replaceArgs: false, replaceEnv: false }
-    const beside = configFor({ settings: { ...plainKubernetes(), server: args } })
-    expect(beside['flannel-backend']).toBeUndefined()
-    expect(beside['flannel-iface']).toBe('muster0')
-    const instead = configFor({ settings: { ...plainKubernetes(), server: { ...args, replaceArgs: true } } })
-    expect(instead['flannel-iface']).toBeUndefined()
-    expect(instead['node-external-ip']).toBeUndefined()
-    expect(instead).toMatchObject({ server: 'https://10.86.0.2:6443', 'node-ip': '10.86.0.1' })
+    const merged = configFor({ settings: { ...plainKubernetes(), server: args } })
+    expect(merged['flannel-backend']).toBeUndefined()
+    expect(merged['flannel-iface']).toBe('muster0')
+    const replaced = configFor({ settings: { ...plainKubernetes(), server: { ...args, replaceArgs: true } } })
+    expect(replaced['flannel-iface']).toBeUndefined()
+    expect(replaced['node-external-ip']).toBeUndefined()
+    expect(replaced).toMatchObject({ server: 'https://10.86.0.2:6443', 'node-ip': '10.86.0.1' })
   })
 
   it('sets datastore-endpoint only if an external datastore is enabled', () => {
@@ -133,11 +133,14 @@ describe('the k3s config.yaml', () => {
 })
 
 describe('k3s', () => {
-  const text = (more: Partial<KubernetesOrder<'k3s'>> = {}, around: Partial<K3sConfigInput> = {}): string => {
+  const text = (
+    more: Partial<KubernetesOrder<'k3s'>> = {},
+    overrides: Partial<K3sConfigInput> = {},
+  ): string => {
     const order = orderOf(more)
     return restartFingerprint(
       order,
-      k3sConfig(order, { ...runOptions, ...around }),
+      k3sConfig(order, { ...runOptions, ...overrides }),
       k3sEnvironment(order, '/bin'),
     )
   }
@@ -165,18 +168,18 @@ describe('k3s', () => {
 describe('k3s tokens', () => {
   it('have different passwords for servers and agents, and get a new server password when the datastore is re-created', () => {
     const secret = new Uint8Array(32).fill(1)
-    const made = [serverPassword(secret, 1), serverPassword(secret, 2), agentPassword(secret, 1)]
-    expect(new Set(made).size).toBe(3)
-    for (const each of made) expect(each).toMatch(/^[0-9a-f]{64}$/)
+    const passwords = [serverPassword(secret, 1), serverPassword(secret, 2), agentPassword(secret, 1)]
+    expect(new Set(passwords).size).toBe(3)
+    for (const each of passwords) expect(each).toMatch(/^[0-9a-f]{64}$/)
     expect(pinnedToken('ab', 'server', 'pw')).toBe('K10ab::server:pw')
   })
 
   it('identify a single CA by the SHA-256 of its file, and a CA chain by the SHA-256 of the root certificate', async () => {
     const [root, other] = await Promise.all([createAuthority('root'), createAuthority('other')])
-    const below = await sign(root, { commonName: 'below', uses: ['server'] })
+    const leaf = await sign(root, { commonName: 'below', uses: ['server'] })
     const sha256 = (data: string | Buffer): string => createHash('sha256').update(data).digest('hex')
     expect(caHash(root.crt)).toBe(sha256(root.crt))
-    expect(caHash(below.crt + root.crt)).toBe(sha256(new X509Certificate(root.crt).raw))
+    expect(caHash(leaf.crt + root.crt)).toBe(sha256(new X509Certificate(root.crt).raw))
     // A self-signed root is its own chain. `k3s certificate rotate-ca` produces such a file.
     expect(caHash(root.crt + other.crt)).toBe(sha256(root.crt + other.crt))
   })

@@ -21,11 +21,11 @@ import { CA_HASH, k3sOrder, MACHINE, member, pathsIn } from './fixtures.ts'
 
 const root = useEmptyDirectory()
 let paths: K3sPaths
-let around: K3sConfigInput
+let input: K3sConfigInput
 
 beforeEach(() => {
   paths = pathsIn(root)
-  around = { paths, machine: MACHINE, target: null, version: null, endpoint: null, isRooted: false }
+  input = { paths, machine: MACHINE, target: null, version: null, endpoint: null, isRooted: false }
 })
 
 const bob = member('bob', '10.86.0.2')
@@ -36,7 +36,7 @@ describe('the configuration of k3s', () => {
     (action) => {
       const target = action === 'initialise' ? null : bob.address
       const order = k3sOrder({ action, members: action === 'initialise' ? [] : [bob] })
-      const configuration = k3sConfig(order, { ...around, target })
+      const configuration = k3sConfig(order, { ...input, target })
       expect(Object.keys(configuration)).not.toContain('cluster-init')
       expect(k3sArguments(order, paths, [])).toEqual(['server', '--config', paths.config])
       expect(configuration.server).toBe(target === null ? undefined : 'https://10.86.0.2:6443')
@@ -45,7 +45,7 @@ describe('the configuration of k3s', () => {
 
   it('contains a server’s node name, IP addresses, TLS SANs, data directory and token file paths', () => {
     const order = k3sOrder({ members: [bob], servers: [k3sOrder().self, bob] })
-    expect(k3sConfig(order, { ...around, target: bob.address })).toEqual({
+    expect(k3sConfig(order, { ...input, target: bob.address })).toEqual({
       'data-dir': paths.data,
       'node-name': 'ada',
       'node-ip': '10.86.0.1',
@@ -62,7 +62,7 @@ describe('the configuration of k3s', () => {
 
   it('contains no server-only options on an agent', () => {
     const order = k3sOrder({ role: 'agent', secret: null, members: [bob] })
-    const configuration = k3sConfig(order, { ...around, target: bob.address })
+    const configuration = k3sConfig(order, { ...input, target: bob.address })
     expect(Object.keys(configuration).sort()).toEqual([
       'data-dir',
       'flannel-iface',
@@ -97,7 +97,7 @@ describe('the configuration of k3s', () => {
       ],
     }
     const configuration = k3sConfig(k3sOrder({ settings }), {
-      ...around,
+      ...input,
       endpoint: 'postgres://user:secret@db/k3s',
     })
     expect(configuration).toMatchObject({
@@ -115,27 +115,27 @@ describe('the configuration of k3s', () => {
   it('omits a default setting of muster if the user’s k3s arguments override that setting', () => {
     const plain = plainKubernetes()
     const args = ['--flannel-backend=host-gw', '--disable=traefik']
-    const beside = { ...plain, server: { ...plain.server, args, env: { A: 'b' } } }
-    expect(k3sConfig(k3sOrder({ settings: beside }), around)).not.toHaveProperty('flannel-backend')
-    expect(k3sArguments(k3sOrder({ settings: beside }), paths, ['--cluster-init'])).toEqual([
+    const merged = { ...plain, server: { ...plain.server, args, env: { A: 'b' } } }
+    expect(k3sConfig(k3sOrder({ settings: merged }), input)).not.toHaveProperty('flannel-backend')
+    expect(k3sArguments(k3sOrder({ settings: merged }), paths, ['--cluster-init'])).toEqual([
       'server',
       '--config',
       paths.config,
       ...args,
       '--cluster-init',
     ])
-    expect(k3sEnvironment(k3sOrder({ settings: beside }), '/bin')).toEqual({ PATH: '/bin', A: 'b' })
-    const instead = { ...beside, server: { ...beside.server, replaceArgs: true, replaceEnv: true } }
-    const configuration = k3sConfig(k3sOrder({ settings: instead }), around)
+    expect(k3sEnvironment(k3sOrder({ settings: merged }), '/bin')).toEqual({ PATH: '/bin', A: 'b' })
+    const replaced = { ...merged, server: { ...merged.server, replaceArgs: true, replaceEnv: true } }
+    const configuration = k3sConfig(k3sOrder({ settings: replaced }), input)
     expect(configuration).not.toHaveProperty('node-external-ip')
     expect(configuration).toHaveProperty('token-file')
-    expect(k3sEnvironment(k3sOrder({ settings: instead }), '/bin')).toEqual({ PATH: '/bin', A: 'b' })
+    expect(k3sEnvironment(k3sOrder({ settings: replaced }), '/bin')).toEqual({ PATH: '/bin', A: 'b' })
   })
 })
 
 describe('the k3s configuration and token files that muster writes', () => {
   const write = (order: ReturnType<typeof k3sOrder>): Promise<void> =>
-    writeFiles(order, k3sConfig(order, around), paths, around)
+    writeFiles(order, k3sConfig(order, input), paths, input)
   const read = (path: string): string => readFileSync(path, 'utf8').trim()
 
   it('are readable only by their owner (mode 0600)', async () => {

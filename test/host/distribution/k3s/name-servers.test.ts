@@ -7,8 +7,8 @@ import { type Pod, podSchema } from '../../../../src/host/distribution/kubernete
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
 
 const GOOGLE = 'nameserver 8.8.8.8\n'
-const OF_PODS = 'agent/etc/resolv.conf'
-const OF_DHCP = 'run/systemd/resolve/resolv.conf'
+const POD_RESOLV_CONF = 'agent/etc/resolv.conf'
+const DHCP_RESOLV_CONF = 'run/systemd/resolve/resolv.conf'
 const KUBELET = 'agent/etc/kubelet.conf.d/00-k3s-defaults.conf'
 
 const root = useEmptyDirectory()
@@ -16,7 +16,7 @@ let servers: PodNameServers
 let evicted: string[]
 
 const put = (path: string, text: string): string => putFile(join(root, path), text)
-const ofPods = (): string => readFileSync(join(root, OF_PODS), 'utf8').replace(/^#.*\n/gm, '')
+const podResolvConf = (): string => readFileSync(join(root, POD_RESOLV_CONF), 'utf8').replace(/^#.*\n/gm, '')
 
 const pod = (name: string): Pod =>
   podSchema.parse({
@@ -34,16 +34,16 @@ beforeEach(() => {
   servers = new PodNameServers(root, join(root, 'agent'))
   evicted = []
   put('etc/resolv.conf', 'nameserver 127.0.0.53\nsearch .\n')
-  put(OF_PODS, GOOGLE)
-  put(KUBELET, `resolvConf: ${join(root, OF_PODS)}\n`)
+  put(POD_RESOLV_CONF, GOOGLE)
+  put(KUBELET, `resolvConf: ${join(root, POD_RESOLV_CONF)}\n`)
 })
 
 it('muster updates the pods’ resolv.conf and restarts CoreDNS once if DHCP provides name servers only after k3s has started', async () => {
   await servers.follow('ada', api)
-  expect([ofPods(), evicted]).toEqual([GOOGLE, []])
-  put(OF_DHCP, '# by DHCP\nnameserver 192.168.7.1\nnameserver fe80::1%2\nsearch shop\n')
+  expect([podResolvConf(), evicted]).toEqual([GOOGLE, []])
+  put(DHCP_RESOLV_CONF, '# by DHCP\nnameserver 192.168.7.1\nnameserver fe80::1%2\nsearch shop\n')
   await servers.follow('ada', null)
-  expect(ofPods()).toBe('nameserver 192.168.7.1\nsearch shop\n')
+  expect(podResolvConf()).toBe('nameserver 192.168.7.1\nsearch shop\n')
   await servers.follow('ada', { ...api, evict: async () => 'its disruption budget' })
   await servers.follow('ada', api)
   await servers.follow('ada', api)
@@ -52,9 +52,9 @@ it('muster updates the pods’ resolv.conf and restarts CoreDNS once if DHCP pro
 
 it('a change of the host’s DNS servers does not restart CoreDNS if the kubelet uses a custom resolv.conf', async () => {
   put(KUBELET, 'resolvConf: /etc/of-a-person.conf\n')
-  put(OF_DHCP, 'nameserver 192.168.7.1\n')
+  put(DHCP_RESOLV_CONF, 'nameserver 192.168.7.1\n')
   await servers.follow('ada', api)
-  expect([ofPods(), evicted]).toEqual([GOOGLE, []])
+  expect([podResolvConf(), evicted]).toEqual([GOOGLE, []])
 })
 
 it.each(['the host’s', 'the generated'])(

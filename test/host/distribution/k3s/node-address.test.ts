@@ -4,12 +4,12 @@ import { KubernetesApiError, type KubernetesNode } from '../../../../src/host/di
 import { plainNode } from './fixtures.ts'
 
 const HOSTNAME = { type: 'Hostname', address: 'ada.example.org' }
-const at = (address: string): KubernetesNode => ({
+const nodeAt = (address: string): KubernetesNode => ({
   ...plainNode('ada', true),
   addresses: [{ type: 'InternalIP', address }, HOSTNAME],
 })
 
-function apiThat(answer: () => string) {
+function fakeApi(answer: () => string) {
   const asked: unknown[] = []
   return {
     asked,
@@ -22,14 +22,14 @@ function apiThat(answer: () => string) {
 
 describe('updating a Node’s InternalIP', () => {
   it('does nothing if the address is already correct', async () => {
-    const api = apiThat(() => '')
-    expect(await setInternalIp(at('10.86.0.1'), '10.86.0.1', api)).toBe(false)
+    const api = fakeApi(() => '')
+    expect(await setInternalIp(nodeAt('10.86.0.1'), '10.86.0.1', api)).toBe(false)
     expect(api.asked).toEqual([])
   })
 
   it('replaces a wrong InternalIP and keeps the Hostname entry in the Node’s addresses', async () => {
-    const api = apiThat(() => '')
-    expect(await setInternalIp(at('10.86.0.3'), '10.86.0.1', api)).toBe(true)
+    const api = fakeApi(() => '')
+    expect(await setInternalIp(nodeAt('10.86.0.3'), '10.86.0.1', api)).toBe(true)
     const annotations = {
       'k3s.io/internal-ip': '10.86.0.1',
       'alpha.kubernetes.io/provided-node-ip': '10.86.0.1',
@@ -41,10 +41,10 @@ describe('updating a Node’s InternalIP', () => {
 
   it('succeeds if the Node no longer exists (HTTP 404), but fails on HTTP 403', async () => {
     const refusing = (status: number) =>
-      apiThat(() => {
+      fakeApi(() => {
         throw new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', 'no', status)
       })
-    await clearAddress(at('10.86.0.3'), refusing(404))
-    await expect(clearAddress(at('10.86.0.3'), refusing(403))).rejects.toThrow('no')
+    await clearAddress(nodeAt('10.86.0.3'), refusing(404))
+    await expect(clearAddress(nodeAt('10.86.0.3'), refusing(403))).rejects.toThrow('no')
   })
 })

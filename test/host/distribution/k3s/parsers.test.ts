@@ -169,7 +169,7 @@ describe('detecting the executable format of a k3s binary', () => {
 describe('diagnosing a k3s exit from the k3s log', () => {
   const fatal = (message: string): string =>
     `time="2026-01-02T03:04:05Z" level=info msg="Starting k3s v1.33.10+k3s1"\ntime="2026-01-02T03:04:05Z" level=fatal msg=${JSON.stringify(message)}\n`
-  const refusal = (port: number, when: string): string =>
+  const certificateError = (port: number, when: string): string =>
     `Failed to validate connection to cluster at https://127.0.0.1:${port}: CA cert validation failed: Get "https://127.0.0.1:${port}/cacerts": tls: failed to verify certificate: x509: certificate has expired or is not yet valid: current time 2026-12-26T11:38:40Z is ${when} 2026-11-21T11:38:14Z`
 
   it.each([
@@ -203,10 +203,10 @@ describe('diagnosing a k3s exit from the k3s log', () => {
     ],
     ['a read-only file system', 'open /var/lib/rancher/k3s/server/db: read-only file system', 'unwritable'],
     ['a wrong system clock', 'x509: certificate has expired or is not yet valid: current time', 'clock'],
-    ['an expired certificate on the local API server port', refusal(6443, 'after'), 'expired-port'],
-    ['a certificate that is not yet valid as a clock problem', refusal(6443, 'before'), 'clock'],
+    ['an expired certificate on the local API server port', certificateError(6443, 'after'), 'expired-port'],
+    ['a certificate that is not yet valid as a clock problem', certificateError(6443, 'before'), 'clock'],
     // Port 6444 is the agent's load balancer for the servers.
-    ['another server’s expired certificate as a clock problem', refusal(6444, 'after'), 'clock'],
+    ['another server’s expired certificate as a clock problem', certificateError(6444, 'after'), 'clock'],
     ['a missing memory cgroup', 'failed to find memory cgroup (v2)', 'no-cgroups'],
     ['an unsupported cgroup v1', 'kubelet is configured to not run on a host using cgroup v1', 'no-cgroups'],
     [
@@ -260,24 +260,24 @@ describe('diagnosing a k3s exit from the k3s log', () => {
   })
 
   it('recognises "not authorized" in an agent’s retry message as a rejected join token', () => {
-    const asks = 'Waiting to retrieve agent configuration; server is not ready'
-    const line = `time="x" level=info msg="${asks}: failed to retrieve configuration from server: not authorized"`
+    const waiting = 'Waiting to retrieve agent configuration; server is not ready'
+    const line = `time="x" level=info msg="${waiting}: failed to retrieve configuration from server: not authorized"`
     expect(k3sExitReason(line).cause).toBe('token-refused')
   })
 
   it('reports the reason in the "Shutdown request received" line, and ignores later errors', () => {
-    const ending = (reason: string): string =>
+    const shutdownLog = (reason: string): string =>
       [
         'time="x" level=info msg="Starting k3s v1.35.1+k3s1 (c5b15879)"',
         `time="x" level=error msg=${JSON.stringify(`Shutdown request received: ${JSON.stringify(reason)}`)}`,
         'time="x" level=error msg="Failed to record snapshots for cluster: context canceled"',
       ].join('\n')
     const open = 'apiserver exited: open "/etc/audit.yaml": no such file or directory'
-    expect(k3sExitReason(ending(open))).toEqual({ cause: 'other', text: open })
-    expect(k3sExitReason(ending('x'.repeat(900))).text).toMatch(/^x+…$/)
-    const twice =
+    expect(k3sExitReason(shutdownLog(open))).toEqual({ cause: 'other', text: open })
+    expect(k3sExitReason(shutdownLog('x'.repeat(900))).text).toMatch(/^x+…$/)
+    const duplicate =
       'etcd cluster join failed: duplicate node name found, please use a unique name for this node'
-    expect(k3sExitReason(ending(twice)).cause).toBe('duplicate-name')
+    expect(k3sExitReason(shutdownLog(duplicate)).cause).toBe('duplicate-name')
   })
 
   it('recognises a removed member in etcd’s JSON log', () => {
@@ -423,7 +423,7 @@ describe('parsing the journal after systemd restarted k3s', () => {
     'time="x" level=info msg="Starting k3s v1.36.3+k3s1"',
     ...lines,
   ]
-  const CHANCE = 'time="x" level=error msg="Health check error: no route to host"'
+  const UNRELATED = 'time="x" level=error msg="Health check error: no route to host"'
   const LOST = 'E1226 10:00:00.000000 7 controllermanager.go:368] "leaderelection lost"'
 
   it.each([
@@ -436,7 +436,7 @@ describe('parsing the journal after systemd restarted k3s', () => {
       'panic: of old',
       'k3s.service: Main process exited, code=exited, status=2/INVALIDARGUMENT',
     )
-    const journal = [...earlier, ...run(CHANCE, LOST, CHANCE, `k3s.service: ${end}`), ...run(CHANCE)]
+    const journal = [...earlier, ...run(UNRELATED, LOST, UNRELATED, `k3s.service: ${end}`), ...run(UNRELATED)]
     const ended = endedRunIn(journal.join('\n'), 'k3s.service')
     expect([ended.how, k3sExitReason(ended.output).text]).toEqual([how, '"leaderelection lost"'])
   })

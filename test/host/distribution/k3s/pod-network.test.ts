@@ -6,8 +6,12 @@ import { testDirectory } from '../../../directories.ts'
 
 it('muster reports the pod network as broken if flannel’s VXLAN interface disappears and does not return within a grace period', () => {
   const network = new PodNetwork()
-  const isLostAt = (seconds: number, isThere: boolean, through: string | null = 'muster0'): boolean => {
-    network.check('vxlan', through, seconds * 1_000, '7', isThere)
+  const isLostAt = (
+    seconds: number,
+    isPresent: boolean,
+    meshInterface: string | null = 'muster0',
+  ): boolean => {
+    network.check('vxlan', meshInterface, seconds * 1_000, '7', isPresent)
     return network.isLost
   }
   network.forget()

@@ -36,7 +36,7 @@ function put(files: Readonly<Record<string, string | null>>): void {
   }
 }
 
-async function takenAway(): Promise<string[]> {
+async function repairedFiles(): Promise<string[]> {
   const paths = await repair(pathsIn(root))
   expect(paths.filter(existsSync)).toEqual([])
   return paths.map((path) => relative(at(''), path)).sort()
@@ -60,7 +60,7 @@ describe('the repair of k3s credential files after a power cut', () => {
   )
 
   it('keeps files that are intact or are meant to be empty', async () => {
-    expect(await takenAway()).toEqual([])
+    expect(await repairedFiles()).toEqual([])
   })
 
   it.each([
@@ -73,7 +73,7 @@ describe('the repair of k3s credential files after a power cut', () => {
     ['server/db/etcd/name', ''],
   ])('moves the file %s aside if the file is empty or corrupt', async (path, text) => {
     put({ [path]: text })
-    expect([await takenAway(), await takenAway()]).toEqual([[path], []])
+    expect([await repairedFiles(), await repairedFiles()]).toEqual([[path], []])
   })
 
   it.each([
@@ -82,19 +82,19 @@ describe('the repair of k3s credential files after a power cut', () => {
     ['the private key does not match the certificate', { [`${ADMIN}.key`]: other.key }],
   ])('moves the admin client certificate aside if %s', async (_, files) => {
     put(files)
-    expect(await takenAway()).toContain(`${ADMIN}.crt`)
+    expect(await repairedFiles()).toContain(`${ADMIN}.crt`)
     expect(readdirSync(at('server/tls')).join()).toContain('client-admin.crt.torn-')
   })
 
   it('moves both server-ca.key and dynamic-cert.json aside if server-ca.key is empty', async () => {
     put({ 'server/tls/server-ca.key': '' })
-    expect(await takenAway()).toEqual(['server/tls/dynamic-cert.json', 'server/tls/server-ca.key'])
+    expect(await repairedFiles()).toEqual(['server/tls/dynamic-cert.json', 'server/tls/server-ca.key'])
   })
 })
 
 it('muster generates a node password before k3s starts only if the password file is missing or empty', async () => {
   const { nodePassword } = pathsIn(root)
-  const password = (): Promise<string> => takenAway().then(() => readFileSync(nodePassword, 'utf8'))
+  const password = (): Promise<string> => repairedFiles().then(() => readFileSync(nodePassword, 'utf8'))
   expect(await password()).toMatch(/^[0-9a-f]{32}\n$/)
   expect(statSync(nodePassword).mode & 0o777).toBe(0o600)
   writeFileSync(nodePassword, 'of k3s\n')
@@ -121,9 +121,9 @@ describe('the directory into which k3s extracts its bundled programs', () => {
   })
 
   it('is not checked for corruption again after passing the check once', async () => {
-    expect(await takenAway()).toEqual([])
+    expect(await repairedFiles()).toEqual([])
     put({ [`${BIN}/k3s`]: 'patched' })
-    expect(await takenAway()).toEqual([])
+    expect(await repairedFiles()).toEqual([])
   })
 
   it.each([
@@ -132,18 +132,18 @@ describe('the directory into which k3s extracts its bundled programs', () => {
   ])('%s', async (_, target, removed) => {
     put({ [`${BIN}/.links`]: 'aux/iptables iptables-detect.sh\n', [`${BIN}/aux/xtables-nft-multi`]: 'nft' })
     symlinkSync(target, at(`${BIN}/aux/iptables`))
-    expect(await takenAway()).toEqual(removed)
+    expect(await repairedFiles()).toEqual(removed)
   })
 
   it('is kept while a process runs from it, even if it is corrupt', async () => {
     put({ [`${BIN}/k3s`]: 'k' })
     copyFileSync('/bin/sh', at(`${BIN}/sh`))
     const shim = spawn(at(`${BIN}/sh`))
-    const removed = await takenAway()
+    const removed = await repairedFiles()
     shim.stdin.end()
     await once(shim, 'exit')
     expect(removed).toEqual([])
-    expect(await takenAway()).toEqual([VERSION])
+    expect(await repairedFiles()).toEqual([VERSION])
   })
 
   it.each([
@@ -158,7 +158,7 @@ describe('the directory into which k3s extracts its bundled programs', () => {
     ['a CNI plugin’s symlink is missing from data/cni', { 'data/cni/bridge': null }],
   ])('is removed if %s', async (_, files) => {
     put(files)
-    expect(await takenAway()).toEqual([VERSION])
+    expect(await repairedFiles()).toEqual([VERSION])
     expect(readdirSync(at('data'))).toEqual(['cni'])
   })
 })

@@ -10,7 +10,7 @@ import {
 import type { KubernetesApi, KubernetesNode } from '../../../../src/host/distribution/kubernetes/api.ts'
 import { k3sOrder, member, pathsIn, plainNode } from './fixtures.ts'
 
-const at = (name: string, address: string): KubernetesNode => ({
+const nodeAt = (name: string, address: string): KubernetesNode => ({
   ...plainNode(name, false),
   addresses: [{ type: 'InternalIP', address }],
 })
@@ -25,19 +25,19 @@ it('muster deletes the k3s node password Secrets after restoring a snapshot of t
   await noteRestore(paths, order, null)
   expect([isRestoreUnfinished(paths, order), hasFormerToken(paths, order)]).toEqual([true, false])
 
-  const forgotten: string[] = []
-  const reported: Record<string, unknown> = {}
+  const deleted: string[] = []
+  const patched: Record<string, unknown> = {}
   const api = {
-    nodes: async () => [at('ada', '10.86.0.1'), at('bob', '10.86.0.1'), at('cyd', '10.86.0.3')],
-    delete: async (path: string) => forgotten.push(path) > 0,
+    nodes: async () => [nodeAt('ada', '10.86.0.1'), nodeAt('bob', '10.86.0.1'), nodeAt('cyd', '10.86.0.3')],
+    delete: async (path: string) => deleted.push(path) > 0,
     async request(_: string, path: string, body: { status: { addresses: unknown } }): Promise<string> {
-      reported[path] = body.status.addresses
+      patched[path] = body.status.addresses
       return ''
     },
   }
   expect(await finishRestore(order, api as unknown as KubernetesApi, paths)).toBe(true)
-  expect(forgotten.map((path) => /secrets\/(\w+)/.exec(path)?.[1])).toEqual(['ada', 'bob', 'cyd'])
-  expect(reported).toEqual({
+  expect(deleted.map((path) => /secrets\/(\w+)/.exec(path)?.[1])).toEqual(['ada', 'bob', 'cyd'])
+  expect(patched).toEqual({
     '/api/v1/nodes/bob/status': [{ type: 'InternalIP', address: '10.86.0.2' }],
     '/api/v1/nodes/cyd/status': null,
   })

@@ -9,13 +9,13 @@ describe('token rotation on a k3s server', () => {
   const order = k3sOrder({ secret, otherSecret })
 
   /** @param status the HTTP status with which k3s rejects the new token, or null if it accepts the token */
-  async function renewedBy(status: number | null) {
+  async function rotateWith(status: number | null) {
     const given: unknown[] = []
     const api = {
-      async request(method: string, path: string, body: unknown, by: unknown): Promise<string> {
+      async request(method: string, path: string, body: unknown, credentials: unknown): Promise<string> {
         if (method === 'GET' && status !== null)
           throw new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', path, status)
-        if (method === 'PUT') given.push(body, by)
+        if (method === 'PUT') given.push(body, credentials)
         return ''
       },
     }
@@ -26,7 +26,7 @@ describe('token rotation on a k3s server', () => {
     ['embedded etcd', null],
     ['an external datastore', 400],
   ])('counts as complete if k3s already accepts the new server token and uses %s', async (_, status) => {
-    expect(await renewedBy(status)).toEqual({ isRenewed: true, given: [] })
+    expect(await rotateWith(status)).toEqual({ isRenewed: true, given: [] })
   })
 
   it.each([401, 403])(
@@ -34,11 +34,11 @@ describe('token rotation on a k3s server', () => {
     async (status) => {
       const [newToken, password] = [secret, otherSecret].map((each) => serverPassword(each, order.made))
       const given = [{ newToken }, { user: 'server', password }]
-      expect(await renewedBy(status)).toEqual({ isRenewed: false, given })
+      expect(await rotateWith(status)).toEqual({ isRenewed: false, given })
     },
   )
 
   it('fails with k3s.token-not-rotated if k3s returns HTTP 503 when muster tests the new server token', async () => {
-    await expect(renewedBy(503)).rejects.toMatchObject({ problem: { code: 'k3s.token-not-rotated' } })
+    await expect(rotateWith(503)).rejects.toMatchObject({ problem: { code: 'k3s.token-not-rotated' } })
   })
 })

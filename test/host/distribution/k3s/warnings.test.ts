@@ -26,9 +26,9 @@ beforeEach(() => {
 })
 
 const write = (order = k3sOrder(), version: string | null = NEW): Promise<void> => {
-  const around = { machine: MACHINE, target: null, version }
-  const configuration = k3sConfig(order, { ...around, paths, endpoint: null, isRooted: false })
-  return writeFiles(order, configuration, paths, around)
+  const input = { machine: MACHINE, target: null, version }
+  const configuration = k3sConfig(order, { ...input, paths, endpoint: null, isRooted: false })
+  return writeFiles(order, configuration, paths, input)
 }
 
 describe('the embedded k3s registry', () => {
@@ -56,12 +56,12 @@ describe('the embedded k3s registry', () => {
   })
 
   it('causes a warning if the file that the user passes with --private-registry defines no mirrors', async () => {
-    const named = putFile(join(root, 'mine.yaml'), 'configs: {}\n')
+    const customFile = putFile(join(root, 'mine.yaml'), 'configs: {}\n')
     const { settings } = SHARING
-    const server = { ...settings.server, args: [`--private-registry=${named}`] }
+    const server = { ...settings.server, args: [`--private-registry=${customFile}`] }
     const order = k3sOrder({ settings: { ...settings, server } })
     expect(await k3sWarnings(order, paths, NEW)).toMatchObject([
-      { code: 'k3s.no-mirrors', message: expect.stringContaining(named) },
+      { code: 'k3s.no-mirrors', message: expect.stringContaining(customFile) },
     ])
   })
 

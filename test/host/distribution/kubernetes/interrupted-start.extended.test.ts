@@ -1,4 +1,4 @@
-/** A shell script acts as a fake k3s. */
+/** Tests interrupted and refused starts of k3s, with a shell script as a fake k3s. */
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
@@ -33,7 +33,7 @@ exec sleep 1000
 const root = useSharedDirectory()
 
 /** Sets up a machine whose first k3s start was interrupted just after etcd started. */
-function cutOff(
+function interruptedMachine(
   name: string,
   isStandIn = false,
   more: Partial<Distro> = {},
@@ -79,7 +79,7 @@ function cutOff(
   return {
     distribution: new DatastoreReconciler(
       { ...options, directory: distro.paths.state, pollFastMs: 500 },
-      (driving) => new KubernetesBackend(options, unresponsive, driving),
+      (context) => new KubernetesBackend(options, unresponsive, context),
     ),
     starts: () => (existsSync(starts) ? readFileSync(starts, 'utf8').trim().split('\n') : []),
     data,
@@ -92,7 +92,7 @@ const order = (more: Partial<KubernetesOrder<'k3s'>>): KubernetesOrder<'k3s'> =>
 }
 
 it('an interrupted k3s bootstrap starts over, and its partial data is moved aside', async () => {
-  const { distribution, starts, data } = cutOff('founding')
+  const { distribution, starts, data } = interruptedMachine('founding')
   distribution.apply(order({ action: 'initialise' }))
   await until('the bootstrap restarts', () => starts().at(-1)?.includes('--cluster-init'))
   expect(starts()[0]).not.toContain('--cluster-init')
@@ -101,12 +101,12 @@ it('an interrupted k3s bootstrap starts over, and its partial data is moved asid
 })
 
 it('a k3s bootstrap that never became healthy starts over after a reboot, even if k3s logs no error', async () => {
-  const first = cutOff('unfinished')
+  const first = interruptedMachine('unfinished')
   rmSync(first.data, { recursive: true })
   first.distribution.apply(order({ action: 'initialise' }))
   await until('it has a log', () => first.distribution.facts().dataBegun)
   await first.distribution.stop()
-  const { distribution, starts, data } = cutOff('unfinished')
+  const { distribution, starts, data } = interruptedMachine('unfinished')
   distribution.apply(order({ action: 'initialise' }))
   await until('it is started again', () => starts().length > 1)
   await distribution.stop()
@@ -116,7 +116,7 @@ it('a k3s bootstrap that never became healthy starts over after a reboot, even i
 
 it('muster restarts the first server’s k3s without --cluster-init once the new cluster has been healthy', async () => {
   const seen = { memberState: 'voter', hasQuorum: true, apiReady: true, clusterId: 'c4' } as const
-  const first = cutOff('finished', false, {
+  const first = interruptedMachine('finished', false, {
     observe: async () => ({ ...NOTHING_OBSERVED, ...seen }),
     renewToken: async () => true,
   })
@@ -127,7 +127,7 @@ it('muster restarts the first server’s k3s without --cluster-init once the new
     () => first.distribution.facts().healthy && first.distribution.facts().dataBegun,
   )
   await first.distribution.stop()
-  const { distribution, starts } = cutOff('finished')
+  const { distribution, starts } = interruptedMachine('finished')
   distribution.apply(order({ action: 'initialise' }))
   await until('it is started again', () => starts().length > 1)
   await distribution.stop()
@@ -135,7 +135,7 @@ it('muster restarts the first server’s k3s without --cluster-init once the new
 })
 
 it('muster reports the error of the first crash if k3s crashes repeatedly during bootstrap', async () => {
-  const { distribution, data } = cutOff('always')
+  const { distribution, data } = interruptedMachine('always')
   rmSync(data, { recursive: true })
   const binary = join(root, 'always/k3s')
   writeFileSync(
@@ -143,7 +143,7 @@ it('muster reports the error of the first crash if k3s crashes repeatedly during
     readFileSync(binary, 'utf8').replace('exec sleep 1000', 'echo Error: no containerd; exit 1'),
   )
   distribution.apply(order({ action: 'initialise' }))
-  // The problem is visible only during the back-off. Otherwise muster starts over immediately.
+  // The problem is reported only during the back-off after repeated crashes. Before that, muster retries immediately.
   const { message, hint } = await until('a problem is reported', () =>
     distribution.facts().problems.find(({ code }) => code === 'k3s.never-began'),
   )
@@ -156,7 +156,7 @@ it('muster reports the error of the first crash if k3s crashes repeatedly during
 it('k3s is not started while the clock is in the year 2000, because its CAs would expire once the clock is set', async () => {
   vi.useFakeTimers({ toFake: ['Date'], now: Date.UTC(2000, 0, 1) })
   onTestFinished(() => void vi.useRealTimers())
-  const { distribution, starts, data } = cutOff('clock')
+  const { distribution, starts, data } = interruptedMachine('clock')
   rmSync(data, { recursive: true })
   distribution.apply(order({ action: 'initialise' }))
   await until('a problem is reported', () =>
@@ -169,7 +169,7 @@ it('k3s is not started while the clock is in the year 2000, because its CAs woul
 })
 
 it('the data of an established cluster is never moved aside because of a k3s error', async () => {
-  const { distribution, starts, data } = cutOff('later')
+  const { distribution, starts, data } = interruptedMachine('later')
   distribution.apply(order({ action: 'run', clusterId: 'c4'.repeat(32) }))
   await until('a problem is reported', () =>
     distribution.facts().problems.some(({ code }) => code === 'k3s.never-began'),
@@ -181,7 +181,7 @@ it('the data of an established cluster is never moved aside because of a k3s err
 })
 
 it('muster refuses to start a preinstalled k3s of an older minor version after `distribution.version` is unset', async () => {
-  const { distribution, starts } = cutOff('older')
+  const { distribution, starts } = interruptedMachine('older')
   const last = { role: 'server', name: 'ada', revision: 1, digest: 'd'.repeat(64), target: null } as const
   mkdirSync(join(root, 'older/state'), { recursive: true })
   await writeStarted(join(root, 'older/state'), { ...last, k3s: 'v1.36.4+k3s1', artefacts: [], before: [] })
@@ -206,7 +206,7 @@ it('muster refuses to start an older k3s minor version after the machine falls b
   const settings = plainKubernetes()
   const same = { revision: 1, settings, prepare: { revision: 1, settings } }
   const refusing = async (isStandIn: boolean) => {
-    const machine = cutOff('stand-in', isStandIn)
+    const machine = interruptedMachine('stand-in', isStandIn)
     machine.distribution.apply(order({ action: 'run', clusterId: 'c4'.repeat(32), version: null, ...same }))
     await until('a problem is reported', () =>
       machine.distribution

@@ -3,10 +3,10 @@ import { kubeconfig } from '../../../../src/host/distribution/kubernetes/kubecon
 import { k3sOrder, MACHINE } from '../k3s/fixtures.ts'
 
 test('a kubeconfig request fails with an explanation on an agent, and on a server where k3s has not started', () => {
-  const asked = (role: 'agent' | 'server') => () =>
+  const requestOn = (role: 'agent' | 'server') => () =>
     kubeconfig('lan', k3sOrder({ role }), MACHINE, null, 'shop-12')
-  expect(asked('agent')).toThrow('only a server that runs k3s')
-  expect(asked('server')).toThrow('on this machine yet')
+  expect(requestOn('agent')).toThrow('only a server that runs k3s')
+  expect(requestOn('server')).toThrow('on this machine yet')
 })
 
 test('a generated kubeconfig sets tls-server-name to kubernetes.default, so that TLS verification does not depend on the server’s IP address', () => {

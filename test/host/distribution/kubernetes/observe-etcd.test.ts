@@ -1,4 +1,4 @@
-/** A new etcd 3.6 voter serves no clients for about fifteen seconds. */
+/** Tests observing a local etcd that serves no clients, like a new etcd 3.6 voter in its first fifteen seconds. */
 import { expect, it } from 'vitest'
 import { type EtcdClient, EtcdError, type EtcdMember } from '../../../../src/host/distribution/etcd/client.ts'
 import { observeEtcd } from '../../../../src/host/distribution/kubernetes/observe-etcd.ts'

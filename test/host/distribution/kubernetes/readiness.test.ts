@@ -13,13 +13,13 @@ import { CA_HASH, k3sOrder, member, plainNode } from '../k3s/fixtures.ts'
 
 const NODE = plainNode('ada', true)
 /** A voter whose API server is not ready yet. */
-const VOTES: ClusterObservation = {
+const VOTER: ClusterObservation = {
   ...NOTHING_OBSERVED,
   clusterId: CA_HASH,
   memberState: 'voter',
   hasQuorum: true,
 }
-const SERVES: ClusterObservation = { ...VOTES, apiReady: true, nodes: [NODE], self: NODE }
+const SERVING: ClusterObservation = { ...VOTER, apiReady: true, nodes: [NODE], self: NODE }
 
 describe('the Kubernetes health check of an agent', () => {
   it('reports only a warning if the agent can reach no server, so that the outage does not halt a rollout', () => {
@@ -44,7 +44,7 @@ describe('in the Kubernetes health check, a server', () => {
   it('reports datastore.no-space before any other problem if its datastore is full', () => {
     const order = k3sOrder({ clusterId: CA_HASH })
     const other = { code: 'k3s.certificates', severity: 'warning', message: '', hint: '' } as const
-    for (const observed of [SERVES, VOTES, { ...VOTES, hasQuorum: false }])
+    for (const observed of [SERVING, VOTER, { ...VOTER, hasQuorum: false }])
       for (const told of [[], [other]]) {
         const observations = { observed: { ...observed, isFull: true }, isRunning: true, hasNode: true }
         expect(readinessProblems(order, { ...observations, told, unreachable: [] })[0]).toMatchObject({
@@ -56,25 +56,25 @@ describe('in the Kubernetes health check, a server', () => {
 
   it('counts as healthy during cluster initialisation only once its API server responds', () => {
     const order = k3sOrder({ action: 'initialise' })
-    expect(isHealthy(order, VOTES)).toBe(false)
-    expect(isHealthy(order, { ...SERVES, clusterId: null })).toBe(false)
-    expect(isHealthy(order, SERVES)).toBe(true)
+    expect(isHealthy(order, VOTER)).toBe(false)
+    expect(isHealthy(order, { ...SERVING, clusterId: null })).toBe(false)
+    expect(isHealthy(order, SERVING)).toBe(true)
   })
 
   it('counts as healthy while joining only if it is an etcd voter and etcd has quorum', () => {
     const order = k3sOrder({ action: 'join', clusterId: CA_HASH })
-    expect(isHealthy(order, VOTES)).toBe(true)
-    expect(isHealthy(order, { ...VOTES, memberState: 'learner' })).toBe(false)
-    expect(isHealthy(order, { ...VOTES, hasQuorum: false })).toBe(false)
-    expect(isHealthy(order, { ...VOTES, clusterId: 'd'.repeat(64) })).toBe(false)
+    expect(isHealthy(order, VOTER)).toBe(true)
+    expect(isHealthy(order, { ...VOTER, memberState: 'learner' })).toBe(false)
+    expect(isHealthy(order, { ...VOTER, hasQuorum: false })).toBe(false)
+    expect(isHealthy(order, { ...VOTER, clusterId: 'd'.repeat(64) })).toBe(false)
   })
 
   it('counts as ready only if its API server is ready and, on a server with a kubelet, its Node is Ready', () => {
     const order = k3sOrder({ clusterId: CA_HASH })
-    expect(isReady(order, SERVES, true)).toBe(true)
+    expect(isReady(order, SERVING, true)).toBe(true)
     for (const lacking of [{ apiReady: false }, { self: null }, { self: { ...NODE, ready: false } }])
-      expect(isReady(order, { ...SERVES, ...lacking }, true)).toBe(false)
-    expect(isReady(order, { ...SERVES, self: null }, false)).toBe(true)
+      expect(isReady(order, { ...SERVING, ...lacking }, true)).toBe(false)
+    expect(isReady(order, { ...SERVING, self: null }, false)).toBe(true)
   })
 
   it('is expected to have a Node unless the user disables its kubelet', () => {

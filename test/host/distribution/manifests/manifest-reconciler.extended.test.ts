@@ -145,7 +145,7 @@ describe('the manifest reconciler', () => {
     await expect.poll(downloads).toHaveLength(2)
   })
 
-  test('stops k3s from applying an outdated manifest file even while a lookup in the download cache hangs', async () => {
+  test('stops k0s from applying an outdated manifest file even while a lookup in the download cache hangs', async () => {
     const { content, order, seen } = started()
     const stalled = Promise.withResolvers<null>()
     onTestFinished(() => stalled.resolve(null))
@@ -238,7 +238,8 @@ test('the manifest reconciler does not rewrite unchanged manifest files when ano
   const { order, seen, logged } = await server('k3s')
   await order({ shop: ONE, bar: TWO })
   await expect.poll(() => [seen('shop'), seen('bar')]).toEqual([ONE, TWO])
-  // Use a second guard as a clock: it starts later and is never renewed, so it expires after the first lease.
+  // Use a second watchdog as a timer. It starts later and gets no keepalives, so it exits only after the reconciler's
+  // first lease would have expired.
   const clock = startManifestGuard(disk('k3s').directory)
   await expect.poll(() => clock.isRunning).toBe(false)
   await order({ shop: ONE, bar: TWO, till: ONE })

@@ -86,7 +86,7 @@ describe('the CoreDNS configuration', () => {
     ['k0s', K0S],
     ['k3s', K3S],
   ])(
-    'keeps muster’s DNS entries on %s unless the machine being cleaned up is the one that wrote them',
+    'loses muster’s DNS entries on %s during a machine’s clean-up only if that machine wrote the entries',
     async (_, corefile) => {
       const maps: Record<string, Data> = { coredns: { Corefile: corefile } }
       await update(apiWith(maps))

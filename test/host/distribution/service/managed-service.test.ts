@@ -19,7 +19,7 @@ import {
 import { useEmptyDirectory } from '../../../directories.ts'
 
 const IDLE: ServiceStatus = { pid: null, isActive: false, restarts: 0 }
-const RUNS: ServiceStatus = { pid: 42, isActive: true, restarts: 0 }
+const RUNNING: ServiceStatus = { pid: 42, isActive: true, restarts: 0 }
 const LAUNCH: Launch = {
   role: 'server',
   binary: '/opt/k3s',
@@ -31,18 +31,18 @@ const LAUNCH: Launch = {
 const root = useEmptyDirectory()
 let run: string
 let service: Service
-let asked: string[]
-const seen = new Map<NodeRole, ServiceStatus>()
+let calls: string[]
+const statuses = new Map<NodeRole, ServiceStatus>()
 
 beforeEach(() => {
   run = join(root, 'run')
   mkdirSync(run)
-  asked = []
-  seen.clear()
-  const ask = (verb: string) => async (role: NodeRole) => {
-    asked.push(`${verb} ${role}`)
-    if (verb === 'start') seen.set(role, RUNS)
-    if (verb === 'stop') seen.set(role, IDLE)
+  calls = []
+  statuses.clear()
+  const record = (command: string) => async (role: NodeRole) => {
+    calls.push(`${command} ${role}`)
+    if (command === 'start') statuses.set(role, RUNNING)
+    if (command === 'stop') statuses.set(role, IDLE)
   }
   const manager: InitSystem = {
     program: K3S,
@@ -60,20 +60,20 @@ beforeEach(() => {
         log: join(root, 'log'),
       }),
     dropIns: ({ role }) => [{ path: `${unitPath(role)}.d/last.conf`, text: 'ExecStart=\n' }],
-    reload: async () => void asked.push('reload'),
-    status: async (role) => seen.get(role) ?? IDLE,
-    start: ask('start'),
-    stop: ask('stop'),
-    enable: ask('enable'),
-    disable: ask('disable'),
+    reload: async () => void calls.push('reload'),
+    status: async (role) => statuses.get(role) ?? IDLE,
+    start: record('start'),
+    stop: record('stop'),
+    enable: record('enable'),
+    disable: record('disable'),
     output: async () => 'something',
     endedRun: async () => ({ how: 'code 1', output: 'something' }),
-    maintain: async () => void asked.push('rotate'),
+    maintain: async () => void calls.push('rotate'),
   }
   service = managedService(manager, run, {
     onExit: () => undefined,
     note: () => undefined,
-    exitProblem: (_words, how, failures) => ({
+    exitProblem: (_reason, how, failures) => ({
       code: 'k3s.keeps-failing',
       severity: 'error',
       message: `${how} ${failures}`,
@@ -96,7 +96,7 @@ describe('the k3s system service', () => {
     expect(existsSync(startPath(run))).toBe(false)
     await service.end('the test ends')
     expect(existsSync(permitPath(run))).toBe(false)
-    expect(asked.slice(-3)).toEqual(['stop server', 'disable server', 'reload'])
+    expect(calls.slice(-3)).toEqual(['stop server', 'disable server', 'reload'])
     expect(service.isRunning).toBe(false)
     // The environment file contains secrets.
     expect([unitPath('server'), `${unitPath('server')}.env`].filter(existsSync)).toEqual([])
@@ -106,25 +106,25 @@ describe('the k3s system service', () => {
     await service.start({ ...LAUNCH, role: 'agent', args: ['agent'] })
     expect(await service.adopt()).toBe(true)
     await service.start(LAUNCH)
-    expect(asked).toContain('stop agent')
-    expect(asked).toContain('disable agent')
+    expect(calls).toContain('stop agent')
+    expect(calls).toContain('disable agent')
   })
 
   it('keeps running while muster rewrites and reloads its outdated unit file', async () => {
     await service.start(LAUNCH)
     const current = readFileSync(unitPath('server'), 'utf8')
     writeFileSync(unitPath('server'), current.replace(/^MemoryMin.*/m, ''))
-    asked = []
+    calls = []
     await service.adopt()
     await service.enable(LAUNCH)
     expect(readFileSync(unitPath('server'), 'utf8')).toBe(current)
-    expect(asked).toEqual(['reload', 'enable server'])
+    expect(calls).toEqual(['reload', 'enable server'])
   })
 
   it('does not count as running if the unit is still waiting for muster’s permission to start k3s after a reboot', async () => {
     await service.start(LAUNCH)
     rmSync(permitPath(run))
-    seen.set('server', { ...RUNS, pid: null })
+    statuses.set('server', { ...RUNNING, pid: null })
     expect(await service.adopt()).toBe(false)
     await service.start(LAUNCH)
     expect(existsSync(permitPath(run))).toBe(true)
@@ -133,30 +133,30 @@ describe('the k3s system service', () => {
 
   it('has its log file rotated even while k3s is unhealthy', async () => {
     await service.start(LAUNCH)
-    expect(asked).not.toContain('rotate')
+    expect(calls).not.toContain('rotate')
     await service.checkExit(0)
-    expect(asked).toContain('rotate')
+    expect(calls).toContain('rotate')
   })
 
   it('is neither taken over nor stopped if muster did not install it', async () => {
     writeFileSync(unitPath('server'), '[Unit]\nDescription=Lightweight Kubernetes\n')
-    seen.set('server', RUNS)
-    seen.set('agent', RUNS)
+    statuses.set('server', RUNNING)
+    statuses.set('agent', RUNNING)
     expect(await service.adopt()).toBe(false)
     await service.end('it should not run here')
     const start = () => service.start({ ...LAUNCH, role: 'agent', args: ['agent'] })
     await expect(start()).rejects.toMatchObject({
       problem: { hint: expect.stringContaining('`systemctl disable --now k3s`') },
     })
-    seen.set('server', IDLE)
+    statuses.set('server', IDLE)
     await start()
-    expect(asked.filter((each) => each.endsWith('server'))).toEqual([])
+    expect(calls.filter((each) => each.endsWith('server'))).toEqual([])
   })
 
   it('is reported as having crashed if the service manager’s restart count has increased', async () => {
     await service.start(LAUNCH)
     expect(await service.checkExit(0)).toBe(false)
-    seen.set('server', { ...RUNS, restarts: 2 })
+    statuses.set('server', { ...RUNNING, restarts: 2 })
     expect(await service.checkExit(0)).toBe(true)
     expect(service.failure?.message).toBe('code 1 2')
     service.forgetFailures()
@@ -165,7 +165,7 @@ describe('the k3s system service', () => {
 })
 
 describe('the k3s service definition', () => {
-  const place = {
+  const settings = {
     program: K3S,
     role: 'server' as const,
     binary: '/opt/my k3s',
@@ -176,7 +176,7 @@ describe('the k3s service definition', () => {
   }
 
   it('makes systemd wait to start k3s until muster creates the marker file "may-run"', () => {
-    const text = systemdUnit(place)
+    const text = systemdUnit(settings)
     expect(text).toContain(
       'ExecStart="/opt/my k3s" server "--kubelet-arg=a=%%n$$HOME" "it\'s" $MUSTER_K3S_START',
     )
@@ -185,13 +185,13 @@ describe('the k3s service definition', () => {
   })
 
   it('reserves 1280 MiB with systemd’s MemoryMin, and caps the parent slice’s reservation at two thirds of the RAM', () => {
-    expect(systemdUnit(place)).toContain('MemoryMin=1280M')
-    expect(systemdSlice(place, 8 * 2 ** 30)).toContain('MemoryMin=1280M')
-    expect(systemdSlice(place, 2 ** 30)).toContain('MemoryMin=682M')
+    expect(systemdUnit(settings)).toContain('MemoryMin=1280M')
+    expect(systemdSlice(settings, 8 * 2 ** 30)).toContain('MemoryMin=1280M')
+    expect(systemdSlice(settings, 2 ** 30)).toContain('MemoryMin=682M')
   })
 
   it('makes OpenRC wait to start k3s until muster creates the marker file "may-run"', () => {
-    const text = openrcScript(place)
+    const text = openrcScript(settings)
     expect(text.startsWith('#!/sbin/openrc-run\n')).toBe(true)
     // OpenRC's helpers need their own PATH, which k3s' environment must not replace.
     expect(text).toContain('set +o allexport\nexport PATH="$openrc_path:$PATH"\n')

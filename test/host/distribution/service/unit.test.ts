@@ -18,10 +18,10 @@ import { putFile, useEmptyDirectory } from '../../../directories.ts'
 const run = promisify(execFile)
 
 /** Characters that systemd or a shell treats specially. */
-const NASTY = `--kubelet-arg=a b$c%d"e'f\\g\`h`
+const SPECIAL_ARG = `--kubelet-arg=a b$c%d"e'f\\g\`h`
 
 const root = useEmptyDirectory()
-let place: UnitSettings
+let settings: UnitSettings
 /** The file in which the fake k3s records its arguments. */
 let argumentsFile: string
 
@@ -29,17 +29,17 @@ beforeEach(() => {
   const binary = join(root, 'k3s')
   argumentsFile = join(root, 'told')
   putFile(binary, `#!/bin/sh\nprintf '%s\\n' "$@" "$MOTTO" >${argumentsFile}\n`, 0o755)
-  place = {
+  settings = {
     program: K3S,
     role: 'server',
     binary,
-    args: ['server', '--config', '/etc/rancher/k3s/config.yaml', NASTY],
+    args: ['server', '--config', '/etc/rancher/k3s/config.yaml', SPECIAL_ARG],
     environmentFile: join(root, 'environment'),
     run: join(root, 'run'),
     log: join(root, 'k3s.log'),
   }
-  mkdirSync(place.run)
-  writeFileSync(place.environmentFile, environmentText(K3S, { MOTTO: `one "token" $and \`all\`` }))
+  mkdirSync(settings.run)
+  writeFileSync(settings.environmentFile, environmentText(K3S, { MOTTO: `one "token" $and \`all\`` }))
 })
 
 describe('the systemd unit of k3s', () => {
@@ -48,7 +48,7 @@ describe('the systemd unit of k3s', () => {
     { tags: ['systemd'] },
     async (role) => {
       const path = join(root, role === 'server' ? 'k3s.service' : 'k3s-agent.service')
-      writeFileSync(path, systemdUnit({ ...place, role }))
+      writeFileSync(path, systemdUnit({ ...settings, role }))
       // systemd-analyze exits with 0 despite unknown keys, so check its output.
       const { stderr } = await run('systemd-analyze', ['verify', '--man=no', path])
       expect(stderr.split('\n').filter((line) => line.includes('k3s'))).toEqual([])
@@ -56,12 +56,12 @@ describe('the systemd unit of k3s', () => {
   )
 
   it('reads flags for a single start from an environment file, and never contains --cluster-init itself', () => {
-    const unit = systemdUnit(place)
-    expect(unit).toContain(`until [ -e ${permitPath(place.run)} ]`)
-    expect(unit).toContain(`EnvironmentFile=-${startPath(place.run)}`)
+    const unit = systemdUnit(settings)
+    expect(unit).toContain(`until [ -e ${permitPath(settings.run)} ]`)
+    expect(unit).toContain(`EnvironmentFile=-${startPath(settings.run)}`)
     expect(unit).toContain('Conflicts=k3s-agent.service')
     expect(unit).toMatch(/^ExecStart=.* "--kubelet-arg=a b\$\$c%%d\\"e'f\\\\g`h" \$MUSTER_K3S_START$/m)
-    expect(unit + openrcScript(place)).not.toContain('cluster-init')
+    expect(unit + openrcScript(settings)).not.toContain('cluster-init')
   })
 
   it('takes precedence over an ExecStart in an existing override.conf drop-in', {
@@ -69,9 +69,9 @@ describe('the systemd unit of k3s', () => {
   }, async () => {
     const units = join(root, 'etc/systemd/system')
     mkdirSync(join(units, 'k3s.service.d'), { recursive: true })
-    writeFileSync(join(units, 'k3s.service'), systemdUnit(place))
+    writeFileSync(join(units, 'k3s.service'), systemdUnit(settings))
     writeFileSync(join(units, 'k3s.service.d/override.conf'), '[Service]\nExecStart=\nExecStart=/bin/false\n')
-    writeFileSync(join(units, 'k3s.service.d/zz-muster.conf'), systemdCommand(place))
+    writeFileSync(join(units, 'k3s.service.d/zz-muster.conf'), systemdCommand(settings))
     const { stdout } = await run('systemd-analyze', [
       `--root=${root}`,
       'cat-config',
@@ -82,7 +82,7 @@ describe('the systemd unit of k3s', () => {
   })
 
   it('runs a downloaded k3s binary through /usr/bin/env, because SELinux does not let systemd execute that binary directly', () => {
-    const started = (binary: string) => /^ExecStart=(\S+)/m.exec(systemdUnit({ ...place, binary }))?.[1]
+    const started = (binary: string) => /^ExecStart=(\S+)/m.exec(systemdUnit({ ...settings, binary }))?.[1]
     expect(started('/var/lib/muster/k3s/bin/k3s')).toBe('/usr/bin/env')
     expect(started('/srv/muster/k3s/bin/k3s')).toBe('/usr/bin/env')
     expect(started('/usr/local/bin/k3s')).toBe('/usr/local/bin/k3s')
@@ -92,25 +92,25 @@ describe('the systemd unit of k3s', () => {
     tags: ['systemd'],
   }, async () => {
     const path = join(root, 'k3s.service')
-    writeFileSync(path, systemdUnit(place).replace('KillMode=process', 'KillMood=process'))
+    writeFileSync(path, systemdUnit(settings).replace('KillMode=process', 'KillMood=process'))
     const { stderr } = await run('systemd-analyze', ['verify', '--man=no', path])
     expect(stderr).toContain('KillMood')
   })
 })
 
 describe('the OpenRC script of k3s', () => {
-  /** Like openrc-run: reads the script, then calls its functions. */
+  /** Sources the script and then runs the given commands, as openrc-run does. */
   const asOpenrc = (then: string): Promise<unknown> => {
-    const script = putFile(join(root, 'k3s.initd'), openrcScript(place))
+    const script = putFile(join(root, 'k3s.initd'), openrcScript(settings))
     return run('/bin/sh', ['-e', '-c', `need() { :; }; use() { :; }; want() { :; }; . ${script}; ${then}`])
   }
 
   it('passes the configured arguments to k3s verbatim, followed by one-time flags such as --cluster-init', async () => {
-    writeFileSync(startPath(place.run), 'MUSTER_K3S_START="--cluster-init"\n')
-    writeFileSync(permitPath(place.run), '')
+    writeFileSync(startPath(settings.run), 'MUSTER_K3S_START="--cluster-init"\n')
+    writeFileSync(permitPath(settings.run), '')
     await asOpenrc('depend; start_pre; eval "$command $command_args"')
     expect(readFileSync(argumentsFile, 'utf8').split('\n')).toEqual([
-      ...place.args,
+      ...settings.args,
       '--cluster-init',
       `one "token" $and \`all\``,
       '',
@@ -119,7 +119,7 @@ describe('the OpenRC script of k3s', () => {
 
   it('waits for muster to create the file "may-run" before starting k3s', async () => {
     // The permit file appears at the second `sleep`.
-    const waits = `n=0; sleep() { n=$((n+1)); [ $n -lt 2 ] || : >${permitPath(place.run)}; }`
+    const waits = `n=0; sleep() { n=$((n+1)); [ $n -lt 2 ] || : >${permitPath(settings.run)}; }`
     await asOpenrc(`${waits}; MUSTER_K3S_START=; start_pre; echo $n >${root}/waited`)
     expect(readFileSync(join(root, 'waited'), 'utf8')).toBe('2\n')
     expect(existsSync(argumentsFile)).toBe(false)

@@ -27,7 +27,7 @@ const decodeCommand = (line: string): MeshCommand =>
     typeof value?.base64 === 'string' ? new Uint8Array(Buffer.from(value.base64, 'base64')) : value,
   )
 
-const say = (message: object): void => {
+const emit = (message: object): void => {
   process.stdout.write(`${JSON.stringify(message)}\n`)
 }
 
@@ -65,8 +65,8 @@ if (process.argv[1] === import.meta.filename) {
         isInside: () => false,
         services: () => [],
         podsBypassMesh: () => false,
-        onFacts: (facts) => say({ facts, at: Date.now() }),
-        log: (level, event, fields) => say({ level, event, fields }),
+        onFacts: (facts) => emit({ facts, at: Date.now() }),
+        log: (level, event, fields) => emit({ level, event, fields }),
         count: () => undefined,
       })
     } else if (command.kind === 'join') {
@@ -77,7 +77,7 @@ if (process.argv[1] === import.meta.filename) {
     } else {
       await mesh?.stop(command.keep)
       await network?.stop()
-      say({ stopped: true })
+      emit({ stopped: true })
       // The mesh must leave no handle that keeps the process alive.
       process.stdin.destroy()
       break

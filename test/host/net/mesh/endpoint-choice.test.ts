@@ -84,7 +84,7 @@ describe('while the first WireGuard handshake with a peer is pending, muster', (
     const [one, other] = [watch(true), watch(false)]
     for (const poll of [one, other]) {
       poll(0, [A], null)
-      // The answer may be in flight for a while.
+      // Neither machine restarts the handshake yet, because the response may still be in flight.
       for (const now of [3_000, 2_750 + CANDIDATE_UNHEARD_MS])
         expect(poll(now, [A], received).endpoint).toBeNull()
     }

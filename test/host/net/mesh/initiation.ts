@@ -1,11 +1,11 @@
-/** WireGuard's handshake initiations. */
+/** Builds WireGuard handshake initiation messages for tests. */
 import { createCipheriv, randomBytes } from 'node:crypto'
 import { x25519 } from '@noble/curves/ed25519.js'
 import { blake2s } from '@noble/hashes/blake2.js'
 import { hkdf } from '@noble/hashes/hkdf.js'
 import { type WireguardKeys, wireguardKeys } from '../../../../src/host/state/identity/wireguard-keys.ts'
 
-/** Recorded from wireguard-go, for {@link RECEIVER}. */
+/** A handshake initiation that wireguard-go sent to the public key {@link RECEIVER}. */
 export const INITIATION = Buffer.from(
   [
     '0100000039a5f80b54d20e6087f7c8d5853dfdd446a674580a1bf7b0688c04f8f3c7bd04a500dd4a9954c0b69457a8ce6609',

@@ -3,11 +3,11 @@ import { InterfaceActivity } from '../../../../src/host/net/mesh/interface-activ
 import { POLL_ACTIVE_MS, POLL_BUSY_MS } from '../../../../src/host/net/mesh/mesh-timing.ts'
 
 /** Returns the seconds until WireGuard is next polled. `sent` and `received` are packets per second. */
-function secondsUntilDue(sent: number, received: number, isDoubted = false): number {
-  const pulse = new InterfaceActivity()
-  pulse.recordPoll({ sent: 100, received: 100 }, isDoubted, 0)
+function secondsUntilDue(sent: number, received: number, hasUnresponsivePeer = false): number {
+  const activity = new InterfaceActivity()
+  activity.recordPoll({ sent: 100, received: 100 }, hasUnresponsivePeer, 0)
   const at = (second: number) => ({ sent: 100 + sent * second, received: 100 + received * second })
-  for (let second = 1; second <= 60; second++) if (pulse.isDue(at(second), second * 1_000)) return second
+  for (let second = 1; second <= 60; second++) if (activity.isDue(at(second), second * 1_000)) return second
   return Number.POSITIVE_INFINITY
 }
 

@@ -1,6 +1,6 @@
 /**
- * Hosts as network namespaces on one switch, each with a mesh of its own. All namespaces share
- * /var/run/wireguard, so interface names are unique to the lab.
+ * Simulates hosts as network namespaces on one bridge. Each host runs its own mesh process (agent.ts). All namespaces
+ * share /var/run/wireguard, so interface names must be unique across labs.
  */
 import { execFile, execFileSync, spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
@@ -26,7 +26,7 @@ export interface MeshLab {
    * 10.86.0.`number`.
    */
   host(number: number, identity?: MeshIdentity): MeshHost
-  /** Removes the lab, and stops every agent and wireguard-go process. */
+  /** Removes the lab, and stops every mesh process and wireguard-go process. */
   end(): Promise<void>
 }
 
@@ -38,7 +38,7 @@ export interface MeshIdentity {
 }
 
 export interface AgentOptions {
-  /** A wrapper command for the agent, such as `setpriv …`. */
+  /** A wrapper command for the mesh process, such as `setpriv …`. */
   readonly wrap?: readonly string[]
   readonly path?: string
 }
@@ -61,7 +61,7 @@ export interface MeshHost {
   events(): readonly string[]
   output(): string
   stop(keep: boolean): Promise<void>
-  /** Kills the agent, but not wireguard-go. */
+  /** Kills the mesh process, but not wireguard-go. */
   kill(): Promise<void>
   freeze(isFrozen: boolean): void
   exec(command: string): Promise<string>

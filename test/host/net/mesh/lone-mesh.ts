@@ -1,6 +1,7 @@
 /**
- * Runs a mesh in an empty network namespace, on the interface named by the argument. A beacon makes WireGuard send
- * to a local socket while the desired state changes. Prints the result as JSON.
+ * Runs a mesh in an empty network namespace, on the interface named by the argument. A temporary WireGuard peer (a
+ * beacon) makes WireGuard send a handshake to a local socket while the desired state changes. The script then checks
+ * the mesh's routes and routing rule, and prints the results as JSON.
  */
 import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
@@ -38,7 +39,7 @@ if (process.argv[1] === import.meta.filename) {
   run('ip link set lo up')
   const waiting = new Set<() => void>()
   const { privateKey } = wireguardKeys(randomBytes(32))
-  /** Commands that run just after the mesh has added its rule. */
+  /** Commands that run just after the mesh has added its routing rule. */
   const afterRule: string[] = []
   const begin = (interfaceName: string): Mesh =>
     startMesh({
@@ -80,18 +81,18 @@ if (process.argv[1] === import.meta.filename) {
   const during = { peers: peersOf(), traffic: await mesh.traffic(), endpoints: [...(await mesh.endpoints())] }
   await mesh.beacon(keyText(key), null)
   const after = peersOf()
-  const wayToService = run('ip route get 10.43.0.1')
+  const serviceRoute = run('ip route get 10.43.0.1')
   socket.close()
   await mesh.stop(true)
 
-  // Routes like Tailscale's.
+  // Simulate another VPN that routes 10.0.0.0/8 through its own routing table, as Tailscale does.
   run(`ip link add vpn0 type bridge; ip link set vpn0 up; ip address add 100.64.0.9/32 dev vpn0; ip route add 10.0.0.0/8 dev vpn0 table 52
     ip rule add lookup 52 priority 5270`)
   mesh = begin(`${name}b`)
   mesh.apply(orderOf(1))
   await facts(({ up }) => up)
   const links = run('ip -brief link')
-  const wayToPeer = run('ip route get 10.86.0.2')
+  const peerRoute = run('ip route get 10.86.0.2')
   const marked = run('ip -details rule').includes('to 10.86.0.0/16 lookup main proto kernel')
   /** Returns the milliseconds until the route is restored, which must be far below the one-minute poll interval. */
   const restored = async (command: string): Promise<number> => {
@@ -115,10 +116,10 @@ if (process.argv[1] === import.meta.filename) {
       seen: during.endpoints.length,
       isLeft: after.includes(keyText(key)),
       left: after.length,
-      isServiceLed: new RegExp(`dev ${name} .*src 10.86.0.1`).test(wayToService),
+      isServiceLed: new RegExp(`dev ${name} .*src 10.86.0.1`).test(serviceRoute),
       isMarked: marked,
       isSoonRestored: restoredMs.every((ms) => ms < 30_000),
-      isAheadOfVpn: wayToPeer.includes(`dev ${name}b `),
+      isAheadOfVpn: peerRoute.includes(`dev ${name}b `),
       rulesLeft: run('ip rule').match(/10\.86/g)?.length ?? 0,
       isRenamed: links.includes(`${name}b`) && !links.includes(`${name} `),
     }),

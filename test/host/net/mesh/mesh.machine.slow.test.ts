@@ -101,7 +101,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
       await reaches(b, a.mesh)
       await a.kill()
       endUserspace(a, 'SIGKILL')
-      // The last handshake that b received from a has tomorrow's timestamp.
+      // The last handshake that `b` received from `a` has tomorrow's timestamp.
       const keys = wireguardKeys(Buffer.from(a.privateKeyText, 'base64'))
       const initiation = initiationAt(Date.now() + 86_400_000, keys, b.peer().wireguardKey)
       expect(await answerTo(initiation, a, b)).toBe(RESPONSE)

@@ -52,7 +52,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
     }) => {
       const [a, b] = [lab.host(1), lab.host(2)]
       start(a, [b.peer([NOBODY, `${b.lan}:51871`])])
-      // b has no endpoint for a, so a must initiate the handshake.
+      // `b` has no endpoint for `a`, so `a` must initiate the handshake.
       start(b, [a.peer([])])
       await direct(a)
       await reaches(a, b.mesh)
@@ -109,7 +109,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
       expect(b.userspace()).toBeNull()
     })
 
-    it('is not created if vpn.mode is none, and all peers then count as reachable', async ({ lab }) => {
+    it('is deleted if vpn.mode changes to none, and all peers then count as reachable', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       a.apply([b.peer()], { mode: 'none', address: a.lan })
       await vi.waitFor(

@@ -20,7 +20,7 @@ export const WITHOUT_TUN = ['unshare', '--mount', 'sh', '-c', 'mount -t tmpfs no
 
 /** Each test has its own lab, so that all can run at once. */
 export const it = test.extend<{ lab: MeshLab; toolsOf: (names: readonly string[]) => Tools }>({
-  // biome-ignore lint/correctness/noEmptyPattern: vitest reads from the pattern what a fixture needs
+  // biome-ignore lint/correctness/noEmptyPattern: vitest requires a destructuring pattern here
   lab: async ({}, use) => {
     const lab = makeMeshLab()
     try {
@@ -62,7 +62,7 @@ export async function meshOf(lab: MeshLab, count: number): Promise<MeshHost[]> {
 export const pathsOf = (host: MeshHost) =>
   Object.fromEntries(host.facts().peers.map(({ id, path }) => [id, path]))
 
-/** One of several pings is enough: a busy machine may answer late. */
+/** Waits until one ping succeeds. Failed pings are retried, because a busy machine may answer late. */
 export const reaches = (from: MeshHost, address: string) =>
   vi.waitFor(async () => expect(await from.pings(address)).toBe(true), WAIT)
 

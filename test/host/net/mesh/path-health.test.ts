@@ -69,11 +69,11 @@ describe('a direct WireGuard connection to a mesh peer', () => {
 describe('a relayed WireGuard connection to a mesh peer', () => {
   it('is flagged as unresponsive once per outage, not at every check during the outage', () => {
     const peer = watch('relayed')
-    const doubted = [1, 0, 0, 0, 0, 1, 1, 0, 0, 0].map((received, i, all) => {
+    const flagged = [1, 0, 0, 0, 0, 1, 1, 0, 0, 0].map((received, i, all) => {
       const before = i === 0 ? null : peer.last()
       return becameUnresponsive(before, peer.look(1_000, received)) ? all.length - i : 0
     })
-    expect(doubted.filter((at) => at > 0)).toEqual([8, 2])
+    expect(flagged.filter((at) => at > 0)).toEqual([8, 2])
   })
 
   it('retries hole punching with back-off, and immediately when the peer’s address changes', () => {

@@ -32,7 +32,7 @@ describe('two machines with UDP blocked between them', () => {
     start(a, b)
     await path(a, b, 'direct')
     await path(b, a, 'direct')
-    const session = await conversation(a, b)
+    const session = await echoSession(a, b)
     const expectProgress = async (): Promise<void> => {
       const before = session.count()
       await vi.waitFor(() => expect(session.count()).toBeGreaterThan(before + 20), WAIT)
@@ -81,7 +81,7 @@ describe.for([
   ['IPv6', 'lan6'],
 ] as const)('two machines that reach their mesh relay over %s', ([, by]) => {
   /** @param prepare changes the first host before its daemon starts */
-  const meet = async (
+  const connectViaRelay = async (
     lab: MeshLab,
     prepare: (host: MeshHost) => Promise<void>,
   ): Promise<[MeshHost, MeshHost, MeshHost]> => {
@@ -106,7 +106,7 @@ describe.for([
     await path(b, a, 'relayed')
     return [a, b, relay]
   }
-  /** A full packet has 1,420 bytes, of which 28 are headers. */
+  /** Pings with a packet of the full mesh MTU: 1,392 bytes of payload and 28 bytes of headers. */
   const isFullAnswered = (from: MeshHost, to: MeshHost): Promise<boolean> =>
     from.exec(`ping -c 1 -W 1 -s 1392 ${to.mesh}`).then(
       () => true,
@@ -116,7 +116,7 @@ describe.for([
   it('can exchange packets of the full mesh MTU even if the underlying link has an MTU of only 1400', async ({
     lab,
   }) => {
-    const [a, b, relay] = await meet(lab, async (host) => {
+    const [a, b, relay] = await connectViaRelay(lab, async (host) => {
       await host.exec(`nft 'add table inet line; add chain inet line in { type filter hook input priority 0; }'
           nft add rule inet line in iifname eth0 meta l4proto udp meta length gt 1400 drop`)
     })
@@ -159,7 +159,7 @@ it('the MTU of the route to a directly connected mesh peer drops to 1280 when th
  * Sends ten numbers per second over one TCP connection through the mesh. `to` echoes them, and the result counts
  * those that return in order.
  */
-async function conversation(from: MeshHost, to: MeshHost): Promise<{ count(): number; end(): void }> {
+async function echoSession(from: MeshHost, to: MeshHost): Promise<{ count(): number; end(): void }> {
   const server = `require('net').createServer((s) => s.pipe(s)).listen(9, '${to.mesh}', () => console.log('on'))`
   const client = `const s = require('net').connect(9, '${to.mesh}'); let n = 0; let text = ''
     setInterval(() => s.write(++n + '\\n'), 100)
@@ -169,18 +169,18 @@ async function conversation(from: MeshHost, to: MeshHost): Promise<{ count(): nu
     spawn('ip', ['netns', 'exec', host.namespace, process.execPath, '-e', script], {
       stdio: ['ignore', 'pipe', 'inherit'],
     })
-  const serving = run(to, server)
-  await once(serving.stdout, 'data')
-  const talking = run(from, client)
+  const serverProcess = run(to, server)
+  await once(serverProcess.stdout, 'data')
+  const clientProcess = run(from, client)
   let count = 0
-  createInterface({ input: talking.stdout }).on('line', (line) => {
+  createInterface({ input: clientProcess.stdout }).on('line', (line) => {
     if (Number(line) === count + 1) count += 1
   })
   return {
     count: () => count,
     end: () => {
-      talking.kill()
-      serving.kill()
+      clientProcess.kill()
+      serverProcess.kill()
     },
   }
 }

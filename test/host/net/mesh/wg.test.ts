@@ -87,10 +87,10 @@ describe('the generated `wg set` command', () => {
         expect(after.listenPort).toBe(want.listenPort)
         expect([...after.peers.keys()].sort()).toEqual(want.peers.map((each) => each.publicKey).sort())
         for (const each of want.peers) {
-          const is = after.peers.get(each.publicKey)
-          expect(is?.allowedIps).toEqual([`${each.address}/32`, ...each.behind])
-          if (each.endpoint !== null) expect(is?.endpoint).toBe(each.endpoint)
-          if ((is?.endpoint ?? null) !== null) expect(is?.keepaliveS).toBe(KEEPALIVE_S)
+          const actual = after.peers.get(each.publicKey)
+          expect(actual?.allowedIps).toEqual([`${each.address}/32`, ...each.behind])
+          if (each.endpoint !== null) expect(actual?.endpoint).toBe(each.endpoint)
+          if ((actual?.endpoint ?? null) !== null) expect(actual?.keepaliveS).toBe(KEEPALIVE_S)
         }
         expect(wgSetArguments(want, after)).toEqual({ args: [], needsKey: false })
       }),
@@ -100,13 +100,13 @@ describe('the generated `wg set` command', () => {
   it('removes and re-adds a peer to restart its handshake at a new endpoint', () => {
     const endpoint = '192.0.2.2:51871'
     const want = { publicKey: 'A', address: '10.86.0.2', behind: [], endpoint, isAnew: true }
-    const is = {
+    const actual = {
       ...UNKNOWN,
       endpoint: '192.0.2.1:51871',
       allowedIps: ['10.86.0.2/32'],
       keepaliveS: KEEPALIVE_S,
     }
-    const before = { publicKey: 'O', listenPort: 1, peers: new Map([['A', is]]) }
+    const before = { publicKey: 'O', listenPort: 1, peers: new Map([['A', actual]]) }
     const { args } = wgSetArguments({ publicKey: 'O', listenPort: 1, peers: [want] }, before)
     expect(args.join(' ')).toBe(
       `peer A remove peer A allowed-ips 10.86.0.2/32 endpoint ${endpoint} persistent-keepalive ${KEEPALIVE_S}`,
@@ -191,26 +191,26 @@ describe('the WireGuard endpoint parser', () => {
 /** If peers share an address, only the first peer keeps it. */
 function withoutShared(peers: Map<string, WireguardPeer>): Map<string, WireguardPeer> {
   const taken = new Set<string>()
-  for (const [publicKey, is] of peers) {
-    const allowedIps = is.allowedIps.filter((address) => !taken.has(address))
+  for (const [publicKey, actual] of peers) {
+    const allowedIps = actual.allowedIps.filter((address) => !taken.has(address))
     for (const address of allowedIps) taken.add(address)
-    peers.set(publicKey, { ...is, allowedIps })
+    peers.set(publicKey, { ...actual, allowedIps })
   }
   return peers
 }
 
 function printDump({ publicKey, listenPort, peers }: WireguardDump, secret: string): string {
   const own = [secret, publicKey ?? '(none)', `${listenPort}`, 'off'].join('\t')
-  const lines = [...peers].map(([publicKeyOfPeer, is]) =>
+  const lines = [...peers].map(([publicKeyOfPeer, actual]) =>
     [
       publicKeyOfPeer,
       secret,
-      is.endpoint ?? '(none)',
-      is.allowedIps.join(',') || '(none)',
-      `${is.handshakeS ?? 0}`,
-      `${is.receivedBytes}`,
-      `${is.sentBytes}`,
-      is.keepaliveS === 0 ? 'off' : `${is.keepaliveS}`,
+      actual.endpoint ?? '(none)',
+      actual.allowedIps.join(',') || '(none)',
+      `${actual.handshakeS ?? 0}`,
+      `${actual.receivedBytes}`,
+      `${actual.sentBytes}`,
+      actual.keepaliveS === 0 ? 'off' : `${actual.keepaliveS}`,
     ].join('\t'),
   )
   return [own, ...lines, ''].join('\n')
@@ -233,7 +233,7 @@ function applyArguments(before: WireguardDump, args: readonly string[], publicKe
   let current = ''
   for (let index = 0; index < args.length; index += 1) {
     const value = args[index + 1] ?? ''
-    const is = peers.get(current) ?? UNKNOWN
+    const actual = peers.get(current) ?? UNKNOWN
     switch (args[index]) {
       case 'private-key':
         own = publicKey
@@ -252,13 +252,13 @@ function applyArguments(before: WireguardDump, args: readonly string[], publicKe
           const left = old.allowedIps.filter((address) => !value.split(',').includes(address))
           peers.set(other, { ...old, allowedIps: left })
         }
-        peers.set(current, { ...is, allowedIps: value.split(',') })
+        peers.set(current, { ...actual, allowedIps: value.split(',') })
         break
       case 'endpoint':
-        peers.set(current, { ...is, endpoint: value })
+        peers.set(current, { ...actual, endpoint: value })
         break
       case 'persistent-keepalive':
-        peers.set(current, { ...is, keepaliveS: Number(value) })
+        peers.set(current, { ...actual, keepaliveS: Number(value) })
         break
       default:
         throw new Error(`wg set does not know ${args[index]}`)

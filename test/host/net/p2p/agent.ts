@@ -5,7 +5,7 @@ import { startNetwork } from '../../../../src/host/net/p2p/network.ts'
 import type { Network } from '../../../../src/host/net/p2p/types.ts'
 
 export interface AgentStart {
-  /** In libp2p's protobuf encoding, as base64. */
+  /** The private key in libp2p's protobuf encoding, as base64. */
   readonly privateKey: string
   /** The network token consists of repetitions of this byte. */
   readonly token: number
@@ -20,7 +20,7 @@ export type NetworkCommand =
   | { readonly kind: 'problems' }
   | { readonly kind: 'stop' }
 
-const say = (message: object): void => {
+const emit = (message: object): void => {
   process.stdout.write(`${JSON.stringify(message)}\n`)
 }
 
@@ -37,12 +37,12 @@ async function start(command: AgentStart): Promise<Network> {
     dht: true,
     isInside: () => false,
     rules: { validate: () => null, newest: () => 0 },
-    onMessage: (from, bytes) => say({ message: new TextDecoder().decode(bytes), from }),
-    onConnected: (peer) => say({ connected: peer, at: Date.now() }),
-    onDisconnected: (peer) => say({ disconnected: peer, at: Date.now() }),
-    onAddresses: (addresses) => say({ addresses: addresses.map(String) }),
-    log: (level, event, fields) => say({ level, event, fields }),
-    count: (name) => say({ count: name }),
+    onMessage: (from, bytes) => emit({ message: new TextDecoder().decode(bytes), from }),
+    onConnected: (peer) => emit({ connected: peer, at: Date.now() }),
+    onDisconnected: (peer) => emit({ disconnected: peer, at: Date.now() }),
+    onAddresses: (addresses) => emit({ addresses: addresses.map(String) }),
+    log: (level, event, fields) => emit({ level, event, fields }),
+    count: (name) => emit({ count: name }),
   })
 }
 
@@ -52,14 +52,14 @@ if (process.argv[1] === import.meta.filename) {
     const command = JSON.parse(line) as NetworkCommand
     if (command.kind === 'start') {
       network = await start(command)
-      say({ listening: network.id, at: Date.now() })
+      emit({ listening: network.id, at: Date.now() })
     } else if (command.kind === 'send') {
       network?.send(command.to, new TextEncoder().encode(command.text))
     } else if (command.kind === 'problems') {
-      say({ problems: network?.problems() })
+      emit({ problems: network?.problems() })
     } else {
       await network?.stop()
-      say({ stopped: true })
+      emit({ stopped: true })
       // The network must leave no handle that keeps the process alive.
       process.stdin.destroy()
       break

@@ -15,7 +15,7 @@ export interface Agent {
   id(): NodeId
   send(to: NodeId, text: string): void
   connected(): NodeId[]
-  /** `at` is a wall-clock time. */
+  /** The connection events, oldest first. `at` is a wall-clock time. */
   readonly history: { readonly kind: 'connected' | 'disconnected'; readonly at: number }[]
   messages(): string[]
   counts(name: string): number
@@ -31,7 +31,7 @@ export interface AgentHost {
 }
 
 export interface Agents {
-  /** Starts an agent in the test's own network namespace. */
+  /** Prepares a p2p process that runs in the test's own network namespace. */
   agent(options: Partial<AgentStart>): Promise<Agent>
   /**
    * Creates a host on the switch, by default with a multicast route. `options.network` holds the first three octets
@@ -133,7 +133,7 @@ function makeAgent(namespace: string | null, options: AgentStart): Agent {
     const exited = new Promise<void>((resolve) => child.on('exit', () => resolve()))
     return { child, exited }
   }
-  const order = (what: NetworkCommand): void => {
+  const sendCommand = (what: NetworkCommand): void => {
     process_?.child.stdin.write(`${JSON.stringify(what)}\n`)
   }
 
@@ -145,14 +145,14 @@ function makeAgent(namespace: string | null, options: AgentStart): Agent {
       const listening = new Promise<number>((resolve) => {
         onListening = resolve
       })
-      order({ kind: 'start', ...options })
+      sendCommand({ kind: 'start', ...options })
       return await listening
     },
     id() {
       if (id === null) throw new Error('it was never started')
       return id
     },
-    send: (to, text) => order({ kind: 'send', to, text }),
+    send: (to, text) => sendCommand({ kind: 'send', to, text }),
     connected: () => [...peers].sort(),
     messages: () => messages,
     counts: (name) => counts.get(name) ?? 0,
@@ -160,7 +160,7 @@ function makeAgent(namespace: string | null, options: AgentStart): Agent {
       const answer = new Promise<HostProblem[]>((resolve) => {
         onProblems = resolve
       })
-      order({ kind: 'problems' })
+      sendCommand({ kind: 'problems' })
       return await answer
     },
     async signal(name) {
@@ -168,7 +168,7 @@ function makeAgent(namespace: string | null, options: AgentStart): Agent {
       if (name === 'SIGKILL') await process_?.exited
     },
     async stop() {
-      order({ kind: 'stop' })
+      sendCommand({ kind: 'stop' })
       await process_?.exited
     },
   }

@@ -5,17 +5,17 @@ import { bytes, type TestPeer, text } from './peers.ts'
  * Sends a message and waits until it is received. A message waits only five seconds for a connection, which can take
  * longer on a busy machine. Like the core, this function resends dropped messages.
  */
-export async function deliver(from: TestPeer, to: TestPeer, words: string): Promise<void> {
+export async function deliver(from: TestPeer, to: TestPeer, message: string): Promise<void> {
   const lost = (): number => from.count('network.queue.expired') + from.count('network.send.failed')
   let lostBefore: number | null = null
   await vi.waitFor(
     () => {
       const received = to.received.map((each) => text(each.bytes))
-      if (!received.includes(words) && lost() !== lostBefore) {
+      if (!received.includes(message) && lost() !== lostBefore) {
         lostBefore = lost()
-        from.network.send(to.id, bytes(words))
+        from.network.send(to.id, bytes(message))
       }
-      expect(received).toContain(words)
+      expect(received).toContain(message)
     },
     { timeout: 120_000, interval: 20 },
   )

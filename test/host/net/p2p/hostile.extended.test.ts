@@ -15,7 +15,7 @@ interface Fixture {
 }
 
 const scene = it.extend<{ scene: Fixture }>({
-  // biome-ignore lint/correctness/noEmptyPattern: vitest reads from the pattern what a fixture needs
+  // biome-ignore lint/correctness/noEmptyPattern: vitest requires a destructuring pattern here
   scene: async ({}, use) => {
     const peers = makePeers()
     try {
@@ -31,9 +31,12 @@ const scene = it.extend<{ scene: Fixture }>({
 
 /** Checks that a well-behaved peer's message still arrives over the same connection. */
 async function expectUnaffected({ victim, friend }: Fixture): Promise<void> {
-  const word = `word ${victim.received.length}`
-  friend.network.send(victim.id, bytes(word))
-  await vi.waitFor(() => expect(victim.received.map((message) => text(message.bytes))).toContain(word), SOON)
+  const payload = `word ${victim.received.length}`
+  friend.network.send(victim.id, bytes(payload))
+  await vi.waitFor(
+    () => expect(victim.received.map((message) => text(message.bytes))).toContain(payload),
+    SOON,
+  )
   expect(victim.network.connected()).toContain(friend.id)
   expect(victim.log.filter(({ level }) => level === 'error')).toEqual([])
 }
@@ -47,7 +50,7 @@ async function openSocket(victim: TestPeer): Promise<Socket> {
   return socket
 }
 
-/** A reset closes the connection, too. */
+/** Resolves when the socket closes, including by a TCP reset. */
 const closing = (socket: Socket): Promise<void> =>
   new Promise((resolve) => {
     socket.once('close', () => resolve())
@@ -64,11 +67,11 @@ describe.concurrent('a client without the network token', { timeout: 120_000 }, 
     ['sends only half of the handshake nonce', new Uint8Array(12)],
   ])(
     'is disconnected, with one log entry for repeated attempts, if the client %s',
-    async ([, words], { scene }) => {
+    async ([, data], { scene }) => {
       const { victim } = scene
       const sockets = [await openSocket(victim), await openSocket(victim)]
       const closed = sockets.map(closing)
-      for (const socket of sockets) socket.write(words)
+      for (const socket of sockets) socket.write(data)
       await Promise.all(closed)
       await vi.waitFor(() => expect(victim.count('network.stranger')).toBe(2), SOON)
       expect(logCount(victim, 'network.stranger')).toBe(1)

@@ -5,7 +5,7 @@ import { nextPauseMs, shouldAnswer } from '../../../../src/host/net/p2p/discover
 import { pauseMs } from '../../../../src/host/net/p2p/relay/relay-dialling.ts'
 
 describe('in a large cluster,', () => {
-  it('a machine that already has enough connections dials only peers that the daemon has explicitly requested or that are behind a relay', () => {
+  it('a machine with enough connections dials only explicitly requested peers and peers behind a relay', () => {
     const absent = Array.from({ length: 5 }, (_, id) => ({
       id,
       written: null,

@@ -253,7 +253,7 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
     await b.network.stop()
   })
 
-  it('no log, metric or problem contains a secret', async () => {
+  it('no log entry, metric or problem contains the pre-shared key', async () => {
     const output: unknown[] = []
     const a = await peers.start({
       token: 171,

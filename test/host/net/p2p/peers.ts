@@ -1,4 +1,4 @@
-/** Networks in the test's process, on loopback and free ports; and peers that break the protocol. */
+/** Starts p2p networks on loopback in the test's process, and plain libp2p peers that can violate the protocol. */
 import { noise } from '@chainsafe/libp2p-noise'
 import { generateKeyPair, privateKeyToProtobuf } from '@libp2p/crypto/keys'
 import { identify } from '@libp2p/identify'
@@ -16,7 +16,7 @@ import { MESSAGE_PROTOCOL } from '../../../../src/host/net/p2p/streams/messages.
 import type { Network, NetworkOptions } from '../../../../src/host/net/p2p/types.ts'
 
 export const text = (bytes: Uint8Array): string => new TextDecoder().decode(bytes)
-export const bytes = (words: string): Uint8Array => new TextEncoder().encode(words)
+export const bytes = (value: string): Uint8Array => new TextEncoder().encode(value)
 export const newKey = async (): Promise<Uint8Array> => privateKeyToProtobuf(await generateKeyPair('Ed25519'))
 
 /** The network token consists of repetitions of this byte. */
@@ -53,7 +53,7 @@ export interface RawPeer {
 }
 
 export function makePeers(): TestPeers {
-  const ends: (() => Promise<void>)[] = []
+  const cleanups: (() => Promise<void>)[] = []
   return {
     async start({ token = OUR_TOKEN, ...options } = {}) {
       const received: TestPeer['received'] = []
@@ -79,7 +79,7 @@ export function makePeers(): TestPeers {
         count: (name) => counts.set(name, (counts.get(name) ?? 0) + 1),
         ...options,
       })
-      ends.push(() => network.stop())
+      cleanups.push(() => network.stop())
       const port = network.addresses()[0]?.getComponents()[1]?.value
       return {
         network,
@@ -105,7 +105,7 @@ export function makePeers(): TestPeers {
         services: { identify: identify() },
       })
       await node.handle(MESSAGE_PROTOCOL, onStream)
-      ends.push(async () => node.stop())
+      cleanups.push(async () => node.stop())
       const connect = (to: TestPeer): Promise<Connection> =>
         node.dial(multiaddr(to.network.addresses()[0]?.toString() ?? ''))
       return {
@@ -115,7 +115,7 @@ export function makePeers(): TestPeers {
       }
     },
     async end() {
-      await Promise.all(ends.splice(0).map((end) => end()))
+      await Promise.all(cleanups.splice(0).map((end) => end()))
     },
   }
 }

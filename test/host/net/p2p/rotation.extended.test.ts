@@ -16,9 +16,9 @@ describe('after a rotation of the network token, the p2p network', () => {
     known.add(member.id)
     const newcomer = await peers.start({ token: NEW, peers: [a.address] })
     await vi.waitFor(() => expect(a.network.connected()).toEqual([newcomer.id]), SOON)
-    const stranger = await peers.stranger({ token: OLD })
+    const nonMember = await peers.stranger({ token: OLD })
     // The rejection can arrive after the connection has opened.
-    const refused = await stranger.connect(a).catch(() => null)
+    const refused = await nonMember.connect(a).catch(() => null)
     await vi.waitFor(() => expect(refused?.status).not.toBe('open'), SOON)
     expect(a.network.connected()).toEqual([newcomer.id])
     member.network.dial(a.id, a.network.addresses().map(String))
@@ -28,12 +28,12 @@ describe('after a rotation of the network token, the p2p network', () => {
   })
 
   it('falls back to the old token when dialling a member that has not received the new token', async () => {
-    const sleeper = await peers.start({ token: OLD })
+    const outdated = await peers.start({ token: OLD })
     const a = await peers.start({ token: OLD })
     await a.network.renew(pskOf(NEW), '_renewed._udp.local')
-    a.network.dial(sleeper.id, sleeper.network.addresses().map(String))
-    await vi.waitFor(() => expect(sleeper.network.connected()).toEqual([a.id]), SOON)
-    sleeper.network.send(a.id, bytes('here'))
+    a.network.dial(outdated.id, outdated.network.addresses().map(String))
+    await vi.waitFor(() => expect(outdated.network.connected()).toEqual([a.id]), SOON)
+    outdated.network.send(a.id, bytes('here'))
     await vi.waitFor(() => expect(a.received.map((each) => text(each.bytes))).toEqual(['here']), SOON)
   })
 
@@ -53,8 +53,8 @@ describe('after a rotation of the network token, the p2p network', () => {
   it('accepts only members on a machine that knows of the rotation but has not received the new token', async () => {
     const known = new Set<string>()
     const a = await peers.start({ token: OLD, isOutdated: true, isMember: (peer) => known.has(peer) })
-    const stranger = await peers.stranger({ token: OLD })
-    const refused = await stranger.connect(a).catch(() => null)
+    const nonMember = await peers.stranger({ token: OLD })
+    const refused = await nonMember.connect(a).catch(() => null)
     await vi.waitFor(() => expect(refused?.status).not.toBe('open'), SOON)
     const member = await peers.start({ token: OLD })
     known.add(member.id)
@@ -71,8 +71,8 @@ describe('after a rotation of the network token, the p2p network', () => {
       former: [{ psk: pskOf(OLD), mdnsTag: '_old._udp.local' }],
       isMember: () => false,
     })
-    const stranger = await peers.stranger({ token: OLD })
-    const refused = await stranger.connect(a).catch(() => null)
+    const nonMember = await peers.stranger({ token: OLD })
+    const refused = await nonMember.connect(a).catch(() => null)
     await vi.waitFor(() => expect(refused?.status).not.toBe('open'), SOON)
     const newcomer = await peers.start({ token: NEW, peers: [a.address] })
     await vi.waitFor(() => expect(a.network.connected()).toEqual([newcomer.id]), SOON)

@@ -1,4 +1,4 @@
-/** The tests wait in parallel. */
+/** These tests wait for real timeouts, so they run concurrently. */
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { freePort } from '../../../../lab/machines/free-port.ts'
 import type { NodeId } from '../../../../src/core/base/ids.ts'
@@ -28,7 +28,7 @@ describe.concurrent('in the p2p network,', () => {
     await vi.waitFor(() => expect(a.count('network.queue.expired')).toBe(257), SOON)
   })
 
-  it('a machine queues only a limited amount of data for a peer that stops reading, and replaces the connection to that peer', async ({
+  it('a machine queues only a limited amount of data for a peer that stops reading, and then closes the connection to that peer', async ({
     onTestFinished,
   }) => {
     const peers = makePeers()
@@ -55,7 +55,7 @@ describe.concurrent('in the p2p network,', () => {
     await vi.waitFor(() => expect(a.network.connected()).toHaveLength(2), SOON)
     a.network.setRevoked([b.id])
     await vi.waitFor(() => expect(a.network.connected()).toEqual([c.id]), SOON)
-    // The revoked peer keeps dialling.
+    // The revoked peer keeps dialling by itself. Try the opposite direction too.
     a.network.dial(b.id, [`/ip4/127.0.0.1/tcp/${b.address.split(':')[1]}`])
     // The revoked peer sees a rejection as a failed dial, or as a connection that closes immediately.
     await vi.waitFor(() => {
@@ -115,7 +115,7 @@ describe.concurrent('in the p2p network,', () => {
     await vi.waitFor(() => expect(b.connected()).toEqual([a.id]), SOON)
   })
 
-  it('a machine reconnects to a peer that disappeared without closing its connection, once the peer returns', async ({
+  it('a machine connects to a peer in discovery.peers even if that peer starts listening later', async ({
     onTestFinished,
   }) => {
     const agents = makeAgents()
@@ -123,7 +123,7 @@ describe.concurrent('in the p2p network,', () => {
     const peers = makePeers()
     onTestFinished(() => peers.end())
     const port = await freePort()
-    // Only this side can dial.
+    // Only `a` can dial, because `b` has no peer addresses.
     const a = await peers.start({ peers: [`127.0.0.1:${port}`] })
     const b = await agents.agent({ listen: [`127.0.0.1:${port}`] })
     await b.start()
@@ -136,9 +136,9 @@ describe.concurrent('in the p2p network,', () => {
     const peers = makePeers()
     onTestFinished(() => peers.end())
     const b = await peers.start()
-    const line = await slowLink(Number(b.address.split(':')[1]), 6_000)
-    onTestFinished(line.close)
-    const a = await peers.start({ peers: [`127.0.0.1:${line.port}`] })
+    const link = await slowLink(Number(b.address.split(':')[1]), 6_000)
+    onTestFinished(link.close)
+    const a = await peers.start({ peers: [`127.0.0.1:${link.port}`] })
     await vi.waitFor(() => expect(a.network.connected()).toEqual([b.id]), SOON)
   })
 
@@ -157,14 +157,14 @@ describe.concurrent('in the p2p network,', () => {
         a.network.send(b.id(), bytes('hello'))
         await vi.waitFor(() => expect(b.messages()).toEqual(['hello']), SOON)
       }
-      // The kernel still accepts the bytes.
+      // The connection hangs instead of failing, because the kernel still accepts data for a stopped process.
       await b.signal('SIGSTOP')
       a.network.send(b.id(), bytes('anybody there?'))
       await vi.waitFor(() => expect(a.count('network.connection.silent')).toBe(1), SOON)
       expect(a.network.connected()).toEqual([])
       await b.signal('SIGCONT')
       await vi.waitFor(() => expect(a.network.connected()).toEqual([b.id()]), SOON)
-      // A closing connection loses what is in flight.
+      // Resend until a message arrives, because messages on the old connection are lost when it closes.
       await vi.waitFor(
         () => {
           a.network.send(b.id(), bytes('again'))

@@ -76,10 +76,10 @@ describe('the DHT client', () => {
     !gate.denyDialMultiaddr(multiaddr(address))
 
   it('dials only its configured entry nodes until it knows whether the DHT is on the public internet', async () => {
-    const [door, stranger] = [await newId(), await newId()]
-    const gate = new DhtConnectionGater([`/dns4/door.example/tcp/4001/p2p/${door}`], () => false)
-    expect([door, stranger].map(gate.denyDialPeer)).toEqual([false, true])
-    expect(dials(gate, `/dns4/door.example/tcp/4001/p2p/${door}`)).toBe(true)
+    const [entryNode, stranger] = [await newId(), await newId()]
+    const gate = new DhtConnectionGater([`/dns4/door.example/tcp/4001/p2p/${entryNode}`], () => false)
+    expect([entryNode, stranger].map(gate.denyDialPeer)).toEqual([false, true])
+    expect(dials(gate, `/dns4/door.example/tcp/4001/p2p/${entryNode}`)).toBe(true)
     gate.open('8.8.4.4')
     expect(gate.denyDialPeer(stranger)).toBe(false)
   })

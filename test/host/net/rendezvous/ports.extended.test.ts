@@ -16,13 +16,13 @@ import { eventually } from '../../../eventually.ts'
 import { INITIATION, initiationTo, RECEIVER } from '../mesh/initiation.ts'
 import { makeRendezvousServers } from './rendezvous-lab.ts'
 
-const points = makeRendezvousServers()
-afterEach(points.end)
+const lab = makeRendezvousServers()
+afterEach(lab.end)
 
 const HOME = '203.0.113.7'
 const signal = AbortSignal.timeout(300_000)
 
-/** Handles a beacon like WireGuard. */
+/** A fake mesh that, like WireGuard, sends a handshake initiation to each temporary peer (beacon). */
 async function wireguard(peers: readonly string[]) {
   const socket: Socket = createSocket('udp4').bind(0, '127.0.0.1')
   await once(socket, 'listening')
@@ -47,10 +47,10 @@ async function wireguard(peers: readonly string[]) {
 }
 
 it('a machine learns its public UDP port from the rendezvous that relays its traffic, and the lookup leaves no temporary WireGuard peer behind', async () => {
-  const point = await points.open()
-  const rendezvous = [String(point.addresses()[0])]
+  const server = await lab.open()
+  const rendezvous = [String(server.addresses()[0])]
   const token = makeToken(randomBytes(32), 3, 'shop-12', null)
-  const other = await points.machine(token, rendezvous, { listen: [] })
+  const other = await lab.machine(token, rendezvous, { listen: [] })
   const own = await wireguard([other.id])
   const seen = new Map<string, string>()
   const outside = {
@@ -59,7 +59,7 @@ it('a machine learns its public UDP port from the rendezvous that relays its tra
       for (const [by, endpoint] of all) seen.set(by, endpoint)
     },
   }
-  await points.machine(token, rendezvous, { listen: [] }, { mesh: own.mesh, outside })
+  await lab.machine(token, rendezvous, { listen: [] }, { mesh: own.mesh, outside })
   const name = rendezvous[0]?.split('/').at(-1) ?? ''
   await eventually(() => expect(seen).toEqual(new Map([[name, `127.0.0.1:${own.port}`]])))
   expect(own.beacons.size).toBe(0)
@@ -67,7 +67,7 @@ it('a machine learns its public UDP port from the rendezvous that relays its tra
 })
 
 it('a machine looks up its own public UDP port once per connection to a rendezvous, and only while its mesh traffic is relayed', async () => {
-  const [other, ending] = [nodeId('other'), new AbortController()]
+  const [other, controller] = [nodeId('other'), new AbortController()]
   const now = { path: 'direct' as PathKind, connections: ['first'], looks: 0 }
   const ports = vi.fn(async () => new Map([['a rendezvous', `${HOME}:40001`]]))
   const watching = watchObservedPort(
@@ -88,7 +88,7 @@ it('a machine looks up its own public UDP port once per connection to a rendezvo
       },
       outside: { sighted: () => undefined },
     },
-    ending.signal,
+    controller.signal,
   )
   await eventually(() => expect(now.looks).toBeGreaterThan(1))
   expect(ports).not.toHaveBeenCalled()
@@ -96,7 +96,7 @@ it('a machine looks up its own public UDP port once per connection to a rendezvo
   await eventually(() => expect(ports).toHaveBeenCalledTimes(1))
   now.connections = ['second']
   await eventually(() => expect(ports).toHaveBeenCalledTimes(2))
-  ending.abort()
+  controller.abort()
   await watching
 })
 
@@ -130,14 +130,14 @@ it('a rendezvous reports a client’s public UDP port even if the UDP packet com
 it('a rendezvous rejects invalid requests for a client’s public UDP port, and limits such requests for each client address', async () => {
   const observer = new PortObserver()
   expect((await ask(observer, randomBytes(31))).word).toBe('no')
-  const words: string[] = []
+  const replies: string[] = []
   const open: Stream[] = []
-  while (words.at(-1) !== 'no') {
+  while (replies.at(-1) !== 'no') {
     const { near, word } = await ask(observer, randomBytes(32))
-    words.push(word)
+    replies.push(word)
     open.push(near)
   }
-  expect(words.length).toBeGreaterThan(1)
+  expect(replies.length).toBeGreaterThan(1)
   const { frames, word: output } = await ask(observer, RECEIVER, '198.51.100.9')
   expect(output).toBe('yes')
   // A flood from one address must not use up the budget of another.

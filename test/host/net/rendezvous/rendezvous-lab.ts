@@ -1,4 +1,4 @@
-/** Rendezvous servers in the test's process, and machines that know them. */
+/** Starts rendezvous servers, and machines that use them, in the test's process. */
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -30,7 +30,7 @@ export interface RendezvousMachine extends TestPeer {
 export interface RendezvousLab {
   /** Creates a directory that is deleted after the test. */
   directory(): string
-  /** @param listen `ip:port` */
+  /** @param listen the listen address, as `ip:port` */
   open(listen?: string, state?: string, limits?: Partial<Limits>): Promise<RendezvousServer>
   /** @param tokens a token, or a function that returns the currently known tokens, newest first */
   machine(
@@ -42,28 +42,28 @@ export interface RendezvousLab {
   end(): Promise<void>
 }
 
-export const addressOf = (point: RendezvousServer): string => String(point.addresses()[0])
+export const addressOf = (server: RendezvousServer): string => String(server.addresses()[0])
 
 export function makeRendezvousServers(): RendezvousLab {
   const peers = makePeers()
-  const ends: (() => Promise<void>)[] = []
+  const cleanups: (() => Promise<void>)[] = []
   const directory = (): string => {
     const made = mkdtempSync(join(tmpdir(), 'muster-rendezvous-'))
-    ends.push(async () => rmSync(made, { recursive: true }))
+    cleanups.push(async () => rmSync(made, { recursive: true }))
     return made
   }
   return {
     directory,
     open: async (listen = '127.0.0.1:0', state = directory(), limits = {}) => {
-      const point = await startRendezvousServer({
+      const server = await startRendezvousServer({
         state,
         listen: [listen],
         protocol: PROTOCOL,
         limits: { ...DEFAULT_LIMITS, ...limits },
         warn: () => undefined,
       })
-      ends.push(point.stop)
-      return point
+      cleanups.push(server.stop)
+      return server
     },
     machine: async (tokens, addresses, options = {}, parts = {}) => {
       const peer = await peers.start(options)
@@ -81,11 +81,11 @@ export function makeRendezvousServers(): RendezvousLab {
         count: () => undefined,
         ...parts,
       })
-      ends.push(rendezvous.stop)
+      cleanups.push(rendezvous.stop)
       return { ...peer, rendezvous }
     },
     end: async () => {
-      await Promise.all(ends.splice(0).map((end) => end()))
+      await Promise.all(cleanups.splice(0).map((end) => end()))
       await peers.end()
     },
   }

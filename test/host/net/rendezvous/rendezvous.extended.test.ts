@@ -11,11 +11,11 @@ import { addressOf, makeRendezvousServers, PROTOCOL } from './rendezvous-lab.ts'
 
 const DAY_MS = 24 * 60 * 60_000
 
-const points = makeRendezvousServers()
-const { machine } = points
+const lab = makeRendezvousServers()
+const { machine } = lab
 afterEach(async () => {
   vi.useRealTimers()
-  await points.end()
+  await lab.end()
 })
 
 const codesOf = ({ rendezvous }: { readonly rendezvous: Rendezvous }): string[] =>
@@ -23,7 +23,7 @@ const codesOf = ({ rendezvous }: { readonly rendezvous: Rendezvous }): string[] 
 
 describe('machines with the same rendezvous', () => {
   it('connect to each other if they share a network token, even if their clocks differ by a day', async () => {
-    const rendezvous = [addressOf(await points.open())]
+    const rendezvous = [addressOf(await lab.open())]
     const token = makeToken(randomBytes(32), 3, 'shop-12', null)
     const first = await machine(token, rendezvous)
     await eventually(() => expect(codesOf(first)).toEqual(['rendezvous.alone']))
@@ -34,7 +34,7 @@ describe('machines with the same rendezvous', () => {
   })
 
   it('do not connect if their tokens differ', async () => {
-    const rendezvous = [addressOf(await points.open())]
+    const rendezvous = [addressOf(await lab.open())]
     const one = await machine(makeToken(randomBytes(32), 3, 'shop-12', null), rendezvous)
     await eventually(() => expect(codesOf(one)).toEqual(['rendezvous.alone']))
     const other = await machine(makeToken(randomBytes(32), 3, 'shop-12', null), rendezvous)
@@ -43,7 +43,7 @@ describe('machines with the same rendezvous', () => {
   })
 
   it('report rendezvous.unreached with the address and the reason if the rendezvous refuses the connection', async () => {
-    const id = addressOf(await points.open())
+    const id = addressOf(await lab.open())
       .split('/')
       .at(-1)
     const closed = `/ip4/127.0.0.1/tcp/${await freePort()}/p2p/${id}`
@@ -59,22 +59,22 @@ describe('machines with the same rendezvous', () => {
 })
 
 it('a rendezvous has the same libp2p address after a restart with the same port and data directory', async () => {
-  const place = [`127.0.0.1:${await freePort()}`, points.directory()] as const
-  const first = await points.open(...place)
+  const settings = [`127.0.0.1:${await freePort()}`, lab.directory()] as const
+  const first = await lab.open(...settings)
   const address = addressOf(first)
   await first.stop()
-  const second = await points.open(...place)
+  const second = await lab.open(...settings)
   expect(addressOf(second)).toBe(address)
-  await expect(points.open(...place)).rejects.toMatchObject({ code: 'MUSTER_E_PORT_TAKEN' })
+  await expect(lab.open(...settings)).rejects.toMatchObject({ code: 'MUSTER_E_PORT_TAKEN' })
 })
 
 it('the rendezvous check of `muster doctor` fails if the rendezvous does not serve the expected DHT protocol', async () => {
-  const point = addressOf(await points.open())
-  expect(await testRendezvous([point], PROTOCOL)).toMatchObject([
-    { address: point, failure: null, seen: '127.0.0.1', relays: true },
+  const serverAddress = addressOf(await lab.open())
+  expect(await testRendezvous([serverAddress], PROTOCOL)).toMatchObject([
+    { address: serverAddress, failure: null, seen: '127.0.0.1', relays: true },
   ])
-  const [door] = await testRendezvous([point], '/other/kad/1.0.0')
-  expect(door?.failure).toBe('it does not serve the DHT /other/kad/1.0.0')
+  const [result] = await testRendezvous([serverAddress], '/other/kad/1.0.0')
+  expect(result?.failure).toBe('it does not serve the DHT /other/kad/1.0.0')
 })
 
 it('a DHT server does not learn the machines’ listening addresses through the libp2p identify protocol', async () => {

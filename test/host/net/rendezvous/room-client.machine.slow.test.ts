@@ -10,11 +10,11 @@ import { rendezvousWith } from './rendezvous-lab.ts'
 const token = makeToken(new Uint8Array(32).fill(1), 3, 'shop-12', null)
 
 it('a long-lived session between a machine and a rendezvous does not leak memory', async () => {
-  let words = 0
-  const talkative = await rendezvousWith(async (stream) => {
+  let messages = 0
+  const serverAddress = await rendezvousWith(async (stream) => {
     const frames = new TypedStream(stream, RELAY_CODEC)
     const signal = AbortSignal.timeout(300_000)
-    for (; await frames.receive(textSchema, signal).catch(() => null); words += 1)
+    for (; await frames.receive(textSchema, signal).catch(() => null); messages += 1)
       await frames.send('{"others":[]}')
   })
   vi.resetModules()
@@ -24,14 +24,14 @@ it('a long-lived session between a machine and a rendezvous does not leak memory
   }))
   const shortTimeouts = await import('../../../../src/host/net/rendezvous/room-client.ts')
   vi.doUnmock('../../../../src/host/net/rendezvous/protocol.ts')
-  // Other test files share this process' modules.
+  // Discard the mocked modules, because other test files run in the same process.
   vi.resetModules()
   const network = { id: nodeId('one'), connected: () => [], upgradeStream: async () => undefined }
   const roomClient = new shortTimeouts.RoomClient({ tokens: () => [token], network })
   onTestFinished(() => roomClient.stop())
-  roomClient.joinAt([talkative])
+  roomClient.joinAt([serverAddress])
   const promisesAfter = async (count: number): Promise<number> => {
-    await eventually(() => expect(words).toBeGreaterThan(count))
+    await eventually(() => expect(messages).toBeGreaterThan(count))
     return Number(queryObjects(Promise, { format: 'count' }))
   }
   const before = await promisesAfter(50)

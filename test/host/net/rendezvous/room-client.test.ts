@@ -10,18 +10,18 @@ import { makeRendezvousServers, rendezvousWith } from './rendezvous-lab.ts'
 const token = makeToken(new Uint8Array(32).fill(1), 3, 'shop-12', null)
 
 it('stopping the rendezvous client does not wait for the rendezvous to answer a pending request', async () => {
-  const points = makeRendezvousServers()
-  onTestFinished(points.end)
+  const lab = makeRendezvousServers()
+  onTestFinished(lab.end)
   let asked = 0
   const unresponsive = await rendezvousWith(() => {
     asked += 1
   })
-  const looking = vi.spyOn(RoomClient.prototype, 'meet')
-  onTestFinished(() => looking.mockRestore())
-  const { rendezvous } = await points.machine(token, [unresponsive], { listen: [] })
-  await eventually(() => expect(looking).toHaveBeenCalled())
+  const meetSpy = vi.spyOn(RoomClient.prototype, 'meet')
+  onTestFinished(() => meetSpy.mockRestore())
+  const { rendezvous } = await lab.machine(token, [unresponsive], { listen: [] })
+  await eventually(() => expect(meetSpy).toHaveBeenCalled())
   await rendezvous.stop()
-  // Without an answer the client would ask again.
+  // If `stop` had waited for the request to time out, the client would have sent a second request.
   expect(asked).toBe(1)
 })
 

@@ -1,4 +1,7 @@
-/** Tests the calls that have their own protocol, on real peers. test/releases runs the previous release. */
+/**
+ * Tests, on real peers, the RPCs that have their own libp2p protocol. test/releases covers compatibility with the
+ * previous release.
+ */
 
 import { aborted } from 'node:util'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
@@ -35,20 +38,20 @@ const LONG: DedicatedCall<null, string> = {
 
 let work: (signal: AbortSignal) => Promise<string>
 let peers: TestPeers
-let ending: AbortController
+let controller: AbortController
 let members: { id: NodeId; name: string; role: 'server' | 'agent' }[]
 let received: unknown[]
-let fault: Error | null
+let resetError: Error | null
 
 beforeEach(() => {
   peers = makePeers()
-  ending = new AbortController()
+  controller = new AbortController()
   members = []
   received = []
-  fault = null
+  resetError = null
 })
 afterEach(async () => {
-  ending.abort()
+  controller.abort()
   await peers.end()
 })
 
@@ -63,7 +66,7 @@ async function machine({ id, network }: TestPeer, role: 'server' | 'agent', hasP
       return REPORT
     }),
     ...resetHandlers({ self: id, members: plan, log }, async (mark) => {
-      if (fault !== null) throw fault
+      if (resetError !== null) throw resetError
       received.push({ mark, at: role })
       return 'muster'
     }),
@@ -91,7 +94,7 @@ async function pair(hasProtocols = true) {
   const agent = await machine(await peers.start({ peers: [first.address] }), 'agent', hasProtocols)
   await expect.poll(() => server.network.connected()).toContain(agent.id)
   await expect.poll(() => agent.network.connected()).toContain(server.id)
-  return { server, agent, signal: ending.signal }
+  return { server, agent, signal: controller.signal }
 }
 
 it('RPCs to shut down or reset a machine succeed even while log streaming has exhausted the limit on RPC streams', async () => {
@@ -136,13 +139,13 @@ describe.each([
 
   it('return the target machine’s error message and hint if that machine cannot be reset', async () => {
     const { server, agent, signal } = await pair(hasProtocols)
-    fault = new NoResetError('it cannot', 'its own hint')
+    resetError = new NoResetError('it cannot', 'its own hint')
     expect(await server.prepareReset(agent, null, signal)).toEqual({
       ok: false,
       message: 'agent: it cannot',
       hint: 'its own hint',
     })
-    fault = new Error('EIO')
+    resetError = new Error('EIO')
     expect(await server.prepareReset(agent, MARK, signal)).toMatchObject({
       hint: expect.stringMatching(/`muster logs`/),
     })
@@ -170,7 +173,7 @@ it('a server that calls a long-running RPC receives keepalives until the result 
   }
   const call = server.send(agent.id, LONG, null, signal)
   const cancelled = await started.promise
-  ending.abort()
+  controller.abort()
   await expect(call).rejects.toThrow()
   await expect.poll(() => cancelled.aborted).toBe(true)
 })

@@ -64,7 +64,7 @@ async function machine(answer: Answer, answerMs = 60_000): Promise<Machine> {
   return made
 }
 
-const words = (...all: string[]): Answer =>
+const replyWith = (...all: string[]): Answer =>
   async function* () {
     yield* all
   }
@@ -78,8 +78,8 @@ async function answered(from: Machine, to: string | null, asked = LOGS, follow =
 
 describe('a peer RPC', () => {
   it('goes to the machine with the given name or ID, or to the local machine if no target is given', async () => {
-    const one = await machine(words('I am one'))
-    const two = await machine(words('I', 'am', 'two'))
+    const one = await machine(replyWith('I am one'))
+    const two = await machine(replyWith('I', 'am', 'two'))
     expect(await answered(one, 'rack-2')).toEqual(['I', 'am', 'two'])
     expect(await answered(one, two.peer.id)).toEqual(['I', 'am', 'two'])
     expect(await answered(one, null)).toEqual(['I am one'])
@@ -88,14 +88,14 @@ describe('a peer RPC', () => {
 
   it('delivers a 4 MB streamed response completely and in order', async () => {
     const long = Array.from({ length: 400 }, (_, n) => `${n} ${'x'.repeat(10_000)}`)
-    const one = await machine(words())
-    await machine(words(...long))
+    const one = await machine(replyWith())
+    await machine(replyWith(...long))
     expect(await answered(one, 'rack-2')).toEqual(long)
   })
 
   it('fails with an error that names the target machine if that machine is unreachable', async () => {
-    const one = await machine(words())
-    const two = await machine(words())
+    const one = await machine(replyWith())
+    const two = await machine(replyWith())
     await two.peer.network.stop()
     await eventually(() => expect(one.peer.network.connected()).not.toContain(two.peer.id))
     await expect(answered(one, 'rack-2')).rejects.toMatchObject({
@@ -105,7 +105,7 @@ describe('a peer RPC', () => {
   })
 
   it('fails with MUSTER_E_NOT_SERVER if an agent calls a server-only method on another machine', async () => {
-    const [server, agent] = [await machine(words()), await machine(words())]
+    const [server, agent] = [await machine(replyWith()), await machine(replyWith())]
     const secret = call('secret')
     expect(await answered(server, 'rack-2', secret)).toEqual(['key'])
     expect(await answered(agent, null, secret)).toEqual(['key'])
@@ -113,8 +113,8 @@ describe('a peer RPC', () => {
   })
 
   it('fails with MUSTER_E_OLDER (the peer runs an older release) if the peer does not know the requested method', async () => {
-    const one = await machine(words())
-    await machine(words('something'))
+    const one = await machine(replyWith())
+    await machine(replyWith('something'))
     const later = call('weather')
     await expect(answered(one, 'rack-2', later)).rejects.toMatchObject({
       code: 'MUSTER_E_OLDER',
@@ -123,7 +123,7 @@ describe('a peer RPC', () => {
   })
 
   it('is aborted if the calling machine is removed from the cluster, and that machine’s later calls get no answer', async () => {
-    const one = await machine(words())
+    const one = await machine(replyWith())
     let isAsked = false
     await machine(async function* (_, signal) {
       isAsked = true
@@ -151,25 +151,25 @@ describe('a peer RPC', () => {
   })
 
   it('is cancelled on the remote machine when the client disconnects', async () => {
-    const one = await machine(words())
+    const one = await machine(replyWith())
     let ended = false
     await machine(async function* (_, signal) {
       yield 'first'
       await new Promise((resolve) => signal.addEventListener('abort', resolve))
       ended = true
     })
-    const leaving = new AbortController()
-    for await (const item of await one.rpc.ask('rack-2', LOGS, { follow: false }, leaving.signal)) {
+    const controller = new AbortController()
+    for await (const item of await one.rpc.ask('rack-2', LOGS, { follow: false }, controller.signal)) {
       expect(item).toBe('first')
-      leaving.abort()
+      controller.abort()
     }
     await eventually(() => expect(ended).toBe(true))
   })
 
   it('fails with MUSTER_E_BUSY if the calling machine exceeds its rate limit, while other machines still get answers', async () => {
-    const one = await machine(words())
-    await machine(words('two'))
-    const three = await machine(words())
+    const one = await machine(replyWith())
+    await machine(replyWith('two'))
+    const three = await machine(replyWith())
     const refusals: unknown[] = []
     while (refusals.length === 0) {
       const some = await Promise.allSettled(Array.from({ length: 6 }, () => answered(one, 'rack-2')))
@@ -182,8 +182,8 @@ describe('a peer RPC', () => {
   })
 
   it('is logged only on failure if the daemon, not a user, made the call', async () => {
-    const one = await machine(words())
-    await machine(words())
+    const one = await machine(replyWith())
+    await machine(replyWith())
     await answered(one, 'rack-2', call('told'))
     expect(logged).toEqual([])
     await expect(answered(one, 'rack-2', call('support'))).rejects.toThrow('failed to handle')
@@ -191,7 +191,7 @@ describe('a peer RPC', () => {
   })
 
   it('is aborted if its response exceeds the time limit, unless the caller asked to follow a log', async () => {
-    const one = await machine(words())
+    const one = await machine(replyWith())
     const [following, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
     await machine(async function* () {
       yield 'first'
@@ -211,8 +211,8 @@ describe('a peer RPC', () => {
   })
 
   it('has its stream closed if the request is malformed, and the same caller’s next RPC still succeeds', async () => {
-    const one = await machine(words('one'))
-    const two = await machine(words())
+    const one = await machine(replyWith('one'))
+    const two = await machine(replyWith())
     for (const bytes of [Buffer.from([5, 1, 2, 3, 4, 5]), Buffer.alloc(100_000, 0xff), Buffer.from([0])]) {
       const stream = await two.peer.network.streams.open(
         nodeId(one.peer.id),

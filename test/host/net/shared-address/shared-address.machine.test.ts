@@ -14,8 +14,8 @@ ip link set cable up
 eval "$6"
 PATH="$1:$PATH" exec "$2" "$3" "$1" "$4" "$5"`
 
-/** A machine at the other end of the cable has this address. */
-const STRANGER = `unshare --net setpriv --pdeathsig KILL sleep 600 >/dev/null 2>&1 &
+/** A script that gives the IPv6 shared address to another host at the other end of the veth pair. */
+const CONFLICTING_HOST = `unshare --net setpriv --pdeathsig KILL sleep 600 >/dev/null 2>&1 &
 until [ "$(readlink /proc/$!/ns/net)" != "$(readlink /proc/$$/ns/net)" ]; do :; done
 ip link set cable netns $!
 nsenter --target $! --net sh -c 'ip address add 2001:db8::9/64 dev cable nodad && ip link set cable up'`
@@ -44,8 +44,8 @@ function startServer({
     await server
   })
   const lines = server[Symbol.asyncIterator]()
-  const run = (...words: readonly string[]) =>
-    execa('nsenter', ['--target', String(server.pid), '--net', '--', ...words])
+  const run = (...command: readonly string[]) =>
+    execa('nsenter', ['--target', String(server.pid), '--net', '--', ...command])
   return {
     until: async (holds: (facts: AddressFacts) => boolean) => {
       for (;;) {
@@ -78,7 +78,7 @@ it('a server becomes ineligible for the shared address when its own IP address i
 }, 40_000)
 
 it('a server reports a conflict if another host already uses the IPv6 shared address', async () => {
-  const server = startServer({ address: '2001:db8::9', since: 'moved', before: STRANGER })
+  const server = startServer({ address: '2001:db8::9', since: 'moved', before: CONFLICTING_HOST })
   const isTaken = ({ isSet, canHold, problems }: AddressFacts): boolean =>
     !isSet && !canHold && problems.some(({ code }) => code === 'address.taken')
   await expect(server.until(isTaken)).resolves.toBe(true)

@@ -28,12 +28,12 @@ import {
   workload,
 } from './kubernetes.ts'
 
-const till = async (lists: Lists, ...unreachable: string[]) => {
+const appHealth = async (lists: Lists, ...unreachable: string[]) => {
   const apps = await appsOf({ deployments: [workload('till')], ...lists }, ...unreachable)
   return apps.find(({ name }) => name === 'till')
 }
-const whyOf = async (...pods: object[]) => (await till({ pods }))?.why
-const on1 = (status: object, age = 3_600) => pod('till', 'rack-1', { status, age })
+const reasonFor = async (...pods: object[]) => (await appHealth({ pods }))?.why
+const podOnRack1 = (status: object, age = 3_600) => pod('till', 'rack-1', { status, age })
 
 const SYSTEM = { namespace: 'kube-system' }
 const TRAEFIK = workload('traefik', 1, { ...SYSTEM, image: 'rancher/mirrored-library-traefik:3.7.1' })
@@ -73,33 +73,33 @@ describe('the reported health of an app', () => {
     for (const seconds of [5, 700]) {
       const pods = [pod('till', 'rack-1', { metadata: { deletionTimestamp: ago(seconds) } })]
       const why = expect.stringContaining('on rack-1 is terminating')
-      expect(await till({ pods })).toMatchObject({ why, isStarting: seconds === 5 })
+      expect(await appHealth({ pods })).toMatchObject({ why, isStarting: seconds === 5 })
     }
   })
 
   it('explains why no pod is ready, such as a failed image pull, a crash loop or an unschedulable pod', async () => {
-    expect(await whyOf()).toBe('it has no pods yet')
-    expect(await whyOf(on1(waiting('ContainerCreating')))).toBe('it is starting on rack-1')
-    expect(await whyOf(on1(waiting('ContainerCreating'), 5), on1(waiting('ImagePullBackOff')))).toBe(
-      'cannot get its image shop/till:3 (ImagePullBackOff)',
-    )
+    expect(await reasonFor()).toBe('it has no pods yet')
+    expect(await reasonFor(podOnRack1(waiting('ContainerCreating')))).toBe('it is starting on rack-1')
+    expect(
+      await reasonFor(podOnRack1(waiting('ContainerCreating'), 5), podOnRack1(waiting('ImagePullBackOff'))),
+    ).toBe('cannot get its image shop/till:3 (ImagePullBackOff)')
     const crashed = waiting('CrashLoopBackOff', { lastState: { terminated: { exitCode: 3 } } })
-    expect(await whyOf(on1(crashed))).toContain('it keeps exiting with code 3')
+    expect(await reasonFor(podOnRack1(crashed))).toContain('it keeps exiting with code 3')
     const conditions = [{ type: 'PodScheduled', status: 'False', message: '0/3 nodes are available' }]
-    expect(await whyOf(pod('till', null, { status: { conditions } }))).toBe(
+    expect(await reasonFor(pod('till', null, { status: { conditions } }))).toBe(
       'no machine can run it: 0/3 nodes are available',
     )
   })
 
   it('is "starting" for a recently created app whose pod is not ready, but not for an hour-old app in a crash loop', async () => {
     const isStarting = async (pods: object[], age = 3_600, ...unreachable: string[]) =>
-      (await till({ deployments: [workload('till', 1, { age })], pods }, ...unreachable))?.isStarting
+      (await appHealth({ deployments: [workload('till', 1, { age })], pods }, ...unreachable))?.isStarting
     expect(await isStarting([])).toBe(true)
-    expect(await isStarting([on1(waiting('ContainerCreating'), 90)])).toBe(true)
-    expect(await isStarting([on1(UNREADY, 90)])).toBe(true)
-    expect(await isStarting([on1(waiting('CrashLoopBackOff'), 90)], 90)).toBe(true)
-    expect(await isStarting([on1(waiting('CrashLoopBackOff'), 90)])).toBe(false)
-    expect(await isStarting([on1(UNREADY)])).toBe(false)
+    expect(await isStarting([podOnRack1(waiting('ContainerCreating'), 90)])).toBe(true)
+    expect(await isStarting([podOnRack1(UNREADY, 90)])).toBe(true)
+    expect(await isStarting([podOnRack1(waiting('CrashLoopBackOff'), 90)], 90)).toBe(true)
+    expect(await isStarting([podOnRack1(waiting('CrashLoopBackOff'), 90)])).toBe(false)
+    expect(await isStarting([podOnRack1(UNREADY)])).toBe(false)
     expect(await isStarting([pod('till', 'rack-1')], 90, 'rack-1')).toBe(false)
   })
 })
@@ -110,19 +110,19 @@ describe('a pod on an unreachable machine', () => {
   const lease = (age: number) => [{ metadata: { name: 'rack-1' }, spec: { renewTime: ago(age) } }]
 
   it('counts as down even while Kubernetes still reports it as ready', async () => {
-    expect(await till({ pods, leases: lease(31) }, 'rack-1')).toMatchObject({
+    expect(await appHealth({ pods, leases: lease(31) }, 'rack-1')).toMatchObject({
       ready: 0,
       why: 'on rack-1, which is unreachable',
     })
   })
 
   it('counts as up if the kubelet still renews its Node lease, which shows that only muster has stopped', async () => {
-    expect(await till({ pods, leases: lease(8) }, 'rack-1')).toMatchObject({ ready: 1, why: null })
+    expect(await appHealth({ pods, leases: lease(8) }, 'rack-1')).toMatchObject({ ready: 1, why: null })
   })
 
   it('is shown with the time left until rescheduling, but only if the pod’s toleration has a time limit', async () => {
     const why = async (options = {}) =>
-      (await till({ nodes: tainted, pods: [pod('till', 'rack-1', options)] }, 'rack-1'))?.why
+      (await appHealth({ nodes: tainted, pods: [pod('till', 'rack-1', options)] }, 'rack-1'))?.why
     expect(await why()).toBe('on rack-1, which is unreachable; Kubernetes starts it elsewhere in 4 min')
     expect(await why({ spec: { tolerations: [{ operator: 'Exists' }] } })).toContain(
       'its toleration keeps it there',
@@ -142,7 +142,7 @@ describe('a pod on an unreachable machine', () => {
   it('is not shown as the cause of an app outage once a replacement pod exists', async () => {
     const old = pod('till', 'rack-1', { metadata: { deletionTimestamp: ago(5) } })
     const fresh = pod('till', 'rack-2', { status: waiting('ErrImagePull') })
-    expect((await till({ pods: [old, fresh] }, 'rack-1'))?.why).toContain('cannot get its image')
+    expect((await appHealth({ pods: [old, fresh] }, 'rack-1'))?.why).toContain('cannot get its image')
   })
 })
 
@@ -152,7 +152,7 @@ describe('the health check for apps with volumes', () => {
 
   it('explains that an app is down because its local volume is on an unreachable or removed machine', async () => {
     const why = async (own: object, home: string) =>
-      (await till({ pods: [own], persistentvolumes: [localVolume('data', home)] }, 'rack-2'))?.why
+      (await appHealth({ pods: [own], persistentvolumes: [localVolume('data', home)] }, 'rack-2'))?.why
     const evicted = pod('till', null, { spec, status: unplaced })
     expect(await why(pod('till', 'rack-2', { spec }), 'rack-2')).toBe(
       'its volume is on rack-2, which is unreachable; if it is lost, use `muster volume restore`',
@@ -172,7 +172,7 @@ describe('the health check for apps with volumes', () => {
       message,
       lastTimestamp: ago(age),
     })
-    const app = await till({
+    const app = await appHealth({
       pods: [pod('till', 'rack-1', { spec, status: waiting('ContainerCreating'), age: 20 })],
       events: [
         failed(
@@ -188,7 +188,7 @@ describe('the health check for apps with volumes', () => {
     })
   })
 
-  it('associates an NFS volume with no machine, and a Released volume with no PersistentVolumeClaim', async () => {
+  it('reports no machine for an NFS volume, and no PersistentVolumeClaim for a Released volume', async () => {
     const own = localVolume('data', 'rack-1')
     const shared = { ...own, spec: { claimRef: own.spec.claimRef, nfs: {} } }
     const volumes = await readVolumes(
@@ -209,7 +209,7 @@ describe('an app behind an Ingress', () => {
   it('counts as down when the only Ingress controller is down', async () => {
     expect(await down(SHOP)).toEqual(['traefik', 'till'])
     expect(await down({ ...SHOP, ingresses: [ingress('till')] })).toEqual(['traefik', 'till'])
-    expect(await till(SHOP, 'rack-1')).toMatchObject({
+    expect(await appHealth(SHOP, 'rack-1')).toMatchObject({
       ready: 1,
       why: 'its Ingress does not answer, because kube-system/traefik is down',
     })
@@ -271,7 +271,7 @@ describe('the check that apps are reachable from outside the cluster', () => {
     return unansweredOf(await indexOf(lists), seen, { server }, Date.now())
   }
   const PORT = { ...SHOP, services: [service('till', { type: 'NodePort' })] }
-  const one = (words: string) => [expect.stringContaining(words)]
+  const one = (text: string) => [expect.stringContaining(text)]
 
   it('reports no problem for a NodePort Service if k3s runs with its default settings', async () => {
     expect(await findings(PORT)).toEqual([])
@@ -368,8 +368,8 @@ it.each([
       state: { running: { startedAt: at(age) } },
       lastState: { terminated },
     }
-    const app = await till({
-      pods: [on1({ ...pod('till', null).status, containerStatuses: [container] })],
+    const app = await appHealth({
+      pods: [podOnRack1({ ...pod('till', null).status, containerStatuses: [container] })],
       leases: [{ metadata: { name: 'rack-1' }, spec: { renewTime: at(0) } }],
     })
     expect(app && isUp(app)).toBe(expected)
@@ -386,7 +386,7 @@ it('the cluster status blames disk pressure for an app outage if the app’s pod
   const lists = {
     nodes: [full],
     pods: [
-      on1({ phase: 'Failed', reason: 'Evicted' }),
+      podOnRack1({ phase: 'Failed', reason: 'Evicted' }),
       pod('till', null, { status: {}, spec: claiming('books') }),
     ],
     persistentvolumes: [localVolume('books', 'rack-1')],
@@ -394,7 +394,7 @@ it('the cluster status blames disk pressure for an app outage if the app’s pod
   expect(pressuresOf(await indexOf(lists))).toEqual([
     expect.stringMatching(/^rack-1 .*disk pressure.*5 min.*shop\/till-rack-1$/),
   ])
-  expect((await till(lists))?.why).toContain('rack-1, which is under disk pressure')
+  expect((await appHealth(lists))?.why).toContain('rack-1, which is under disk pressure')
 })
 
 it('the status lists an evicted pod even after the pod is deleted, but does not list a pod that the kubelet refused to start', async () => {
@@ -414,7 +414,7 @@ it('the status lists an evicted pod even after the pod is deleted, but does not 
 
 it('the cluster status reports an OOM-killed pod for ten minutes, measured by the clock of the pod’s machine', async () => {
   const terminated = { reason: 'OOMKilled', finishedAt: '2020-01-01T00:00:00Z' }
-  const pods = [on1({ containerStatuses: [{ lastState: { terminated } }] })]
+  const pods = [podOnRack1({ containerStatuses: [{ lastState: { terminated } }] })]
   const linesAt = async (renewTime: string) =>
     oomKillsOf(await indexOf({ pods, leases: [{ metadata: { name: 'rack-1' }, spec: { renewTime } }] }))
   expect(await linesAt('2020-01-01T00:09:00Z')).toEqual(['rack-1: the kernel killed shop/till-rack-1'])

@@ -1,4 +1,4 @@
-/** A cluster whose first machine has a full disk, with apps. */
+/** Health reports of apps, and of a cluster whose first machine has an almost full disk. */
 import type { AppHealth, ClusterHealth } from '../../../../src/core/status/health.ts'
 import { readyStatus } from '../../api/fixtures.ts'
 

@@ -8,7 +8,7 @@ const MACHINE = { load: 0.2, memory: 0.5, disks: [], backup: null }
 const older = () =>
   new PeerCallError('MUSTER_E_OLDER', 'it does not know this question', 'update muster there')
 
-/** Machines without an answer run an older release. */
+/** Starts a health poller. A machine that is missing from `answers` rejects requests as an older release would. */
 function cluster(answers: Readonly<Record<string, Partial<Record<PeerRequest['about'], unknown[]>>>>) {
   const asked: string[] = []
   const status = { ...readyStatus(), distribution: { ...readyStatus().distribution, kind: 'k3s' } }

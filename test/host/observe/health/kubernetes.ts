@@ -26,12 +26,12 @@ export const workload = (
   status: { readyReplicas: replicas },
 })
 
-const RUNS = {
+const RUNNING = {
   phase: 'Running',
   conditions: [{ type: 'Ready', status: 'True' }],
   containerStatuses: [{ restartCount: 0, state: { running: {} } }],
 }
-export const UNREADY = { ...RUNS, conditions: [{ type: 'Ready', status: 'False' }] }
+export const UNREADY = { ...RUNNING, conditions: [{ type: 'Ready', status: 'False' }] }
 export const waiting = (reason: string, more = {}) => ({
   ...UNREADY,
   containerStatuses: [{ image: 'shop/till:3', state: { waiting: { reason } }, ...more }],
@@ -45,7 +45,7 @@ export function pod(
     namespace = 'shop',
     kind = 'ReplicaSet',
     age = 3_600,
-    status = RUNS as object,
+    status = RUNNING as object,
     spec = {},
     metadata = {},
   } = {},

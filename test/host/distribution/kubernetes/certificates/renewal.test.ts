@@ -11,11 +11,11 @@ import { k3sOrder } from '../../k3s/fixtures.ts'
 const DAY_MS = 24 * 60 * 60 * 1_000
 
 const data = useEmptyDirectory()
-let asked: string[]
-let isObeyed: boolean
+let commands: string[]
+let succeeds: boolean
 beforeEach(() => {
-  asked = []
-  isObeyed = true
+  commands = []
+  succeeds = true
 })
 
 /** Issues a certificate, as k3s does at start-up. */
@@ -31,38 +31,38 @@ function renewalOf(order: DistributionOrder | null, manager: ServiceManager = 's
     order: () => order,
     dataOf: () => data,
     log: () => undefined,
-    run: async (words) => {
-      asked.push(words.join(' '))
-      return isObeyed
+    run: async (args) => {
+      commands.push(args.join(' '))
+      return succeeds
     },
   })
   return async (days: number): Promise<string | undefined> => {
     await renewal.reconcile(Date.now() + days * DAY_MS)
-    return asked.shift()
+    return commands.shift()
   }
 }
 
 describe('expiring k3s certificates', () => {
   it('are renewed on a server by restarting k3s as a guarded command', async () => {
     await start()
-    const askedAfter = renewalOf(k3sOrder())
-    expect(await askedAfter(0)).toBeUndefined()
-    expect(await askedAfter(318)).toBeUndefined()
-    isObeyed = false
-    expect(await askedAfter(325)).toMatch(
+    const commandAfter = renewalOf(k3sOrder())
+    expect(await commandAfter(0)).toBeUndefined()
+    expect(await commandAfter(318)).toBeUndefined()
+    succeeds = false
+    expect(await commandAfter(325)).toMatch(
       / run --socket \/run\/muster\.sock .*its certificates expire soon -- systemctl restart k3s$/,
     )
-    expect(await askedAfter(326)).not.toContain('--accept-downtime')
-    expect(await askedAfter(340)).toContain(' --accept-downtime -- systemctl restart k3s')
+    expect(await commandAfter(326)).not.toContain('--accept-downtime')
+    expect(await commandAfter(340)).toContain(' --accept-downtime -- systemctl restart k3s')
   })
 
   it('cause no second k3s restart if the first restart did not renew the certificates', async () => {
     await start()
-    const askedAfter = renewalOf(k3sOrder())
-    expect(await askedAfter(330)).toBeDefined()
-    expect(await askedAfter(331)).toBeUndefined()
+    const commandAfter = renewalOf(k3sOrder())
+    expect(await commandAfter(330)).toBeDefined()
+    expect(await commandAfter(331)).toBeUndefined()
     await start()
-    expect(await askedAfter(332)).toBeDefined()
+    expect(await commandAfter(332)).toBeDefined()
   })
 
   it('are renewed on an agent by a restart without the disruption lock', async () => {
@@ -96,7 +96,7 @@ describe('Kubernetes certificates that a clock change has made invalid', () => {
     expect(await watch.mustRestart(k0s, inDays(days))).toBe(true)
   })
 
-  it('cause no restart if they had already expired when Kubernetes started, because Kubernetes renews them at startup', async () => {
+  it('cause no restart if the certificates had already expired when Kubernetes started, because Kubernetes renews certificates at startup', async () => {
     await start()
     const watch = new InvalidCertificateWatch(data)
     await watch.noteStart(SERVER, inDays(400))

@@ -15,17 +15,17 @@ const NODE: KubernetesNode = {
 
 describe('the Kubernetes Node of a machine that left the cluster', () => {
   it('has its k3s finalizers removed if its deletion stays stuck', async () => {
-    const asked: string[] = []
+    const calls: string[] = []
     const api = {
-      deleteNode: async (name: string) => asked.push(`delete ${name}`) > 0,
+      deleteNode: async (name: string) => calls.push(`delete ${name}`) > 0,
       patchNode: async (name: string, { metadata }: { metadata: { finalizers?: string[] } }) =>
-        void asked.push(
+        void calls.push(
           `change ${name}${metadata.finalizers === undefined ? '' : `: ${metadata.finalizers}`}`,
         ),
     } as Partial<KubernetesApi> as KubernetesApi
     const departed = new DepartedNodes({ removalMs: 30_000, evictMs: 1, unstartedMs: null })
     const poll = (now: number) => {
-      asked.length = 0
+      calls.length = 0
       const observed = { ...NOTHING_OBSERVED, nodes: [NODE] }
       return departed.clear(
         k3sOrder({ gone: ['bob'] }),
@@ -36,13 +36,13 @@ describe('the Kubernetes Node of a machine that left the cluster', () => {
     }
     expect(await poll(0)).toEqual([{ event: 'node.deleted', name: 'bob' }])
     expect(await poll(29_000)).toEqual([])
-    expect(asked).toEqual(['delete bob'])
+    expect(calls).toEqual(['delete bob'])
     expect(await poll(30_000)).toEqual([])
-    expect(asked).toEqual(['delete bob', 'change bob'])
+    expect(calls).toEqual(['delete bob', 'change bob'])
     await poll(31_000)
-    expect(asked).toEqual(['delete bob'])
+    expect(calls).toEqual(['delete bob'])
     await poll(60_000)
-    expect(asked).toEqual(['delete bob', 'change bob: example.org/own'])
+    expect(calls).toEqual(['delete bob', 'change bob: example.org/own'])
   })
 })
 
@@ -58,7 +58,7 @@ describe('an etcd learner', () => {
   }
 
   /** Returns the milliseconds until a server removes the learner, or null if it stays for an hour. */
-  async function lasts(learner: Partial<ObservedMember>, evict: string[], unstartedMs: number | null) {
+  async function removedAfter(learner: Partial<ObservedMember>, evict: string[], unstartedMs: number | null) {
     const removed: string[] = []
     const client = {
       remove: async (_url: string, id: string) => void removed.push(id),
@@ -66,24 +66,25 @@ describe('an etcd learner', () => {
     const etcd = { client: client as EtcdClient, url: 'https://127.0.0.1:2379' }
     const departed = new DepartedNodes({ removalMs: 0, evictMs: 10_000, unstartedMs })
     const observed = { ...NOTHING_OBSERVED, members: [{ ...LEARNER, ...learner }] }
-    const reach = { api: {} as KubernetesApi, forget: async () => null, etcd }
+    const clients = { api: {} as KubernetesApi, forget: async () => null, etcd }
     for (const now of [0, 10_000, 90_000, 600_000, 3_600_000]) {
-      await departed.clear(k3sOrder({ evict }), observed, reach, now)
+      await departed.clear(k3sOrder({ evict }), observed, clients, now)
       if (removed.length > 0) return now
     }
     return null
   }
 
   it('is removed from etcd after being unhealthy for 10 s if its machine’s join was abandoned', async () => {
-    expect(await lasts({}, ['bob'], null)).toBe(10_000)
-    expect(await lasts({ name: '' }, [], 90_000)).toBe(90_000)
-    // A learner's snapshot may take minutes on a slow link. But a learner without data cannot rejoin until removed.
-    expect(await lasts({}, [], 90_000)).toBe(600_000)
-    expect(await lasts({}, [], null)).toBeNull()
+    expect(await removedAfter({}, ['bob'], null)).toBe(10_000)
+    expect(await removedAfter({ name: '' }, [], 90_000)).toBe(90_000)
+    // A started learner gets ten minutes, because its snapshot transfer may be slow. It is still removed in the end,
+    // because a machine that has lost its data cannot rejoin until then.
+    expect(await removedAfter({}, [], 90_000)).toBe(600_000)
+    expect(await removedAfter({}, [], null)).toBeNull()
   })
 
   it('stays in etcd as long as the learner is healthy, even if an earlier join of its machine was abandoned', async () => {
     for (const unstartedMs of [null, 90_000])
-      expect(await lasts({ isHealthy: true }, ['bob'], unstartedMs)).toBeNull()
+      expect(await removedAfter({ isHealthy: true }, ['bob'], unstartedMs)).toBeNull()
   })
 })

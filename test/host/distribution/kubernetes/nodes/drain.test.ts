@@ -29,9 +29,9 @@ const pod = (name: string, changes: Partial<Pod> = {}): Pod => ({
   ...changes,
 })
 
-const refusal = (status: number): KubernetesApiError =>
+const httpError = (status: number): KubernetesApiError =>
   new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', 'no', status)
-const silence = (): KubernetesApiError =>
+const unreachableError = (): KubernetesApiError =>
   new KubernetesApiError('MUSTER_E_KUBERNETES_UNREACHABLE', 'connection refused', null)
 
 /** A fake cluster in which an evicted pod is gone by the second poll. */
@@ -45,7 +45,7 @@ class Cluster {
   /** For each pod, the number of evictions that a disruption budget rejects. */
   readonly kept = new Map<string, number>()
   readonly calls: string[] = []
-  /** A concurrent change that is made just before each patch. */
+  /** A concurrent change that is made just before the next patch. */
   meanwhile: (() => void) | null = null
   failingRequests = 0
   open = 0
@@ -54,7 +54,7 @@ class Cluster {
     this.open += 1
     return {
       node: async (name: string): Promise<KubernetesNode | null> => {
-        if (this.failingRequests-- > 0) throw silence()
+        if (this.failingRequests-- > 0) throw unreachableError()
         if (this.node === null) return null
         const { version, isCordoned, mark } = this.node
         return {
@@ -71,8 +71,8 @@ class Cluster {
           metadata: { annotations: Record<string, string | null>; resourceVersion: string }
           spec: { unschedulable: true | null }
         }
-        if (this.node === null) throw refusal(404)
-        if (metadata.resourceVersion !== String(this.node.version)) throw refusal(409)
+        if (this.node === null) throw httpError(404)
+        if (metadata.resourceVersion !== String(this.node.version)) throw httpError(409)
         this.calls.push(spec.unschedulable === true ? 'cordon' : 'uncordon')
         this.node = {
           version: this.node.version + 1,
@@ -143,9 +143,9 @@ describe('draining a Node', () => {
   test('fails on timeout with an error that says which pods could not be evicted and why', async () => {
     cluster.pods = [pod('a'), pod('b'), pod('c'), pod('d'), pod('e')]
     for (const { metadata } of cluster.pods) cluster.kept.set(metadata.name, Number.POSITIVE_INFINITY)
-    const emptied = drainer({ timeoutMs: 5 }).drain(signal)
-    await expect(emptied).rejects.toThrow(DrainError)
-    await expect(emptied).rejects.toThrow(/default\/d and 1 more could not be evicted .*violate the budget/)
+    const draining = drainer({ timeoutMs: 5 }).drain(signal)
+    await expect(draining).rejects.toThrow(DrainError)
+    await expect(draining).rejects.toThrow(/default\/d and 1 more could not be evicted .*violate the budget/)
   })
 
   test('cordons the Node but evicts no pods if the drain timeout is zero', async () => {
@@ -174,9 +174,9 @@ describe('draining a Node', () => {
     cluster.pods = [pod('web')]
     cluster.kept.set('web', Number.POSITIVE_INFINITY)
     const controller = new AbortController()
-    const emptied = drainer().drain(controller.signal)
+    const draining = drainer().drain(controller.signal)
     controller.abort(new Error('another order'))
-    await expect(emptied).rejects.toThrow()
+    await expect(draining).rejects.toThrow()
   })
 
   test('is skipped if the machine has no Node object, no kubelet or no running k3s', async () => {
@@ -190,7 +190,7 @@ describe('draining a Node', () => {
   test('fails with KubernetesApiError at the uncordon step if the lookup of the Node’s name fails', async () => {
     const unknown = drainer({
       name: () => {
-        throw silence()
+        throw unreachableError()
       },
     })
     await expect(unknown.uncordon()).rejects.toThrow(KubernetesApiError)
@@ -242,9 +242,9 @@ describe('the selection of pods to evict in a Node drain', () => {
           const { metadata, status } = items[i] ?? { metadata: { name: '' } }
           const owner = metadata.ownerReferences?.find(({ controller }) => controller === true)
           const isMirror = 'kubernetes.io/config.mirror' in (metadata.annotations ?? {})
-          const isOver = status?.phase === 'Succeeded' || status?.phase === 'Failed'
-          const goes = owner !== undefined && owner.kind !== 'DaemonSet' && !isMirror && !isOver
-          expect(isDrainable(each)).toBe(goes)
+          const isFinished = status?.phase === 'Succeeded' || status?.phase === 'Failed'
+          const isEvicted = owner !== undefined && owner.kind !== 'DaemonSet' && !isMirror && !isFinished
+          expect(isDrainable(each)).toBe(isEvicted)
         }
       }),
     )

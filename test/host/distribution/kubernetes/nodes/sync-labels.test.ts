@@ -142,14 +142,14 @@ describe('applying the configured labels and taints to a Node', () => {
   })
 
   describe('after a LAN address change', () => {
-    const NOTE = '["server","--node-ip","10.86.0.1","--node-external-ip","192.168.7.4"]'
+    const NODE_ARGS = '["server","--node-ip","10.86.0.1","--node-external-ip","192.168.7.4"]'
     const patchFor = async (annotations: Readonly<Record<string, string>>, address: string | null) => {
       const patches: object[] = []
       const patchNode = async (_: string, patch: object) => void patches.push(patch)
       await setExternalIp({ ...NODE, annotations }, address, { patchNode })
       return patches
     }
-    const withExternalIp = { 'k3s.io/node-args': NOTE, 'k3s.io/external-ip': '192.168.7.4' }
+    const withExternalIp = { 'k3s.io/node-args': NODE_ARGS, 'k3s.io/external-ip': '192.168.7.4' }
 
     it('updates the Node’s external-ip annotation, so that load balancers drop the old address', async () => {
       expect(await patchFor(withExternalIp, '10.1.0.9')).toEqual([

@@ -33,8 +33,8 @@ const DAY_MS = 24 * 60 * 60 * 1_000
 
 const root = useEmptyDirectory()
 
-/** Records that this version last ran here as a server. */
-async function ran(k3s: string): Promise<string> {
+/** Records that the machine last ran this k3s version as a server. */
+async function recordStart(k3s: string): Promise<string> {
   const { state } = pathsIn(root)
   mkdirSync(state, { recursive: true })
   const started = { role: 'server', name: 'ada', revision: 0, digest: 'a'.repeat(64), target: null } as const
@@ -76,7 +76,7 @@ describe('k3s certificates', () => {
 
 describe('a datastore backup that was made with a different k3s server token', () => {
   it('cannot be restored if the installed k3s is too old to support token rotation', async () => {
-    await ran('v1.24.9+k3s1')
+    await recordStart('v1.24.9+k3s1')
     const paths = pathsIn(root)
     writeFileSync(paths.serverToken, 'K10ab::server:own\n')
     expect(() => checkTokenCanChange(paths, 'other')).toThrow(
@@ -88,13 +88,13 @@ describe('a datastore backup that was made with a different k3s server token', (
       }),
     )
     expect(() => checkTokenCanChange(paths, 'own')).not.toThrow()
-    await ran('v1.33.10+k3s1')
+    await recordStart('v1.33.10+k3s1')
     expect(() => checkTokenCanChange(paths, 'other')).not.toThrow()
   })
 })
 
 describe('the k0s backups that muster makes before rollouts', () => {
-  const MAKES =
+  const SUCCEEDS =
     '#!/bin/sh\nwhile [ "$1" != --save-path ]; do shift; done\necho data >"$2/k0s_backup_1.tar.gz"\n'
   const FAILS =
     '#!/bin/sh\nwhile [ "$1" != --save-path ]; do shift; done\necho half >"$2/k0s_backup_0.part"\nexit 1\n'
@@ -109,15 +109,15 @@ describe('the k0s backups that muster makes before rollouts', () => {
       binDirectory: null,
     })
     const path = process.env.PATH ?? ''
-    const keep = (name: string, text: string) => ensureBackup(name, program(text), paths, path)
-    await expect(keep('muster-1-0123abcd', FAILS)).rejects.toThrow()
+    const backUp = (name: string, text: string) => ensureBackup(name, program(text), paths, path)
+    await expect(backUp('muster-1-0123abcd', FAILS)).rejects.toThrow()
     mkdirSync(join(paths.backups, 'of-a-person'))
     for (const [age, name] of ['muster-1-0123abcd', 'muster-2-0123abcd', 'muster-os-1-0123abcd'].entries()) {
-      await keep(name, MAKES)
+      await backUp(name, SUCCEEDS)
       expect(readdirSync(join(paths.backups, name))).toEqual(['k0s_backup_1.tar.gz'])
       utimesSync(join(paths.backups, name), age, age)
     }
-    await keep('muster-3-0123abcd', MAKES)
+    await backUp('muster-3-0123abcd', SUCCEEDS)
     expect(readdirSync(paths.backups).sort()).toEqual([
       'muster-3-0123abcd',
       'muster-os-1-0123abcd',

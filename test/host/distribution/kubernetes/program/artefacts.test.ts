@@ -19,7 +19,7 @@ import { pathsIn } from '../../k3s/fixtures.ts'
 
 const arch = ownArchitecture() ?? 'amd64'
 const sum = (digit: string): string => digit.repeat(64)
-const naming = (digit: string): KubernetesSettings => ({
+const settingsWith = (digit: string): KubernetesSettings => ({
   ...plainKubernetes(),
   artefacts: [{ arch, url: null, sha256: sum(digit) }],
 })
@@ -30,18 +30,22 @@ const started = (digit: string, before: LastStart | null): LastStart => ({
   digest: sum('0'),
   k3s: 'v1.33.10+k3s1',
   target: null,
-  ...artefactsToNote(naming(digit), before),
+  ...artefactsToNote(settingsWith(digit), before),
 })
 
 describe('garbage collection of downloads', () => {
   it('keeps the k3s binaries of the configured, the running and the previous version', () => {
     const runs = started('c', started('b', started('a', null)))
-    expect(keptArtefacts([naming('c'), naming('d')], runs)).toEqual([sum('b'), sum('c'), sum('d')])
+    expect(keptArtefacts([settingsWith('c'), settingsWith('d')], runs)).toEqual([
+      sum('b'),
+      sum('c'),
+      sum('d'),
+    ])
   })
 
   it('keeps the previous version’s k3s binary even after the current version has restarted several times', () => {
     const twice = started('b', started('b', started('a', null)))
-    expect(keptArtefacts([naming('b')], twice)).toEqual([sum('a'), sum('b')])
+    expect(keptArtefacts([settingsWith('b')], twice)).toEqual([sum('a'), sum('b')])
   })
 })
 

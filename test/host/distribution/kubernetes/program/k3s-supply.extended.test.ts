@@ -66,7 +66,7 @@ afterEach(async () => {
   await nodes.end()
 })
 
-function skip(ms: number): void {
+function advanceClock(ms: number): void {
   const now = performance.now() + ms
   vi.restoreAllMocks()
   const ahead = now - performance.now()
@@ -74,7 +74,7 @@ function skip(ms: number): void {
   vi.spyOn(performance, 'now').mockImplementation(() => real() + ahead)
 }
 
-interface Traits {
+interface MachineOptions {
   readonly role?: 'server' | 'agent'
   readonly tested?: string
   readonly isOffline?: boolean
@@ -97,9 +97,9 @@ interface Machine {
 const put = ({ root }: Pick<Machine, 'root'>, bytes: Buffer): string =>
   putFile(join(root, 'path/k3s'), bytes, 0o755)
 
-async function machine(name: string, traits: Traits = {}): Promise<Machine> {
-  const { role = 'server', tested = TESTED, isOffline = false, own, bin = null } = traits
-  const root = traits.root ?? (await nodes.directory())
+async function machine(name: string, setup: MachineOptions = {}): Promise<Machine> {
+  const { role = 'server', tested = TESTED, isOffline = false, own, bin = null } = setup
+  const root = setup.root ?? (await nodes.directory())
   if (own !== undefined) put({ root }, binary(own))
   const { content } = await nodes.start()
   const others = (): Machine[] => machines.filter((other) => other !== made)
@@ -126,10 +126,10 @@ async function machine(name: string, traits: Traits = {}): Promise<Machine> {
     },
     origin: { caFile: null, env: {} },
     bundled: () => made.bundled,
-    queryVersions: (request, whom) =>
+    queryVersions: (request, recipients) =>
       Promise.all(
         others()
-          .filter(({ order }) => whom === 'members' || order.role === 'server')
+          .filter(({ order }) => recipients === 'members' || order.role === 'server')
           .map(async ({ order, supply, isUnreachable }) => ({
             id: order.self.id,
             name: order.self.name,
@@ -163,10 +163,15 @@ async function attempt(one: Machine, version: string | null = null): Promise<str
   }
 }
 
-const gets = (one: Machine, found: string, named: string | null = null): Promise<void> =>
-  expect.poll(() => attempt(one, named)).toBe(found)
+const expectVersion = (one: Machine, version: string, named: string | null = null): Promise<void> =>
+  expect.poll(() => attempt(one, named)).toBe(version)
 
-const reports = (one: Machine, message: RegExp, hint: RegExp, named: string | null = null): Promise<void> =>
+const expectProblem = (
+  one: Machine,
+  message: RegExp,
+  hint: RegExp,
+  named: string | null = null,
+): Promise<void> =>
   expect
     .poll(() => attempt(one, named))
     .toMatchObject({
@@ -183,7 +188,7 @@ function name(version: string): void {
 }
 
 /** Simulates that the machine has started k3s and created the datastore. */
-async function found(first: Machine): Promise<void> {
+async function bootstrap(first: Machine): Promise<void> {
   const k3s = first.program?.version ?? ''
   mkdirSync(first.sources.paths.state, { recursive: true })
   const started = { role: 'server', name: 'a', revision: 1, digest: CA_HASH, target: null } as const
@@ -199,7 +204,7 @@ describe('a new cluster that needs a k3s binary', () => {
     await machine('a', { isOffline: true })
     await machine('b', { isOffline: true })
     await machine('c', { role: 'agent', tested: TESTED })
-    await Promise.all(machines.map((each) => gets(each, TESTED)))
+    await Promise.all(machines.map((each) => expectVersion(each, TESTED)))
     expect(served).toEqual([PROGRAM])
   })
 
@@ -208,15 +213,15 @@ describe('a new cluster that needs a k3s binary', () => {
     await machine('b')
     await machine('c', { role: 'agent', isOffline: true })
     name(LATER)
-    await Promise.all(machines.map((each) => gets(each, LATER, LATER)))
+    await Promise.all(machines.map((each) => expectVersion(each, LATER, LATER)))
     expect(served).toEqual([`${LATER}/sha256sum-${ARCH}.txt`, `${LATER}/${K3S_FILES[ARCH]}`])
   })
 
   it('copies the k3s binary that is preinstalled on one server instead of downloading k3s from the internet', async () => {
     const [a, b] = [await machine('a'), await machine('b', { own: OLDER })]
     expect(await attempt(a)).toMatchObject({ code: 'k3s.on-its-way', severity: 'info' })
-    await gets(b, OLDER)
-    await gets(a, OLDER)
+    await expectVersion(b, OLDER)
+    await expectVersion(a, OLDER)
     expect(mirror.requests).toEqual([])
   })
 
@@ -225,49 +230,49 @@ describe('a new cluster that needs a k3s binary', () => {
     ;(await machine('b')).isUnreachable = true
     expect(await attempt(a)).toMatchObject({ code: 'k3s.on-its-way' })
     expect(mirror.requests).toEqual([])
-    skip(30_000)
-    await gets(a, TESTED)
+    advanceClock(30_000)
+    await expectVersion(a, TESTED)
   })
 
   it('downloads nothing and asks the user to set `distribution.version` if k3s is preinstalled only on an agent', async () => {
     const a = await machine('a')
     await machine('b', { role: 'agent', own: OLDER })
-    await reports(a, /agent b has v1\.35\.7/, /muster config set distribution\.version v1\.35\.7/)
+    await expectProblem(a, /agent b has v1\.35\.7/, /muster config set distribution\.version v1\.35\.7/)
     expect(mirror.requests).toEqual([])
     name(OLDER)
-    await gets(a, OLDER, OLDER)
+    await expectVersion(a, OLDER, OLDER)
   })
 
   it('agrees on one k3s version even if its machines run muster releases with different default k3s versions', async () => {
     const [a, b] = [await machine('a'), await machine('b', { tested: LATER })]
-    await Promise.all([gets(a, TESTED), gets(b, LATER)])
-    await found(a)
+    await Promise.all([expectVersion(a, TESTED), expectVersion(b, LATER)])
+    await bootstrap(a)
     expect([b.supply.mustChooseAgain(b.order), b.supply.mustChooseAgain(b.order)]).toEqual([true, false])
-    await gets(b, TESTED)
+    await expectVersion(b, TESTED)
   })
 })
 
 describe('a running cluster', () => {
   it('gives a joining agent the cluster’s k3s version, even if the agent’s muster release defaults to a newer version', async () => {
     const [a, b] = [await machine('a', { own: OLDER }), await machine('b', { role: 'agent', tested: LATER })]
-    await gets(a, OLDER)
-    await found(a)
+    await expectVersion(a, OLDER)
+    await bootstrap(a)
     a.isUnreachable = true
     await attempt(b)
-    skip(30_000)
+    advanceClock(30_000)
     expect(await attempt(b)).toMatchObject({ code: 'k3s.no-binary' })
     a.isUnreachable = false
-    await gets(b, OLDER)
+    await expectVersion(b, OLDER)
     expect(mirror.requests).toEqual([])
   })
 
   it('still uses its original k3s version after an update to a muster release with a newer default k3s version', async () => {
     const a = await machine('a')
-    await gets(a, TESTED)
-    await found(a)
-    await gets(a, TESTED)
-    await gets(a, LATER, LATER)
-    await found(a)
+    await expectVersion(a, TESTED)
+    await bootstrap(a)
+    await expectVersion(a, TESTED)
+    await expectVersion(a, LATER, LATER)
+    await bootstrap(a)
     machines.pop()?.supply.stop()
     const again = await machine('a', { root: a.root, tested: LATER, isOffline: true })
     again.order = a.order
@@ -276,16 +281,16 @@ describe('a running cluster', () => {
 
   it('lets an agent use its previously downloaded k3s binary while all other machines are off', async () => {
     const a = await machine('a', { role: 'agent' })
-    await gets(a, OLDER, OLDER)
-    await found(a)
+    await expectVersion(a, OLDER, OLDER)
+    await bootstrap(a)
     a.order = { ...a.order, members: [member('off', '10.86.0.1')] }
     expect(await attempt(a)).toBe(OLDER)
   })
 
   it('downloads a k3s binary for another CPU architecture on a machine’s request, but only in the cluster’s k3s version', async () => {
     const a = await machine('a', { own: OLDER })
-    await gets(a, OLDER)
-    await found(a)
+    await expectVersion(a, OLDER)
+    await bootstrap(a)
     const ask = (version: string, isStuck: boolean) =>
       a.supply.versionReport({ arch: OTHER_ARCH, version, isStuck })
     await ask(OLDER, false)
@@ -304,18 +309,18 @@ describe('without internet access, a missing k3s binary', () => {
 
   it('is copied to the other machines once the user installs k3s on one server', async () => {
     const [a, b] = [await machine('a', { isOffline: true }), await machine('b', { isOffline: true })]
-    await reports(a, /k3s is not installed .* cannot get k3s v1\.36\.3\+k3s1 from http/, HINTS)
+    await expectProblem(a, /k3s is not installed .* cannot get k3s v1\.36\.3\+k3s1 from http/, HINTS)
     put(b, binary(OLDER))
-    await gets(b, OLDER)
-    await gets(a, OLDER)
+    await expectVersion(b, OLDER)
+    await expectVersion(a, OLDER)
   })
 
   it('is supplied to all machines from an offline bundle on one server, even if the bundle has a non-default k3s version', async () => {
     const [a, b] = [await machine('a', { isOffline: true }), await machine('b', { isOffline: true })]
-    await reports(a, /cannot get k3s/, HINTS)
+    await expectProblem(a, /cannot get k3s/, HINTS)
     await b.sources.store?.offer(sha256(binary(LATER)), await nodes.file(binary(LATER)))
     b.bundled.push({ version: LATER, arch: ARCH, sha256: sha256(binary(LATER)) })
-    await Promise.all([gets(a, LATER), gets(b, LATER)])
+    await Promise.all([expectVersion(a, LATER), expectVersion(b, LATER)])
   })
 })
 
@@ -325,20 +330,20 @@ describe('a k3s download', () => {
     const list = `${LATER}/sha256sum-${ARCH}.txt`
     const kept = files.get(list) ?? PORTAL
     files.delete(list)
-    await reports(
+    await expectProblem(
       a,
       /is k3s v1\.35\.7.* HTTP status 404/,
       /no such release .* `muster k3s upgrade VERSION`/,
       LATER,
     )
     files.set(list, kept)
-    skip(30_000)
-    await gets(a, LATER, LATER)
+    advanceClock(30_000)
+    await expectVersion(a, LATER, LATER)
   })
 
   it('reports a problem if the mirror serves a login page instead of the checksum file', async () => {
     files.set(`${LATER}/sha256sum-${ARCH}.txt`, PORTAL)
-    await reports(await machine('a'), /sha256sum-\w+\.txt has no line for k3s/, /login page/, LATER)
+    await expectProblem(await machine('a'), /sha256sum-\w+\.txt has no line for k3s/, /login page/, LATER)
   })
 
   it.each([
@@ -348,10 +353,10 @@ describe('a k3s download', () => {
     files.set(PROGRAM, bytes)
     files.set(`${TESTED}/sha256sum-${ARCH}.txt`, Buffer.from(`${sha256(bytes)}  ${K3S_FILES[ARCH]}\n`))
     const a = await machine('a')
-    await reports(a, new RegExp(`has the SHA-256 ${sha256(bytes)}`), /does not use the downloaded file/)
+    await expectProblem(a, new RegExp(`has the SHA-256 ${sha256(bytes)}`), /does not use the downloaded file/)
     files.set(PROGRAM, binary(TESTED))
-    skip(10 * 60_000)
-    await gets(a, TESTED)
+    advanceClock(10 * 60_000)
+    await expectVersion(a, TESTED)
   })
 
   it('resumes after a broken connection', async () => {
@@ -362,7 +367,7 @@ describe('a k3s download', () => {
       response.write(mirror.content.subarray(0, 30_000), () => response.socket?.end())
       return true
     }
-    await gets(await machine('a'), TESTED)
+    await expectVersion(await machine('a'), TESTED)
     expect(mirror.requests).toEqual([{ range: null }, { range: 'bytes=30000-' }])
   })
 

@@ -46,13 +46,13 @@ const storeOf = (ensure: Ensure): ArtefactStore => ({
   keep: async () => [],
 })
 
-const getting: FetchOptions = { signal, onProblem: () => undefined }
+const fetchOptions: FetchOptions = { signal, onProblem: () => undefined }
 
 function find(
   local: string | null,
   settings = plainKubernetes(),
   ensure: Ensure | null = null,
-  how = getting,
+  options = fetchOptions,
 ): Promise<InstalledProgram> {
   const store = ensure === null ? null : storeOf(ensure)
   const sources: ProgramSources = {
@@ -62,7 +62,7 @@ function find(
     checksums: new ChecksumCache(),
     path: `${root}/path:/bin`,
   }
-  return findProgram(settings, sources, how)
+  return findProgram(settings, sources, options)
 }
 const artefact = (text: string, url: string | null = null): ReturnType<typeof plainKubernetes> => ({
   ...plainKubernetes(),
@@ -121,11 +121,11 @@ describe('finding the k3s binary', () => {
         path: '/bin',
         ask,
       }
-      return findProgram({ ...plainKubernetes(), version: VERSION }, sources, getting)
+      return findProgram({ ...plainKubernetes(), version: VERSION }, sources, fetchOptions)
     }
     await expect(found(path, async () => null)).rejects.toMatchObject(code('wrong-version'))
-    const asked = await found(path, async (wish) => {
-      requests.push(wish)
+    const asked = await found(path, async (request) => {
+      requests.push(request)
       return given
     })
     expect(asked).toMatchObject({ version: VERSION })
@@ -176,8 +176,8 @@ describe('finding the k3s binary', () => {
       for (const problem of [gone, full, null]) progress?.({ bytes: 0, size: null, from, problem })
       return put(join(root, 'fetched'), script(VERSION), 0o644)
     }
-    const how: FetchOptions = { signal, onProblem: (problem) => reported.push(problem) }
-    await find(null, artefact(script(VERSION), 'https://example.org/k3s'), ensure, how)
+    const options: FetchOptions = { signal, onProblem: (problem) => reported.push(problem) }
+    await find(null, artefact(script(VERSION), 'https://example.org/k3s'), ensure, options)
     expect(reported[0]).toMatchObject({
       code: 'k3s.not-fetched',
       message: `cannot get k3s ${VERSION}: HTTP status 404`,
@@ -233,7 +233,7 @@ describe('container image archives for offline use', () => {
     return placeImages(
       settings,
       { paths, local: null, store, checksums: new ChecksumCache(), path: '' },
-      getting,
+      fetchOptions,
     )
   }
 
@@ -258,7 +258,7 @@ describe('container image archives for offline use', () => {
       placeImages(
         { ...plainKubernetes(), images },
         { paths, local: null, store, checksums: new ChecksumCache(), path: '' },
-        getting,
+        fetchOptions,
       )
     await place(storeOf(async () => put(join(root, 'fetched'), bytes)))
     expect(readdirSync(paths.images)).toEqual([file])
@@ -271,7 +271,7 @@ describe('container image archives for offline use', () => {
     put(join(paths.images, 'airgap.tar'), bytes)
     const images = [{ name: 'airgap', url: null, sha256: createHash('sha256').update(bytes).digest('hex') }]
     const sources = { paths, local: null, store: null, checksums: new ChecksumCache(), path: '' }
-    await placeImages({ ...plainKubernetes(), images }, sources, getting)
+    await placeImages({ ...plainKubernetes(), images }, sources, fetchOptions)
     expect(readdirSync(paths.images)).toEqual(['airgap.tar.gz'])
   })
 })

@@ -1,4 +1,4 @@
-/** Tests sharing files with peers, such as the CA of a recovered k0s, which joining machines need. */
+/** Tests sharing files with peers. For example, joining machines need the CA of a recovered k0s cluster. */
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -12,13 +12,13 @@ const AUTHORITY = { sha256: 'a'.repeat(64), path: '/var/lib/k0s/pki/ca.crt' }
 
 test('sharing the same file with peers twice adds the file to the download cache only once', async () => {
   const offered: string[] = []
-  const library: ArtefactStore = {
+  const store: ArtefactStore = {
     ensure: async () => AUTHORITY.path,
     offer: async (sha256) => void offered.push(sha256),
     find: async () => null,
     keep: async () => [],
   }
-  const files = new SharedFiles(library, () => undefined)
+  const files = new SharedFiles(store, () => undefined)
   files.keep([AUTHORITY.sha256])
   await files.offer([AUTHORITY])
   await files.offer([AUTHORITY])

@@ -29,15 +29,15 @@ const status = {
   cluster: { ...ready.cluster, leader: 'leader' },
 } as StatusDocument
 
-async function ask(whom: 'servers' | 'members') {
-  const holders = await k3sVersionQuerier({
+async function ask(recipients: 'servers' | 'members') {
+  const answers = await k3sVersionQuerier({
     status: () => status,
     ask: async (id) =>
       (async function* () {
         yield id === 'babbler' ? { has: 7 } : HAS
       })(),
-  })({ arch: 'amd64', version: null, isStuck: false }, whom, new AbortController().signal)
-  return { told: holders.map(({ name, versionReport }) => [name, versionReport]) }
+  })({ arch: 'amd64', version: null, isStuck: false }, recipients, new AbortController().signal)
+  return { told: answers.map(({ name, versionReport }) => [name, versionReport]) }
 }
 
 it('the query for the cluster’s k3s version goes to the leader first, and treats a server’s malformed answer as no answer', async () => {

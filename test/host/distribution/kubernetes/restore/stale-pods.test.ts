@@ -26,7 +26,7 @@ beforeEach(async () => {
 const agent = (epoch: number, members = [member('bob', '10.86.0.2')]) =>
   k3sOrder({ role: 'agent', epoch, members })
 
-/** Returns for each order whether a newly started daemon stops the pods. */
+/** Returns for each desired state whether a newly started daemon stops the pods. */
 async function stops(...orders: KubernetesOrder[]): Promise<boolean[]> {
   const results = orders.map(() => false)
   for (const [index, order] of orders.entries()) {

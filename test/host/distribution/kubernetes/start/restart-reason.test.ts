@@ -26,16 +26,16 @@ function temporary(): string {
 
 it('an agent restarts k3s after a restore changes the cluster CA', async () => {
   const state = temporary()
-  const why = (clusterId: string): string | null => {
+  const reason = (clusterId: string): string | null => {
     const wanted = { machine: MACHINE, target: STARTED.target, version: null, started: STARTED, alike: [] }
     const now = { hasLog: false, sinceReadyMs: 0, isCutOff: false, hasStalePods: false, answers: () => true }
     const found = { ...lastStart(state), ...now }
     return restartReason(k3sOrder({ role: 'agent', clusterId }), wanted, null, found)
   }
-  expect(why(CA_HASH)).toBeNull()
+  expect(reason(CA_HASH)).toBeNull()
   await noteStart(state, k3sOrder({ role: 'agent', clusterId: CA_HASH }), STARTED)
-  expect(why(CA_HASH)).toBeNull()
-  expect(why('d'.repeat(64))).toMatch(/different CA/)
+  expect(reason(CA_HASH)).toBeNull()
+  expect(reason('d'.repeat(64))).toMatch(/different CA/)
 })
 
 it.each([
@@ -46,7 +46,7 @@ it.each([
   ],
   ['does not restart k3s if the agent was ready only 15 s ago', 15_000, null],
   ['restarts k3s if the agent was last ready 60 s ago', 60_000, 'it connects through another server now'],
-])('when an agent is assigned a different server, muster %s', (_what, sinceReadyMs, why) => {
+])('when an agent is assigned a different server, muster %s', (_what, sinceReadyMs, reason) => {
   const wanted = { machine: MACHINE, target: '10.86.0.3', version: null, started: STARTED, alike: [] }
   const found = {
     started: STARTED,
@@ -58,5 +58,5 @@ it.each([
   }
   const program = { path: '/usr/bin/k3s', version: STARTED.k3s, identity: '' }
   const order = k3sOrder({ role: 'agent', revision: STARTED.revision })
-  expect(restartReason(order, wanted, program, { ...found, sinceReadyMs })).toBe(why)
+  expect(restartReason(order, wanted, program, { ...found, sinceReadyMs })).toBe(reason)
 })

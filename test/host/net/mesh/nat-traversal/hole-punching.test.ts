@@ -8,13 +8,13 @@ import { eventually } from '../../../../eventually.ts'
 
 type Router = 'none' | 'port-restricted' | 'symmetric' | 'blocks UDP'
 
-const LINK = 'tunnel'
+const TUNNEL = 'tunnel'
 
 /** Models a machine's NAT router and the endpoint to which its WireGuard sends. */
 class Side {
   readonly name: string
   readonly router: Router
-  endpoint = LINK
+  endpoint = TUNNEL
   /** The NAT mappings: for each destination, the source port that also accepts replies from it. */
   readonly #sentTo = new Map<string, string>()
 
@@ -58,11 +58,11 @@ async function search(
     }
     return new HolePunching(
       {
-        endpoint: LINK,
+        endpoint: TUNNEL,
         isOpen: true,
-        send: (word: TunnelMessage) => {
-          if (word.kind === 'turn' || word.kind === 'over')
-            queueMicrotask(() => searches[index === 0 ? 1 : 0].take(word))
+        send: (message: TunnelMessage) => {
+          if (message.kind === 'turn' || message.kind === 'over')
+            queueMicrotask(() => searches[index === 0 ? 1 : 0].take(message))
         },
         hold: async () => undefined,
         release: () => undefined,
@@ -116,7 +116,7 @@ it.for<[Router, Router]>([
       [false, false],
       [false, false],
     ])
-    expect(ends).toEqual([LINK, LINK])
+    expect(ends).toEqual([TUNNEL, TUNNEL])
   },
 )
 
@@ -133,13 +133,13 @@ it('a machine sends only one probe and one reply if a peer repeats the same hole
   const probe = vi.fn(async () => undefined)
   const search = new HolePunching(
     {
-      endpoint: LINK,
+      endpoint: TUNNEL,
       isOpen: true,
-      send: (word) => sent.push(word),
+      send: (message) => sent.push(message),
       hold: async () => undefined,
       release: vi.fn(),
     },
-    { probe, answer: async () => undefined, endpoint: async () => LINK },
+    { probe, answer: async () => undefined, endpoint: async () => TUNNEL },
     () => [],
     () => undefined,
   )

@@ -10,27 +10,30 @@ const PORT = 51_871
 const own = new Set(['192.168.1.10:51871'])
 const seenAt = (...endpoints: (string | null)[]): ObservedEndpoint[] =>
   endpoints.map((endpoint) => ({ endpoint, dialled: null }))
-const outside = (observations: readonly ObservedEndpoint[]) => publicEndpoints(observations, own, PORT)
+const announced = (observations: readonly ObservedEndpoint[]) => publicEndpoints(observations, own, PORT)
 
 describe('in NAT traversal, a machine', () => {
   it('announces no public endpoint if all its peers are on the same LAN', () => {
-    expect(outside(seenAt('192.168.1.10:51871', '192.168.1.10:51871'))).toEqual({ endpoints: [], nat: null })
+    expect(announced(seenAt('192.168.1.10:51871', '192.168.1.10:51871'))).toEqual({
+      endpoints: [],
+      nat: null,
+    })
   })
 
   it('announces its public endpoint if the NAT uses the same public port for every peer', () => {
     const seen = ['203.0.113.7:51871', '203.0.113.7:51871', '192.168.1.10:51871', null]
-    expect(outside(seenAt(...seen))).toEqual({ endpoints: ['203.0.113.7:51871'], nat: 'steady' })
+    expect(announced(seenAt(...seen))).toEqual({ endpoints: ['203.0.113.7:51871'], nat: 'steady' })
   })
 
   it('announces its public endpoint, but leaves its NAT type unknown, if only one member has observed the endpoint', () => {
-    expect(outside(seenAt('203.0.113.7:40001', null))).toEqual({
+    expect(announced(seenAt('203.0.113.7:40001', null))).toEqual({
       endpoints: ['203.0.113.7:40001'],
       nat: null,
     })
   })
 
   it('announces no public endpoint from behind a symmetric NAT', () => {
-    expect(outside(seenAt('203.0.113.7:40001', '203.0.113.7:40002'))).toEqual({
+    expect(announced(seenAt('203.0.113.7:40001', '203.0.113.7:40002'))).toEqual({
       endpoints: [],
       nat: 'symmetric',
     })
@@ -38,7 +41,7 @@ describe('in NAT traversal, a machine', () => {
 
   it('announces the public port that the majority of members observe', () => {
     const [honest, lie] = ['203.0.113.7:51871', '203.0.113.7:40002']
-    expect(outside(seenAt(honest, lie, honest))).toEqual({ endpoints: [honest], nat: 'steady' })
+    expect(announced(seenAt(honest, lie, honest))).toEqual({ endpoints: [honest], nat: 'steady' })
   })
 
   it('announces a public IP as a WireGuard endpoint if a peer has connected to the machine at that IP over TCP', () => {
@@ -46,7 +49,7 @@ describe('in NAT traversal, a machine', () => {
       { endpoint: null, dialled: '203.0.113.7' },
       { endpoint: null, dialled: '192.168.1.10' },
     ]
-    expect(outside(observations)).toEqual({ endpoints: ['203.0.113.7:51871'], nat: null })
+    expect(announced(observations)).toEqual({ endpoints: ['203.0.113.7:51871'], nat: null })
   })
 })
 
@@ -65,7 +68,7 @@ describe('a machine that learns its public IP and port from its peers', () => {
         const peer = peers[(round * 4 + i) % peers.length] as NodeId
         observations.add(peer, { endpoint: sees(peer), dialled: null }, from + round)
       }
-      return outside(observations.all(from + round))
+      return announced(observations.all(from + round))
     })
 
   it('announces no public endpoint if it is behind a symmetric NAT', () => {
@@ -84,16 +87,16 @@ describe('a machine that learns its public IP and port from its peers', () => {
     const honest = '203.0.113.7:51871'
     rounds(observations, () => honest, 0)
     observations.add('c1' as NodeId, { endpoint: '203.0.113.7:40002', dialled: null }, 100)
-    expect(outside(observations.all(100))).toEqual({ endpoints: [honest], nat: 'steady' })
+    expect(announced(observations.all(100))).toEqual({ endpoints: [honest], nat: 'steady' })
   })
 
   it('prefers a newly reported endpoint to an endpoint that another peer reported a minute earlier', () => {
     const observations = new ObservedEndpoints()
-    const say = (peer: string, endpoint: string, at: number): void =>
+    const report = (peer: string, endpoint: string, at: number): void =>
       observations.add(peer as NodeId, { endpoint, dialled: null }, at)
-    for (const peer of ['c1', 'c2']) say(peer, '203.0.113.7:40001', 0)
-    say('c1', '203.0.113.7:40002', 60_000)
-    expect(outside(observations.all(60_000)).endpoints).toEqual(['203.0.113.7:40002'])
+    for (const peer of ['c1', 'c2']) report(peer, '203.0.113.7:40001', 0)
+    report('c1', '203.0.113.7:40002', 60_000)
+    expect(announced(observations.all(60_000)).endpoints).toEqual(['203.0.113.7:40002'])
   })
 
   it('keeps announcing the last reported endpoint while no peer answers, and switches once the peers report a new port', () => {

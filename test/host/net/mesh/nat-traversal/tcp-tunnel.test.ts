@@ -9,7 +9,7 @@ import { FrameReader } from '../../../../../src/host/net/mesh/nat-traversal/tunn
 import { eventually } from '../../../../eventually.ts'
 
 const it = test.extend<{ tunnel: TcpTunnel; lost: () => void }>({
-  // biome-ignore lint/correctness/noEmptyPattern: vitest reads from the pattern what a fixture needs
+  // biome-ignore lint/correctness/noEmptyPattern: vitest requires a destructuring pattern here
   lost: async ({}, use) => use(vi.fn()),
   tunnel: async ({ lost }, use) => {
     const wireguard = createSocket('udp4').bind(0, '127.0.0.1')

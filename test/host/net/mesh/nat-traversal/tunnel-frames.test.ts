@@ -40,14 +40,14 @@ describe('the frame parser of the WireGuard-over-TCP tunnel', () => {
 })
 
 it('control messages of the WireGuard-over-TCP tunnel survive encoding and decoding, and are never mistaken for WireGuard datagrams', () => {
-  const words: fc.Arbitrary<TunnelMessage> = fc.oneof(
+  const messages: fc.Arbitrary<TunnelMessage> = fc.oneof(
     fc.constantFrom({ kind: 'please' } as const, { kind: 'udp' } as const),
     fc.record({ kind: fc.constant('turn' as const), turn: byte, heard: fc.boolean() }),
     fc.record({ kind: fc.constant('over' as const), direct: fc.boolean() }),
     fc.record({ kind: fc.constantFrom('ping' as const, 'pong' as const), token: byte }),
   )
   fc.assert(
-    fc.property(words, (word) => {
+    fc.property(messages, (word) => {
       const encoded = encodeTunnelMessage(word)
       expect(decodeTunnelMessage(encoded)).toEqual(word)
       expect([isTunnelMessage(encoded), isWireguardMessage(encoded)]).toEqual([true, false])

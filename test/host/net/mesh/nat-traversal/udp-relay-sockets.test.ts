@@ -17,8 +17,8 @@ const withAddresses = (...addresses: readonly string[]): Interfaces => ({
     .flatMap((info) => addresses.map((address) => ({ ...info, address }))),
 })
 
-/** Accepts datagrams from that address only, as a client's router does. */
-async function endAt(address: string, port: number): Promise<{ socket: Socket; heard: number[] }> {
+/** Opens a client socket that accepts datagrams only from the given address and port, as a NAT router does. */
+async function connectClient(address: string, port: number): Promise<{ socket: Socket; heard: number[] }> {
   const heard: number[] = []
   const socket = createSocket('udp4').on('message', (datagram) => heard.push(datagram[0] ?? 0))
   socket.connect(port, address)
@@ -46,17 +46,17 @@ it('the UDP relay replies from the address that each client contacted, including
   interfaces = withAddresses('127.0.0.2', '127.0.0.3')
   expect(await sockets.renew()).toBe(port)
 
-  const ends = [await endAt('127.0.0.2', port), await endAt('127.0.0.3', port)]
+  const clients = [await connectClient('127.0.0.2', port), await connectClient('127.0.0.3', port)]
   onTestFinished(() => {
-    for (const { socket } of ends) socket.close()
+    for (const { socket } of clients) socket.close()
   })
   const tickets = [relay.issue('a', 'b', performance.now()), relay.issue('b', 'a', performance.now())]
   await eventually(() => {
-    for (const [i, { socket }] of ends.entries()) {
+    for (const [i, { socket }] of clients.entries()) {
       socket.send(pingWith(Buffer.from(tickets[i] ?? '', 'hex')))
       socket.send(new Uint8Array(1_452).fill(4))
     }
-    for (const { heard } of ends) expect(heard).toContain(4)
+    for (const { heard } of clients) expect(heard).toContain(4)
   })
 
   interfaces = withAddresses('127.0.0.3')

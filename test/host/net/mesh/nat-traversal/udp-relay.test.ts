@@ -19,7 +19,7 @@ const BYTES = 1_452
 const make = (isBlocked: (peer: string) => boolean = () => false, perOwner = 64) =>
   new UdpRelay({ allowance: new RelayBudget(), perOwner, isBlocked, count: () => undefined })
 
-/** Registers both clients, and returns the ticket of a. */
+/** Registers both clients, and returns the access ticket of client `a`. */
 function join(relay: UdpRelay, now = 0): string {
   const [ofA, ofB] = [relay.issue('a', 'b', now) ?? '', relay.issue('b', 'a', now) ?? '']
   relay.locate(ofA, A, now)
@@ -61,11 +61,11 @@ it('the UDP relay forgets a client that has not sent its access ticket for a min
 })
 
 it('the UDP relay issues no access tickets to blocked peers, and stops forwarding once a peer is blocked', () => {
-  const out = new Set(['c'])
-  const relay = make((peer) => out.has(peer))
+  const blocked = new Set(['c'])
+  const relay = make((peer) => blocked.has(peer))
   expect([relay.issue('c', 'a', 0), relay.issue('a', 'c', 0)]).toEqual([null, null])
   join(relay)
-  out.add('b')
+  blocked.add('b')
   expect([relay.onward(A, BYTES, 0), relay.onward(B, BYTES, 0)]).toEqual([null, null])
 })
 
@@ -94,32 +94,29 @@ it('the UDP relay drops and counts datagrams over its rate limit, but still forw
 })
 
 describe('the UDP relay’s estimate of CPU time per datagram', () => {
-  /**
-   * Returns the estimated cost of each datagram at this rate, on a thread whose CPU time the kernel updates every 4
-   * ms.
-   */
-  const pay = (perSecond: number, eachMs: number, otherMsPerSecond = 0): number[] => {
+  /** Returns each datagram's estimated CPU cost at this rate, if the kernel updates the CPU time every 4 ms. */
+  const estimateCosts = (perSecond: number, eachMs: number, otherMsPerSecond = 0): number[] => {
     let now = 0
     const spentMs = () => {
       const stepped = Math.floor(now / 4) * 4
       return Math.floor((stepped / 1_000) * (perSecond * eachMs + otherMsPerSecond))
     }
-    const price = new CpuCost(spentMs)
+    const estimator = new CpuCost(spentMs)
     return Array.from({ length: 5 * perSecond }, (_, i) => {
       now = (i * 1_000) / perSecond
-      return price.next(now)
+      return estimator.next(now)
     })
   }
 
   it('is accurate despite the coarse CPU accounting of the kernel', () => {
-    const prices = pay(10_000, 0.03)
-    expect(Math.max(...prices)).toBeLessThan(0.032)
-    expect(prices.at(-1)).toBeCloseTo(0.03, 3)
+    const costs = estimateCosts(10_000, 0.03)
+    expect(Math.max(...costs)).toBeLessThan(0.032)
+    expect(costs.at(-1)).toBeCloseTo(0.03, 3)
   })
 
   it('stays at or below 0.2 ms even if the daemon spends most of its CPU time on other work', () => {
-    expect(Math.max(...pay(500, 0.03, 900))).toBe(0.02)
-    expect(Math.max(...pay(2_000, 0.03, 900))).toBeLessThanOrEqual(0.2)
+    expect(Math.max(...estimateCosts(500, 0.03, 900))).toBe(0.02)
+    expect(Math.max(...estimateCosts(2_000, 0.03, 900))).toBeLessThanOrEqual(0.2)
   })
 })
 

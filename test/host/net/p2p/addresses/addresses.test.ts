@@ -53,18 +53,18 @@ describe('peer addresses', () => {
     ['an unsupported transport', '/ip4/10.0.0.9/udp/80/quic-v1'],
     ['an invalid peer ID', '/ip4/10.0.0.9/tcp/80/p2p/nobody'],
     ['too many characters for a host name', 'x'.repeat(300)],
-  ])('are rejected as invalid if the text has %s', (_, words) => {
-    expect(codeOf(words)).toBe('MUSTER_E_ADDRESS')
+  ])('are rejected as invalid if the text has %s', (_, input) => {
+    expect(codeOf(input)).toBe('MUSTER_E_ADDRESS')
   })
 
   it('keep their IP address and port after being formatted and parsed again', () => {
     const ip = fc.oneof(
       fc.ipV4(),
-      fc.ipV6().filter((words) => !words.includes('.')),
+      fc.ipV6().filter((input) => !input.includes('.')),
     )
     fc.assert(
-      fc.property(ip, port, (words, number) => {
-        const written = words.includes(':') ? `[${words}]:${number}` : `${words}:${number}`
+      fc.property(ip, port, (input, number) => {
+        const written = input.includes(':') ? `[${input}]:${number}` : `${input}:${number}`
         const address = parseAddress(written)
         expect(parseAddress(formatAddress(address)).equals(address)).toBe(true)
         expect(readMultiaddr(address.toString())?.equals(address)).toBe(true)
@@ -73,12 +73,12 @@ describe('peer addresses', () => {
   })
 
   it('either parse or fail with MUSTER_E_ADDRESS if the input is random text', () => {
-    const words = fc.oneof(
+    const input = fc.oneof(
       fc.string({ maxLength: 80 }),
       fc.string({ maxLength: 80, unit: fc.constantFrom(...'0189.:[]/abz-_%ip4tcp6') }),
     )
     fc.assert(
-      fc.property(words, (written) => {
+      fc.property(input, (written) => {
         expect(codeOf(written)).toMatch(/^(\/|MUSTER_E_ADDRESS$)/)
         expect(() => readMultiaddr(written)).not.toThrow()
       }),

@@ -24,7 +24,7 @@ const SETTINGS: ClusterSettings = {
   distribution: 'k3s',
   k3s: plainKubernetes(),
 }
-const held = (name: string, address: string, bits: number): Interfaces => ({
+const interfaceWith = (name: string, address: string, bits: number): Interfaces => ({
   [name]: [
     {
       address,
@@ -36,7 +36,7 @@ const held = (name: string, address: string, bits: number): Interfaces => ({
     },
   ],
 })
-const LAN = { ...held('eth0', '192.168.1.5', 24), ...held('cni0', '10.42.1.1', 24) }
+const LAN = { ...interfaceWith('eth0', '192.168.1.5', 24), ...interfaceWith('cni0', '10.42.1.1', 24) }
 const inside = (changes: Partial<ClusterSettings>, interfaces: Interfaces = LAN) =>
   clusterInternalBy({ ...SETTINGS, ...changes }, clusterCidrs, () => interfaces)
 
@@ -87,7 +87,7 @@ describe('the cluster-internal IP ranges that peer discovery ignores', () => {
   })
 
   it('do not include the pod CIDR if the machine’s LAN overlaps that CIDR', () => {
-    const taken = inside({}, held('eth0', '10.42.0.7', 24))
+    const taken = inside({}, interfaceWith('eth0', '10.42.0.7', 24))
     expect([taken('10.42.0.8'), taken('10.42.2.9'), taken('10.43.0.1')]).toEqual([false, false, true])
   })
 
@@ -100,13 +100,19 @@ describe('the cluster-internal IP ranges that peer discovery ignores', () => {
     const own = ['/ip4/10.42.1.0/tcp/7946', '/ip4/192.0.2.5/tcp/7946'].map((text) => multiaddr(text))
     expect(announcedAddresses(own, inside({})).map(String)).toEqual(['/ip4/192.0.2.5/tcp/7946'])
     const moved = {
-      eth0: [...(held('eth0', '192.0.2.5', 24).eth0 ?? []), ...(held('eth0', '192.0.2.99', 32).eth0 ?? [])],
+      eth0: [
+        ...(interfaceWith('eth0', '192.0.2.5', 24).eth0 ?? []),
+        ...(interfaceWith('eth0', '192.0.2.99', 32).eth0 ?? []),
+      ],
     }
     const both = ['/ip4/192.0.2.99/tcp/7946', '/ip4/192.0.2.5/tcp/7946'].map((text) => multiaddr(text))
     expect(announcedAddresses(both, inside({}), moved).map(String)).toEqual(['/ip4/192.0.2.5/tcp/7946'])
-    const alone = held('eth0', '192.0.2.99', 32)
+    const alone = interfaceWith('eth0', '192.0.2.99', 32)
     expect(announcedAddresses(both, inside({}), alone)).toHaveLength(2)
-    const containers = { ...held('eth0', '169.254.7.5', 16), ...held('docker0', '172.17.0.1', 16) }
+    const containers = {
+      ...interfaceWith('eth0', '169.254.7.5', 16),
+      ...interfaceWith('docker0', '172.17.0.1', 16),
+    }
     const here = ['/ip4/172.17.0.1/tcp/7946', '/ip4/169.254.7.5/tcp/7946'].map((text) => multiaddr(text))
     expect(announcedAddresses(here, inside({}), containers)).toHaveLength(2)
     const targets = new PeerStore('self', () => true, inside({}))

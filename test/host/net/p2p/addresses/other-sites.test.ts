@@ -6,23 +6,23 @@ import type { Network } from '../../../../../src/host/net/p2p/types.ts'
 import { node, readyStatus } from '../../../api/fixtures.ts'
 
 /** The connection to each server. */
-type Ways = readonly ({ readonly via: string } | { readonly dialledAt: string | null } | null)[]
+type Routes = readonly ({ readonly via: string } | { readonly dialledAt: string | null } | null)[]
 
 /** Returns whether the servers count as remote after these polls, which are ten minutes apart. */
-function judged(...polls: readonly Ways[]): boolean {
+function areServersRemote(...polls: readonly Routes[]): boolean {
   const elsewhere = new ServersElsewhere()
-  const results = polls.map((ways, i) => {
-    const nodes = ways.map((_, server) => node(server + 1))
-    const wayOf = (peer: string) => ways[nodes.findIndex(({ id }) => id === peer)] ?? null
+  const results = polls.map((routes, i) => {
+    const nodes = routes.map((_, server) => node(server + 1))
+    const routeOf = (peer: string) => routes[nodes.findIndex(({ id }) => id === peer)] ?? null
     const network: Pick<Network, 'routeTo' | 'dialledAt'> = {
       routeTo: (peer) => {
-        const way = wayOf(peer)
-        return way && { via: 'via' in way ? nodeId(way.via) : null, rttMs: null }
+        const route = routeOf(peer)
+        return route && { via: 'via' in route ? nodeId(route.via) : null, rttMs: null }
       },
       dialledAt: (peer) => {
-        const way = wayOf(peer)
-        return way && 'dialledAt' in way && way.dialledAt !== null
-          ? multiaddr(`/ip4/${way.dialledAt}/tcp/7946`)
+        const route = routeOf(peer)
+        return route && 'dialledAt' in route && route.dialledAt !== null
+          ? multiaddr(`/ip4/${route.dialledAt}/tcp/7946`)
           : null
       },
     }
@@ -36,7 +36,7 @@ function judged(...polls: readonly Ways[]): boolean {
   return results.at(-1) === true
 }
 
-it.each<[string, Ways, boolean]>([
+it.each<[string, Routes, boolean]>([
   [
     'considers itself remote from the servers if every server is reached through a public address or a relay',
     [{ dialledAt: '198.51.100.7' }, { via: 'x' }],
@@ -64,13 +64,13 @@ it.each<[string, Ways, boolean]>([
     false,
   ],
   ['does not consider itself remote from the servers if the list of other servers is empty', [], false],
-])('a machine %s', (_, ways, areElsewhere) => {
-  expect(judged(ways)).toBe(areElsewhere)
+])('a machine %s', (_, routes, areElsewhere) => {
+  expect(areServersRemote(routes)).toBe(areElsewhere)
 })
 
 it('a machine keeps its conclusion about whether it shares a site with any server when one server disconnects', () => {
   const far = { via: 'x' }
-  expect(judged([far, far], [far, null])).toBe(true)
-  expect(judged([far, { dialledAt: null }], [far, null])).toBe(false)
-  expect(judged([far, null], [far, null]), 'and one that never comes counts no more').toBe(true)
+  expect(areServersRemote([far, far], [far, null])).toBe(true)
+  expect(areServersRemote([far, { dialledAt: null }], [far, null])).toBe(false)
+  expect(areServersRemote([far, null], [far, null]), 'and one that never comes counts no more').toBe(true)
 })

@@ -1,4 +1,4 @@
-/** The wall clock moves by an hour; the connections are real. */
+/** Uses real connections, and advances a fake wall clock by an hour to make them idle. */
 import { afterEach, expect, it, vi } from 'vitest'
 import { eventually } from '../../../../eventually.ts'
 import { makePeers, type TestPeer } from '../peers.ts'
@@ -14,12 +14,12 @@ const KEPT_CONNECTIONS = 16
 
 it('a machine with too many relayed connections closes idle ones, but keeps its connection to the leader', async () => {
   const relay = await peers.start()
-  const behind = (leader: string | null = null): Promise<TestPeer> =>
+  const startBehindNat = (leader: string | null = null): Promise<TestPeer> =>
     peers.start({ listen: [], peers: [relay.address], leader: () => leader })
-  const first = await behind()
-  const home = await behind(first.id)
+  const first = await startBehindNat()
+  const home = await startBehindNat(first.id)
   const others = [first]
-  while (others.length < KEPT_CONNECTIONS + 4) others.push(await behind())
+  while (others.length < KEPT_CONNECTIONS + 4) others.push(await startBehindNat())
   for (const other of others) other.network.dial(home.id, [])
   const relayed = (): string[] => home.network.connected().filter((id) => id !== relay.id)
   await eventually(() => expect(relayed()).toHaveLength(others.length))

@@ -17,27 +17,27 @@ describe('the check for dead peer connections', () => {
       maxLength: 30,
     })
     fc.assert(
-      fc.property(traffic, fc.nat(1_000), (output, delayMs) => {
+      fc.property(traffic, fc.nat(1_000), (messages, delayMs) => {
         const sides = { a: new Liveness(), b: new Liveness() }
         sides.a.begin('b', 0)
         sides.b.begin('a', 0)
-        const underWay: { to: 'a' | 'b'; by: 'a' | 'b'; isEmpty: boolean; at: number }[] = []
-        const speak = (by: 'a' | 'b', isEmpty: boolean, now: number): void => {
+        const inFlight: { to: 'a' | 'b'; by: 'a' | 'b'; isEmpty: boolean; at: number }[] = []
+        const send = (by: 'a' | 'b', isEmpty: boolean, now: number): void => {
           const to = by === 'a' ? 'b' : 'a'
           sides[by].sent(to, isEmpty, now)
-          underWay.push({ to, by, isEmpty, at: now + delayMs })
+          inFlight.push({ to, by, isEmpty, at: now + delayMs })
         }
         let next = 0
-        let at = output[0]?.after ?? 0
+        let at = messages[0]?.after ?? 0
         for (let now = 0; now < 600_000; now += 500) {
-          while (underWay[0] !== undefined && underWay[0].at <= now) {
-            const { to, by, isEmpty } = underWay.shift() as (typeof underWay)[0]
+          while (inFlight[0] !== undefined && inFlight[0].at <= now) {
+            const { to, by, isEmpty } = inFlight.shift() as (typeof inFlight)[0]
             sides[to].heard(by, isEmpty, now)
           }
-          for (; next < output.length && at <= now; next += 1, at += output[next]?.after ?? 0) {
-            speak(output[next]?.by ?? 'a', false, now)
+          for (; next < messages.length && at <= now; next += 1, at += messages[next]?.after ?? 0) {
+            send(messages[next]?.by ?? 'a', false, now)
           }
-          for (const by of ['a', 'b'] as const) if (sides[by].owed(now).length > 0) speak(by, true, now)
+          for (const by of ['a', 'b'] as const) if (sides[by].owed(now).length > 0) send(by, true, now)
           expect([...sides.a.dead(now), ...sides.b.dead(now)]).toEqual([])
         }
       }),
@@ -48,14 +48,14 @@ describe('the check for dead peer connections', () => {
   it('sends one keepalive per minute on an idle connection', () => {
     const liveness = new Liveness()
     liveness.begin('b', 0)
-    let empty = 0
+    let keepalives = 0
     for (let now = 0; now <= 10 * IDLE_MS; now += 1_000) {
       if (now % IDLE_MS === 0) liveness.heard('b', true, now)
       if (liveness.owed(now).length === 0) continue
-      empty += 1
+      keepalives += 1
       liveness.sent('b', true, now)
     }
-    expect(empty).toBe(10)
+    expect(keepalives).toBe(10)
   })
 
   it('sends no keepalives while messages get replies', () => {
@@ -70,7 +70,7 @@ describe('the check for dead peer connections', () => {
     expect(liveness.owed(20_000 + ANSWER_MS)).toEqual(['b'])
   })
 
-  /** The leader answers at once. */
+  /** Returns both sides' state after a heartbeat that the leader answered immediately. */
   const afterHeartbeat = (): { agent: Liveness; leader: Liveness } => {
     const [agent, leader] = [new Liveness(), new Liveness()]
     agent.begin('leader', 0)

@@ -7,7 +7,7 @@ beforeEach(() => void vi.useFakeTimers())
 afterEach(() => vi.useRealTimers())
 
 const LAN = '/ip4/192.0.2.5/tcp/7946'
-const ofNight = (night: number): string => `/ip6/2001:db8:${night}::5/tcp/7946`
+const addressOfDay = (night: number): string => `/ip6/2001:db8:${night}::5/tcp/7946`
 
 it('the peer store keeps the newest 16 addresses of a peer whose address changes daily', () => {
   const targets = new PeerStore(
@@ -16,18 +16,18 @@ it('the peer store keeps the newest 16 addresses of a peer whose address changes
     () => false,
   )
   for (let night = 1; night <= 100; night++) {
-    targets.learn('peer', [LAN, ofNight(night)])
+    targets.learn('peer', [LAN, addressOfDay(night)])
     vi.advanceTimersByTime(24 * 60 * 60_000)
   }
   const [known] = targets.known()
   expect(known?.addresses).toHaveLength(16)
-  expect(known?.addresses.slice(0, 3)).toEqual([LAN, ofNight(100), ofNight(99)])
+  expect(known?.addresses.slice(0, 3)).toEqual([LAN, addressOfDay(100), addressOfDay(99)])
   const [target] = targets.all()
-  expect(target && dialOrder(target).slice(0, 2).map(String)).toEqual([LAN, ofNight(100)])
+  expect(target && dialOrder(target).slice(0, 2).map(String)).toEqual([LAN, addressOfDay(100)])
   // Mark all known addresses as recently failed.
-  for (const place of target?.addresses.values() ?? []) place.failedAt = performance.now()
-  expect(targets.learn('peer', [LAN, ofNight(101)])?.isNew).toBe(true)
-  expect(targets.known()[0]?.addresses.slice(0, 2)).toEqual([LAN, ofNight(101)])
+  for (const entry of target?.addresses.values() ?? []) entry.failedAt = performance.now()
+  expect(targets.learn('peer', [LAN, addressOfDay(101)])?.isNew).toBe(true)
+  expect(targets.known()[0]?.addresses.slice(0, 2)).toEqual([LAN, addressOfDay(101)])
 })
 
 it('the peer store keeps a peer’s last working address, however many new addresses that peer announces', () => {

@@ -10,21 +10,24 @@ const SOON = { timeout: 120_000, interval: 20 }
 describe('the detection of cloned machines', () => {
   it('notifies both machines that share an identity key', async () => {
     const privateKey = await newKey()
-    const met: string[] = []
-    const original = await peers.start({ privateKey, onCloneDetected: () => met.push('original') })
-    const copy = await peers.start({ privateKey, onCloneDetected: () => met.push('copy') })
+    const detected: string[] = []
+    const original = await peers.start({ privateKey, onCloneDetected: () => detected.push('original') })
+    const copy = await peers.start({ privateKey, onCloneDetected: () => detected.push('copy') })
     expect(copy.id).toBe(original.id)
     copy.network.dial(copy.id, original.network.addresses().map(String))
-    await vi.waitFor(() => expect([...new Set(met)].sort()).toEqual(['copy', 'original']), SOON)
+    await vi.waitFor(() => expect([...new Set(detected)].sort()).toEqual(['copy', 'original']), SOON)
   })
 
   it('reports no clone if a machine connects to itself through another of its addresses', async () => {
-    const met: string[] = []
+    const detected: string[] = []
     const port = await freePort()
-    const alone = await peers.start({ onCloneDetected: (ip) => met.push(ip), listen: [`0.0.0.0:${port}`] })
+    const alone = await peers.start({
+      onCloneDetected: (ip) => detected.push(ip),
+      listen: [`0.0.0.0:${port}`],
+    })
     // All of 127/8 reaches this machine, as a forwarded router port might.
     alone.network.dial(alone.id, [`/ip4/127.0.0.2/tcp/${port}`])
     await vi.waitFor(() => expect(alone.count('network.stranger')).toBeGreaterThan(0), SOON)
-    expect(met).toEqual([])
+    expect(detected).toEqual([])
   })
 })

@@ -25,8 +25,8 @@ const rules: RecordRules = {
 }
 const acceptAll: RecordRules = { validate: () => null, newest: () => 0 }
 
-const start = (known: readonly TestPeer[] = [], judge: RecordRules = rules): Promise<TestPeer> =>
-  peers.start({ dht: true, rules: judge, peers: known.map(({ address }) => address) })
+const start = (known: readonly TestPeer[] = [], recordRules: RecordRules = rules): Promise<TestPeer> =>
+  peers.start({ dht: true, rules: recordRules, peers: known.map(({ address }) => address) })
 const found = async (peer: TestPeer, key: string = KEY): Promise<string[]> =>
   (await peer.network.lookup(key)).map(text)
 

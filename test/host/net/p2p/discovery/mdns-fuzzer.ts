@@ -1,6 +1,6 @@
 /**
- * Replays mDNS packets from the LAN with flipped bits, truncated data or wrong lengths. The arguments are the service
- * to query and the number of packets.
+ * Replays mDNS responses from the LAN with flipped bits, truncated data or wrong lengths. The arguments are the service
+ * to query, the local IP address and the number of packets.
  */
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
@@ -18,7 +18,7 @@ socket.setMulticastInterface(address)
 const send = (packet: Uint8Array): Promise<void> =>
   new Promise((resolve) => socket.send(packet, PORT, GROUP, () => resolve()))
 
-/** RFC 1035 §4.1: one question, PTR, class IN. */
+/** Builds a DNS query with one question of type PTR and class IN (RFC 1035 §4.1). */
 function question(name: string): Uint8Array {
   const labels = name.split('.').flatMap((label) => [label.length, ...Buffer.from(label)])
   return Uint8Array.from([0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, ...labels, 0, 0, 12, 0, 1])
@@ -33,7 +33,7 @@ const random = (below: number): number => {
 
 function broken(packet: Uint8Array): Uint8Array {
   const copy = Uint8Array.from(packet)
-  for (let turns = 1 + random(8); turns > 0; turns--) {
+  for (let mutations = 1 + random(8); mutations > 0; mutations--) {
     const at = random(copy.length)
     copy[at] = random(3) === 0 ? random(256) : (copy[at] ?? 0) ^ (1 << random(8))
   }

@@ -9,20 +9,20 @@ const agents = makeAgents()
 const SOON = { timeout: 120_000, interval: 50 }
 afterAll(() => agents.end())
 
-async function untilMet([one, other]: readonly [AgentHost, AgentHost]): Promise<void> {
+async function untilConnected([one, other]: readonly [AgentHost, AgentHost]): Promise<void> {
   await Promise.all([one.agent.start(), other.agent.start()])
   await vi.waitFor(() => expect(one.agent.connected()).toEqual([other.agent.id()]), SOON)
 }
 
 it('machines with only public addresses find each other through mDNS', async () => {
-  // libp2p treats documentation ranges as private. No traffic leaves the switch.
+  // Use a real public range, because libp2p treats documentation ranges as private. No traffic leaves the switch.
   const host = () => agents.host({ network: '44.0.0', token: 11 })
-  await untilMet([await host(), await host()])
+  await untilConnected([await host(), await host()])
 })
 
 it('machines without DHCP find each other through mDNS on link-local addresses', async () => {
   const host = () => agents.host({ network: '169.254.7', token: 14 })
-  await untilMet([await host(), await host()])
+  await untilConnected([await host(), await host()])
 })
 
 describe('a machine with IPv6 only', () => {
@@ -38,11 +38,11 @@ describe('a machine with IPv6 only', () => {
   }
 
   it('finds another IPv6-only machine through mDNS', async () => {
-    await untilMet([await withIpv6Only(15), await withIpv6Only(15)])
+    await untilConnected([await withIpv6Only(15), await withIpv6Only(15)])
   })
 
   it('finds a dual-stack machine through mDNS', async () => {
-    await untilMet([await withIpv6Only(16), await withIpv6(16)])
+    await untilConnected([await withIpv6Only(16), await withIpv6(16)])
   })
 })
 
@@ -54,14 +54,14 @@ it('machines find each other on a LAN without a route for multicast', async () =
   elsewhere.exec('ip link set provider up')
   elsewhere.exec('ip link set uplink up')
   elsewhere.exec('ip route add default dev uplink')
-  await untilMet([routeless, elsewhere])
+  await untilConnected([routeless, elsewhere])
 })
 
 it('mDNS discovers a machine that receives no multicast packets', async () => {
   const deaf = await agents.host({ token: 13 })
   deaf.exec(`nft 'add table ip t; add chain ip t c { type filter hook input priority 0; }'`)
   deaf.exec(`nft 'add rule ip t c ip daddr 224.0.0.0/4 drop'`)
-  await untilMet([deaf, await agents.host({ token: 13 })])
+  await untilConnected([deaf, await agents.host({ token: 13 })])
 })
 
 it('an mDNS response with many addresses fits in one datagram and has no duplicates', () => {

@@ -64,7 +64,7 @@ describe('with mDNS discovery,', () => {
     await vi.waitFor(() => expect(late.agent.connected()).toEqual(all), SOON)
   })
 
-  it('the process exits cleanly when the network stops', async () => {
+  it('no open socket or timer keeps the process alive after the p2p network stops', async () => {
     const [host] = ours
     await host?.agent.stop()
   })

@@ -10,14 +10,14 @@ import {
 import { roundTripsIn } from '../../../../../src/host/net/p2p/latency/kernel-round-trips.ts'
 import { eventually } from '../../../../eventually.ts'
 
-const ended: (() => void)[] = []
+const cleanups: (() => void)[] = []
 afterEach(() => {
   vi.useRealTimers()
-  for (const end of ended.splice(0)) end()
+  for (const end of cleanups.splice(0)) end()
 })
 
 /** Opens a loopback connection, for which the kernel measures a low round-trip time. */
-async function besides(): Promise<Connection> {
+async function loopbackConnection(): Promise<Connection> {
   const server = createServer()
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
   const address = server.address()
@@ -25,7 +25,7 @@ async function besides(): Promise<Connection> {
   const socket = await new Promise<Socket>((resolve) => {
     const made = connect(address.port, '127.0.0.1', () => resolve(made))
   })
-  ended.push(
+  cleanups.push(
     () => socket.destroy(),
     () => server.close(),
   )
@@ -46,22 +46,22 @@ function measured(connection: Connection, pingMs: () => number, meshMs: number |
     meshMs: () => meshMs,
     tell: (far) => told.push(far),
   })
-  ended.push(distances.stop)
+  cleanups.push(distances.stop)
   distances.opened('peer')
   return { told, distances }
 }
-const being = [{ id: 'peer', ms: null }]
+const UNMEASURED = [{ id: 'peer', ms: null }]
 
 describe('peer latency measurement', () => {
   it('lists a newly connected peer as not yet measured until a ping shows a low round-trip time', async () => {
-    const { told } = measured(await besides(), () => 3)
-    expect(told).toEqual([being])
-    await eventually(() => expect(told).toEqual([being, []]))
+    const { told } = measured(await loopbackConnection(), () => 3)
+    expect(told).toEqual([UNMEASURED])
+    await eventually(() => expect(told).toEqual([UNMEASURED, []]))
   })
 
   it('classifies a peer on a fast link as low-latency even if the peer’s daemon takes 300 ms to answer pings', async () => {
-    const { told } = measured(await besides(), () => 300)
-    await eventually(() => expect(told).toEqual([being, []]))
+    const { told } = measured(await loopbackConnection(), () => 300)
+    await eventually(() => expect(told).toEqual([UNMEASURED, []]))
   })
 
   it('classifies a relayed peer as high-latency only after every ping has been slow for about ten minutes', async () => {
@@ -69,7 +69,7 @@ describe('peer latency measurement', () => {
     let pingMs = 180
     const { told, distances } = measured(RELAYED, () => pingMs)
     await vi.advanceTimersByTimeAsync(5 * 60_000)
-    expect(told).toEqual([being, []])
+    expect(told).toEqual([UNMEASURED, []])
     pingMs = 20
     await vi.advanceTimersByTimeAsync(60_000)
     pingMs = 180
@@ -86,7 +86,7 @@ it('a peer whose libp2p connection is relayed counts as low-latency if its round
   vi.useFakeTimers()
   const { told } = measured(RELAYED, () => 180, 15)
   await vi.advanceTimersByTimeAsync(20 * 60_000)
-  expect(told).toEqual([being, []])
+  expect(told).toEqual([UNMEASURED, []])
 })
 
 it('a peer whose libp2p connection is relayed counts as high-latency if its round-trip time over WireGuard is 160 ms', async () => {

@@ -7,16 +7,16 @@ const HOUR_MS = 60 * 60_000
 /** Returns the relays that one peer uses over a series of polls with varying round-trip times. */
 function relaysOver(
   polls: number,
-  waysAt: (poll: number) => readonly RelayRoute[],
+  routesAt: (poll: number) => readonly RelayRoute[],
   isOverTcp: (relay: string) => boolean = () => false,
 ): string[] {
   const comparison = new RelayComparison()
   const relays = ['first']
   for (let poll = 0; poll < polls; poll++) {
     const relay = relays.at(-1) ?? ''
-    const ways = waysAt(poll)
-    const ms = ways.find((way) => way.relay === relay)?.ms ?? null
-    const next = comparison.next({ relay, ms }, ways, isOverTcp(relay), poll * POLL_MS)
+    const routes = routesAt(poll)
+    const ms = routes.find((route) => route.relay === relay)?.ms ?? null
+    const next = comparison.next({ relay, ms }, routes, isOverTcp(relay), poll * POLL_MS)
     if (next !== null) relays.push(next)
   }
   return relays
@@ -33,11 +33,11 @@ it('a relayed connection switches to another relay once that relay has consisten
 })
 
 it('relay selection does not flap when round-trip times jitter or differ only slightly', () => {
-  const busy = (): number => 30 + Math.random() * 10
+  const jitteredMs = (): number => 30 + Math.random() * 10
   expect(
     relaysOver(1_000, () => [
-      { relay: 'first', ms: busy() },
-      { relay: 'near', ms: busy() },
+      { relay: 'first', ms: jitteredMs() },
+      { relay: 'near', ms: jitteredMs() },
     ]),
   ).toEqual(['first'])
   expect(
@@ -59,7 +59,7 @@ it('a relayed connection switches to a relay with higher latency if its current 
   ).toEqual(['first', 'far'])
 })
 
-it('a machine tries at most three alternative relays per hour for a connection if none of the relays can forward UDP', () => {
+it('a machine tries only three relays per hour for a connection if none of the relays can forward UDP', () => {
   const all = ['first', 'b', 'c', 'd', 'e'].map((relay) => ({ relay, ms: 50 }))
   const polls = HOUR_MS / POLL_MS
   expect(

@@ -10,7 +10,7 @@ afterEach(() => vi.useRealTimers())
 const IP = '192.0.2.7'
 const relay = { direct: true, direction: 'outbound' } as Connection
 
-/** Seconds until a relay is asked for an unconnected peer. */
+/** Returns the seconds until the machine tries to reach an unconnected peer through a relay. */
 async function askedAfter(
   isGreeting: (ip: string, seconds: number) => boolean,
   isDialled = true,

@@ -13,16 +13,18 @@ afterEach(() => peers.end())
 
 const SOON = { timeout: 120_000, interval: 20 }
 const received = (peer: TestPeer): string[] => peer.received.map((each) => text(each.bytes))
-const behind = (relay: TestPeer, options: Parameters<typeof peers.start>[0] = {}): Promise<TestPeer> =>
-  peers.start({ listen: [], peers: [relay.address], ...options })
+const startBehindNat = (
+  relay: TestPeer,
+  options: Parameters<typeof peers.start>[0] = {},
+): Promise<TestPeer> => peers.start({ listen: [], peers: [relay.address], ...options })
 const isConnected = (one: TestPeer, other: TestPeer): boolean => one.network.connected().includes(other.id)
 
 /** Starts two peers behind NAT, connects them to the relay, and delivers a message from the first to the second. */
-async function meet(
+async function connectViaRelay(
   relay: TestPeer,
   more: Parameters<typeof peers.start>[0] = {},
 ): Promise<[TestPeer, TestPeer]> {
-  const [a, b] = [await behind(relay, more), await behind(relay)]
+  const [a, b] = [await startBehindNat(relay, more), await startBehindNat(relay)]
   await vi.waitFor(() => expect(relay.network.connected()).toHaveLength(2), SOON)
   await deliver(a, b, 'hello')
   return [a, b]
@@ -31,7 +33,7 @@ async function meet(
 describe('two peers that accept no inbound connections', () => {
   it('exchange messages through a relay that both can reach', async () => {
     const relay = await peers.start()
-    const [a, b] = await meet(relay)
+    const [a, b] = await connectViaRelay(relay)
     await deliver(b, a, 'you too')
     expect([received(a), received(b)]).toEqual([['you too'], ['hello']])
     expect(relay.received).toEqual([])
@@ -43,7 +45,7 @@ describe('two peers that accept no inbound connections', () => {
 
   it('transfer 3 MB through a relay without loss or reordering', async () => {
     const relay = await peers.start()
-    const [a, b] = await meet(relay)
+    const [a, b] = await connectViaRelay(relay)
     await vi.waitFor(() => expect(isConnected(a, b)).toBe(true), SOON)
     let [count, sum] = [0, 0]
     await b.network.streams.handle('/test/bulk/1', 1, async (_from: NodeId, stream: Stream) => {
@@ -67,10 +69,10 @@ describe('two peers that accept no inbound connections', () => {
 
   it('switch from a relay to a direct connection once one of them can be dialled after all', async () => {
     const relay = await peers.start()
-    const a = await behind(relay)
+    const a = await startBehindNat(relay)
     const b = await peers.start({ peers: [relay.address], isInside: () => false })
     await vi.waitFor(() => expect(relay.network.connected()).toHaveLength(2), SOON)
-    // a does not know the address of b yet.
+    // `a` does not know the address of `b` yet.
     await deliver(a, b, 'through the relay')
     a.network.dial(b.id, [`/ip4/127.0.0.1/tcp/${b.address.split(':')[1]}`])
     await vi.waitFor(() => expect(a.network.known().map(({ id }) => id)).toContain(b.id), SOON)
@@ -82,7 +84,7 @@ describe('two peers that accept no inbound connections', () => {
   it('keep exchanging messages through a second relay if the first relay stops', async () => {
     const [first, second] = [await peers.start(), await peers.start()]
     const both = { peers: [first.address, second.address] }
-    const [a, b] = [await behind(first, both), await behind(first, both)]
+    const [a, b] = [await startBehindNat(first, both), await startBehindNat(first, both)]
     await vi.waitFor(() => expect(second.network.connected()).toHaveLength(2), SOON)
     await deliver(a, b, 'one')
     await first.network.stop()
@@ -96,10 +98,10 @@ describe('two peers that accept no inbound connections', () => {
 describe('a revoked peer', () => {
   it('cannot connect through a relay that has not yet learned of the revocation', async () => {
     const relay = await peers.start()
-    const [a, b] = await meet(relay)
+    const [a, b] = await connectViaRelay(relay)
     b.network.setRevoked([a.id])
     await vi.waitFor(() => expect(isConnected(b, a)).toBe(false), SOON)
-    const honest = await behind(relay)
+    const honest = await startBehindNat(relay)
     a.network.send(b.id, bytes('let me in'))
     await vi.waitFor(() => expect(isConnected(relay, honest)).toBe(true), SOON)
     await deliver(honest, b, 'I may')
@@ -109,7 +111,7 @@ describe('a revoked peer', () => {
 
   it('is no longer used by other machines as a relay', async () => {
     const relay = await peers.start()
-    const [a, b] = await meet(relay)
+    const [a, b] = await connectViaRelay(relay)
     b.network.setRevoked([relay.id])
     await vi.waitFor(() => expect(b.network.connected()).toEqual([]), SOON)
     await vi.waitFor(() => expect(isConnected(a, b)).toBe(false), SOON)
@@ -119,8 +121,11 @@ describe('a revoked peer', () => {
     const [OLD, NEW] = [1, 2]
     const relay = await peers.start({ token: OLD })
     const members = new Set<string>([relay.id])
-    const a = await behind(relay, { token: OLD, isMember: (peer) => members.has(peer) })
-    const [member, stranger] = [await behind(relay, { token: OLD }), await behind(relay, { token: OLD })]
+    const a = await startBehindNat(relay, { token: OLD, isMember: (peer) => members.has(peer) })
+    const [member, stranger] = [
+      await startBehindNat(relay, { token: OLD }),
+      await startBehindNat(relay, { token: OLD }),
+    ]
     members.add(member.id)
     await vi.waitFor(() => expect(relay.network.connected()).toHaveLength(3), SOON)
     await a.network.renew(pskOf(NEW), '_renewed._udp.local')
@@ -135,17 +140,17 @@ describe('a revoked peer', () => {
 describe('a relay', () => {
   it('applies backpressure to the sender when the receiver stops reading', async () => {
     const relay = await peers.start()
-    const [talker, sleeper] = [await peers.stranger(), await peers.stranger()]
-    await sleeper.node.handle('/muster/relayed/1', async (stream) => {
+    const [sender, receiver] = [await peers.stranger(), await peers.stranger()]
+    await receiver.node.handle('/muster/relayed/1', async (stream) => {
       const offered = lpStream(stream)
       await offered.read()
       await offered.write(bytes('yes'))
       offered.unwrap().pause()
     })
-    await sleeper.connect(relay)
+    await receiver.connect(relay)
     await vi.waitFor(() => expect(relay.network.connected()).toHaveLength(1), SOON)
-    const asked = lpStream(await (await talker.connect(relay)).newStream('/muster/relay/1'))
-    await asked.write(bytes(sleeper.node.peerId.toString()))
+    const asked = lpStream(await (await sender.connect(relay)).newStream('/muster/relay/1'))
+    await asked.write(bytes(receiver.node.peerId.toString()))
     expect(text((await asked.read()).subarray())).toBe('yes')
     const stream = asked.unwrap()
     const piece = new Uint8Array(64 * 1024)
@@ -163,10 +168,10 @@ describe('a relay', () => {
 
   it('forwards a heartbeat immediately even while a download uses up the relay’s bandwidth limit', () => {
     const allowance = new RelayBudget()
-    const [download, beats] = [allowance.share('a,b'), allowance.share('a,c')]
+    const [download, heartbeats] = [allowance.share('a,b'), allowance.share('a,c')]
     // Spend more of the budget than can refill during the test.
     expect(download.passed(1024 * 1024, 60_000)).toBe(false)
-    expect(beats.passed(400, 0.1)).toBe(true)
+    expect(heartbeats.passed(400, 0.1)).toBe(true)
   })
 
   it('shares its bandwidth equally among pairs of peers, regardless of how many connections each pair has', async () => {
@@ -174,8 +179,8 @@ describe('a relay', () => {
     const pairs = ['a,b', 'a,b', 'a,b', 'c,d']
     const shares = pairs.map((pair) => allowance.share(pair))
     for (const share of shares) while (share.passed(1024 * 1024, 10));
-    const turns: string[] = []
-    await Promise.all(shares.map((share, i) => share.waitForBudget().then(() => turns.push(pairs[i] ?? ''))))
-    expect(turns).toEqual(['a,b', 'c,d', 'a,b', 'a,b'])
+    const served: string[] = []
+    await Promise.all(shares.map((share, i) => share.waitForBudget().then(() => served.push(pairs[i] ?? ''))))
+    expect(served).toEqual(['a,b', 'c,d', 'a,b', 'a,b'])
   })
 })

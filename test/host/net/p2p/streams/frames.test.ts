@@ -16,12 +16,12 @@ const MS = 120_000
 describe('a p2p frame', () => {
   it('consists of a varint length and the payload, which may be empty', async () => {
     const [one, other] = await streamPair()
-    const came: number[] = []
-    other.addEventListener('message', ({ data }) => void came.push(...data.subarray()))
+    const received: number[] = []
+    other.addEventListener('message', ({ data }) => void received.push(...data.subarray()))
     const frames = new Frames(one, LIMITS)
     for (const frame of [Buffer.from('abc'), Buffer.alloc(0), Buffer.alloc(300, 1)]) await frames.write(frame)
-    await eventually(() => expect(came.length).toBe(4 + 1 + 302))
-    expect(came.slice(0, 8)).toEqual([3, 97, 98, 99, 0, 0xac, 0x02, 1])
+    await eventually(() => expect(received.length).toBe(4 + 1 + 302))
+    expect(received.slice(0, 8)).toEqual([3, 97, 98, 99, 0, 0xac, 0x02, 1])
   })
 
   it('is read correctly if it arrives one byte at a time', async () => {
@@ -49,11 +49,11 @@ describe('a p2p frame', () => {
 
   it('causes a connection error, not a protocol violation, if the frame is truncated', async () => {
     const [one, other] = await streamPair()
-    const conversation = new TypedStream(other, jsonCodec(LIMITS))
+    const typed = new TypedStream(other, jsonCodec(LIMITS))
     one.send(Buffer.from([5, 1]))
     await Promise.all([
       one.close(),
-      expect(conversation.receive(z.string())).rejects.toMatchObject({ kind: 'cut off' }),
+      expect(typed.receive(z.string())).rejects.toMatchObject({ kind: 'cut off' }),
     ])
   })
 })
@@ -88,9 +88,9 @@ const DOUBLE: RequestType<number, number> = {
 }
 
 it('a request over a p2p stream returns the peer’s response, or fails if the response is missing or malformed', async () => {
-  const asked = async (give: (question: number) => number): Promise<number> => {
+  const asked = async (handler: (request: number) => number): Promise<number> => {
     const [one, other] = await streamPair()
-    void respond(other, DOUBLE, give)
+    void respond(other, DOUBLE, handler)
     return sendRequest(async () => one, DOUBLE, 21)
   }
   expect(await asked((number) => 2 * number)).toBe(42)
