@@ -1,6 +1,6 @@
 /**
- * Runs the planted bugs: each is a small change of the core, made while it is loaded. One that survives is a
- * gap in the simulated world or in the oracles.
+ * Runs the simulator with each planted bug, which is a small patch that is applied as the core loads. An undetected bug
+ * shows a gap in the simulation or in the oracles.
  */
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'

@@ -61,8 +61,8 @@ process.exitCode = await runCommand(USAGE, async (args) => {
     runs: { type: 'string', default: '400' },
   })
   const { seed, schedule, from, seeds } = values
-  const ways = [seeds ?? from, seed, schedule, values.corpus ? '' : undefined]
-  if (ways.filter((way) => way !== undefined).length > 1) {
+  const modes = [seeds ?? from, seed, schedule, values.corpus ? '' : undefined]
+  if (modes.filter((way) => way !== undefined).length > 1) {
     throw new UsageError('--seeds, --seed, --schedule and --corpus exclude each other')
   }
   const runs = wholeNumber('runs', values.runs, 1)
@@ -74,7 +74,7 @@ process.exitCode = await runCommand(USAGE, async (args) => {
         : null
   if (values.shrink && one === null) throw new UsageError('--shrink requires --seed or --schedule')
   if (one !== null) {
-    return values.shrink ? await small(one, runs, values.out) : await replay(one, values.everything)
+    return values.shrink ? await shrinkAndReplay(one, runs, values.out) : await replay(one, values.everything)
   }
 
   const count = wholeNumber('seeds', seeds ?? '3000', 1)
@@ -82,17 +82,19 @@ process.exitCode = await runCommand(USAGE, async (args) => {
   const started = performance.now()
   const tallies: Tally[] = []
   let required: readonly string[] = []
-  if (values.corpus) tallies.push(await tallyOf(kept(), options))
+  if (values.corpus) tallies.push(await tallyOf(corpusSchedules(), options))
   else if (values.first || values.mixed) {
     if (!values.first) required = MIXED_REQUIRED_COUNTERS
-    tallies.push(await tallyOf(drawn(wholeNumber('from', from ?? '1', 0), count, values.mixed), options))
+    tallies.push(
+      await tallyOf(seededSchedules(wholeNumber('from', from ?? '1', 0), count, values.mixed), options),
+    )
   } else {
     const isFresh = values.fresh || (from === undefined && seeds === undefined)
     const first = isFresh ? freshSeed() : wholeNumber('from', from ?? '1', 0)
     required = REQUIRED_COUNTERS
     if (isFresh) {
       if (!values.json) console.log(`${count} seeds from ${first}, and the corpus`)
-      tallies.push(await tallyOf(kept(), options))
+      tallies.push(await tallyOf(corpusSchedules(), options))
     }
     tallies.push(...(await tallyInParallel({ from: first, count, twiceEvery: TWICE_EVERY })))
   }
@@ -100,7 +102,7 @@ process.exitCode = await runCommand(USAGE, async (args) => {
   if (values.json) console.log(JSON.stringify(summary))
   else print(summary)
   const failing = tallies.flatMap(({ failures }) => failures).find((failure) => failure.schedule !== null)
-  if (!values.json && failing?.schedule != null) await small(failing.schedule, runs, values.out)
+  if (!values.json && failing?.schedule != null) await shrinkAndReplay(failing.schedule, runs, values.out)
   return summary.violations.length === 0 ? 0 : 1
 })
 
@@ -110,7 +112,7 @@ function freshSeed(): number {
   return Number.parseInt(sha256(new TextEncoder().encode(stdout?.trim() ?? '')).slice(0, 10), 16)
 }
 
-function* drawn(from: number, count: number, isMixed: boolean) {
+function* seededSchedules(from: number, count: number, isMixed: boolean) {
   for (let seed = from; seed < from + count; seed++) {
     yield {
       schedule: (isMixed ? drawMixed : drawSchedule)(seed),
@@ -119,7 +121,7 @@ function* drawn(from: number, count: number, isMixed: boolean) {
   }
 }
 
-function* kept() {
+function* corpusSchedules() {
   for (const { name, schedule } of readCorpus()) {
     yield { schedule, replay: `npm run sim -- --schedule sim/corpus/${name}.json` }
   }
@@ -148,7 +150,7 @@ async function replay(schedule: Schedule, everything: boolean): Promise<number> 
   return result.violation === null ? 0 : 1
 }
 
-async function small(schedule: Schedule, runs: number, out: string | undefined): Promise<number> {
+async function shrinkAndReplay(schedule: Schedule, runs: number, out: string | undefined): Promise<number> {
   const shrunk = await shrink(schedule, runs)
   if (shrunk === null) {
     console.log(`seed ${schedule.seed} breaks nothing: there is nothing to shrink`)

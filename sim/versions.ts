@@ -36,14 +36,14 @@ process.exitCode = await runCommand(USAGE, async (args) => {
     const file = join(directory, 'play.mjs')
     await bundleInto(file)
     const here = `${process.version} from sources`
-    const endings = await Promise.all([
-      endingOf(process.execPath, DIGESTS_SCRIPT, here),
-      ...[process.execPath, ...others].map((node) => endingOf(node, file, versionOf(node))),
+    const results = await Promise.all([
+      digestsOf(process.execPath, DIGESTS_SCRIPT, here),
+      ...[process.execPath, ...others].map((node) => digestsOf(node, file, versionOf(node))),
     ])
-    const faults = differing(endings)
-    if (values.json) console.log(JSON.stringify({ versions: endings.map(({ version }) => version), faults }))
+    const faults = differing(results)
+    if (values.json) console.log(JSON.stringify({ versions: results.map(({ version }) => version), faults }))
     else {
-      for (const { version, digests } of endings) console.log(`${version}: ${digests.size} seeds`)
+      for (const { version, digests } of results) console.log(`${version}: ${digests.size} seeds`)
       for (const fault of faults) console.log(fault)
       if (faults.length === 0) console.log('all results are equal')
     }
@@ -97,7 +97,7 @@ async function bundleInto(outfile: string): Promise<void> {
   })
 }
 
-function endingOf(node: string, file: string, version: string): Promise<SeedDigests> {
+function digestsOf(node: string, file: string, version: string): Promise<SeedDigests> {
   return new Promise((resolve, reject) => {
     const child = spawn(node, ['--no-warnings', file], { stdio: ['ignore', 'pipe', 'inherit'] })
     let text = ''

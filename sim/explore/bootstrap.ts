@@ -18,11 +18,11 @@ const quorumOf = (expect: number): number => (expect === 1 ? 1 : Math.floor((exp
 
 const genesisText = (genesis: Genesis): string => contentOf(genesis)
 
-const isStanding = ({ founding }: NodeState, term: number): boolean => founding.candidacy?.term === term
+const isCandidateIn = ({ founding }: NodeState, term: number): boolean => founding.candidacy?.term === term
 
 /** Whether the candidacy for this term is over. A new candidacy always uses a term above those on disk. */
-const hasStood = (state: NodeState, term: number): boolean =>
-  !isStanding(state, term) && (state.durable.founding.term >= term || state.durable.genesis !== null)
+const isCandidacyOver = (state: NodeState, term: number): boolean =>
+  !isCandidateIn(state, term) && (state.durable.founding.term >= term || state.durable.genesis !== null)
 
 export function bootstrapModel(
   machines: number,
@@ -81,20 +81,20 @@ export function bootstrapModel(
         case 'founding.refused': {
           const about = message.kind === 'promise' ? message.promise.term : message.term
           if (message.kind === 'founding.refused' && message.reason === 'formed') return true
-          if (!isStanding(receiver, about)) return term >= about
+          if (!isCandidateIn(receiver, about)) return term >= about
           const { candidacy } = receiver.founding
           return message.kind === 'promise'
             ? candidacy?.proposal !== null
             : message.kind === 'accepted' && candidacy?.acceptances.has(sender) === true
         }
         case 'prepare':
-          return term >= message.term && hasStood(from, message.term)
+          return term >= message.term && isCandidacyOver(from, message.term)
         case 'propose': {
           const isAnswered =
             term > message.term ||
             (term === message.term &&
               (candidate !== sender || accepted?.layers.at(-1)?.term === message.term))
-          return isAnswered && hasStood(from, message.term)
+          return isAnswered && isCandidacyOver(from, message.term)
         }
         default:
           return false
@@ -187,7 +187,7 @@ export function bootstrapModel(
       const { term } = genesis.certificate
       const text = genesisText(genesis.genesis)
       // Acceptances in later terms count too, because those terms must have adopted this genesis.
-      const really = [...disks].filter(([, { founding }]) => {
+      const acceptors = [...disks].filter(([, { founding }]) => {
         const { accepted } = founding
         return (
           accepted !== null &&
@@ -196,7 +196,7 @@ export function bootstrapModel(
         )
       })
       const signers = new Set(genesis.certificate.acceptances.map(({ node }) => node))
-      const count = really.filter(([node]) => signers.has(node)).length
+      const count = acceptors.filter(([node]) => signers.has(node)).length
       return count < quorumOf(genesis.genesis.expect)
         ? { rule: 9, message: `${id} holds a genesis that only ${count} really accepted in term ${term}` }
         : null

@@ -21,20 +21,20 @@ export function rivalsModel(keys: readonly Keys[], bounds: ModelBounds): Model {
     cluster,
     messages: [],
   }
-  const begun = (from: typeof disks, voters: number): Model =>
+  const modelFrom = (from: typeof disks, voters: number): Model =>
     replicationModel({ ...beginning, bounds: NO_CRASH, disks: from, wanted: upTo(voters) })
   const [first] = disks[0]?.certified?.plan.voters ?? []
-  const placeOf = (id: NodeId | undefined): number => keys.findIndex((one) => one.id === id)
-  const four = disksAfter(begun(disks, 4), keys, placeOf(first), ['campaigns', 'is asked for a change'])
+  const indexOf = (id: NodeId | undefined): number => keys.findIndex((one) => one.id === id)
+  const four = disksAfter(modelFrom(disks, 4), keys, indexOf(first), ['campaigns', 'is asked for a change'])
   const plan = four[0]?.certified?.plan
   const [a, b, c, d] = plan?.voters ?? []
   const [e, f] = plan?.members.filter(({ role }) => role === 'agent').map(({ id }) => id) ?? []
   if (a === undefined || b === undefined || d === undefined || f === undefined)
     throw new Error('there are not four voters and two spares')
   const asked = ['campaigns', 'is asked for a change']
-  const offered = disksAfter(begun(four, 5), keys, placeOf(a), asked, placeOf(e))
+  const offered = disksAfter(modelFrom(four, 5), keys, indexOf(a), asked, indexOf(e))
   const before = Math.max(...offered.map(({ voting }) => voting.term))
-  const mayStand = (id: NodeId, term: number): boolean => id === a || (id === b && term === before)
+  const mayCampaign = (id: NodeId, term: number): boolean => id === a || (id === b && term === before)
   const sides = [
     [a, e, d],
     [b, c, f, d],
@@ -52,7 +52,7 @@ export function rivalsModel(keys: readonly Keys[], bounds: ModelBounds): Model {
       move.name === 'campaigns'
         ? {
             ...move,
-            comes: (state) => (mayStand(state.id, state.durable.voting.term) ? move.comes(state) : null),
+            comes: (state) => (mayCampaign(state.id, state.durable.voting.term) ? move.comes(state) : null),
           }
         : move,
     ),

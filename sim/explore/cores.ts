@@ -45,11 +45,11 @@ export interface Cores {
   readonly moveNames: readonly string[]
 }
 
-/** Every start reserves sequence numbers, which do not matter without records. */
-const uncounted = (durable: Durable): Durable => (durable.seq === 0 ? durable : { ...durable, seq: 0 })
+/** Resets the sequence number, which grows with every start. The models do not gossip, so they do not need it. */
+const withoutSeq = (durable: Durable): Durable => (durable.seq === 0 ? durable : { ...durable, seq: 0 })
 /** An upper bound for all delays at start-up. */
 const START_WAIT_MS = 600_000
-/** One in this many steps is checked for not modifying its input state. */
+/** The interval, in steps, at which the search checks that the core has not modified the original state. */
 const CHECK_EVERY = 64
 
 export const settingsOf = ({ expect, cluster }: Pick<Model, 'expect' | 'cluster'>): Settings => ({
@@ -147,7 +147,7 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
       return [number, numberOf(valueNumbers, valueTexts, value)]
     })
 
-  const mail = (envelope: SentMessage): number => {
+  const internMessage = (envelope: SentMessage): number => {
     const text = `${envelope.from} ${envelope.to} ${textOf(envelope.message)}`
     let number = knownMessages.get(text)
     if (number === undefined) {
@@ -166,7 +166,7 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
 
   const settled = (machine: number, state: NodeState): NodeState => {
     model.settle(state)
-    const durable = uncounted(state.durable)
+    const durable = withoutSeq(state.durable)
     const { id, gossip } = state
     gossip.seq = 0
     const own = gossip.records.get(id)
@@ -190,7 +190,7 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
     return local
   }
 
-  const saidIn = (effects: readonly Effect[]): { receiver: NodeId; message: Message }[] =>
+  const sentMessagesIn = (effects: readonly Effect[]): { receiver: NodeId; message: Message }[] =>
     effects.flatMap((effect) =>
       effect.kind === 'send' &&
       model.hears.has(effect.message.kind) &&
@@ -199,11 +199,14 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
         : [],
     )
 
-  const mailAll = (machine: number, said: readonly { receiver: NodeId; message: Message }[]): number[] => {
+  const internMessages = (
+    machine: number,
+    said: readonly { receiver: NodeId; message: Message }[],
+  ): number[] => {
     const sender = keysAt(machine).id
     const heard = said.filter(({ receiver }) => model.reaches?.(sender, receiver) !== false)
     const numbers = heard.map(({ receiver, message }) =>
-      mail({ from: machine, sender, to: machineOf.get(receiver) ?? -1, receiver, message }),
+      internMessage({ from: machine, sender, to: machineOf.get(receiver) ?? -1, receiver, message }),
     )
     return [...new Set(numbers)].sort((a, b) => a - b)
   }
@@ -232,12 +235,12 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
     model.settle(state)
     // Skip the start-up delays, which only restrict behaviour.
     effects.push(...step(crypto, state, millis(NOW + START_WAIT_MS), { kind: 'timer' }))
-    const said = saidIn(effects)
+    const said = sentMessagesIn(effects)
     const now = settled(machine, state)
     const next = localOf(machine, now, now.durable)
     const fault =
       durable === null ? null : model.faultOfStep(durable, state.durable, keysAt(machine).id, said)
-    return { next, said: mailAll(machine, said), fault, proves: false }
+    return { next, said: internMessages(machine, said), fault, proves: false }
   }
 
   const records = new Map<NodeId, SignedRecord>()
@@ -256,8 +259,8 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
     const effects = step(crypto, state, millis(NOW), event)
     if (before !== null && textOf(local.state) !== before)
       throw new Error('a step changed what it was not given')
-    const after = uncounted(writtenBy(effects, disk))
-    const said = saidIn(effects)
+    const after = withoutSeq(writtenBy(effects, disk))
+    const said = sentMessagesIn(effects)
     const next = localOf(machine, settled(machine, state), after)
     if (next === local && said.length === 0) return null
     const fault = model.faultOfStep(disk, after, id, said)
@@ -269,11 +272,11 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
     for (const message of model.shares(disk, after)) {
       for (const { id: receiver } of others(id)) said.push({ receiver, message })
     }
-    return { next, said: mailAll(machine, said), fault, proves }
+    return { next, said: internMessages(machine, said), fault, proves }
   }
 
   const moveNames = [...model.moves.map(({ name }) => name), 'crash']
-  const remembered = (local: Local, code: number, answer: () => CoreAnswer | null): CoreAnswer | null => {
+  const cached = (local: Local, code: number, answer: () => CoreAnswer | null): CoreAnswer | null => {
     const found = local.answers.get(code)
     if (found !== undefined) return found
     const made = answer()
@@ -287,9 +290,9 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
     messages,
     locals,
     first: begun.map(({ next }) => next),
-    firstLetters: [...new Set([...begun.flatMap(({ said }) => said), ...model.messages.map(mail)])].sort(
-      (a, b) => a - b,
-    ),
+    firstLetters: [
+      ...new Set([...begun.flatMap(({ said }) => said), ...model.messages.map(internMessage)]),
+    ].sort((a, b) => a - b),
     asked: () => asked,
     claimsOf: (envelope) => messageClaims[envelope] ?? [],
     claim: (key, value) => ({
@@ -298,12 +301,12 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
       value: valueTexts[value] ?? '',
     }),
     hears: (local, envelope) =>
-      remembered(local, envelope, () => {
+      cached(local, envelope, () => {
         const { sender, message } = messages[envelope] ?? { sender: keysAt(0).id, message: null }
         return message === null ? null : ask(local, () => ({ kind: 'message', from: sender, message }))
       }),
     moves: (local, move) =>
-      remembered(local, -1 - move, () => {
+      cached(local, -1 - move, () => {
         const comes = model.moves[move]
         if (comes !== undefined) return ask(local, (state) => comes.comes(state))
         return boot(local.machine, local.disk)

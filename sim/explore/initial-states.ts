@@ -7,7 +7,9 @@ import { createCores, recordIn, settingsOf, startCore } from './cores.ts'
 import type { Model, ModelBounds, SentMessage } from './model.ts'
 import { type Beginning, replicationModel } from './replication.ts'
 
-/** Runs the transitions and returns the disks. If `only` is set, only that machine receives the last one's messages. */
+/**
+ * Runs the transitions and returns the disks. If `only` is set, no other machine gets the last transition's messages.
+ */
 export function disksAfter(
   model: Model,
   keys: readonly Keys[],
@@ -28,8 +30,8 @@ export function disksAfter(
     for (; heard < sent.length; heard++) {
       const envelope = sent[heard] ?? -1
       const to = cores.messages[envelope]?.to ?? -1
-      const isDeaf = only !== null && move === moves.at(-1) && to !== only
-      const answer = isDeaf || now[to] === undefined ? null : cores.hears(now[to], envelope)
+      const isDropped = only !== null && move === moves.at(-1) && to !== only
+      const answer = isDropped || now[to] === undefined ? null : cores.hears(now[to], envelope)
       if (answer === null) continue
       now[to] = answer.next
       sent.push(...answer.said.filter((said) => !sent.includes(said)))
@@ -73,20 +75,20 @@ export function leavingModel(keys: readonly Keys[], bounds: ModelBounds): Model 
   const machines = 3
   const { bootstrap, disks } = bootstrapped(keys, machines, {})
   const { cluster } = bootstrap
-  const goes = keys[2]?.id
-  if (goes === undefined) throw new Error('nobody goes')
+  const leaving = keys[2]?.id
+  if (leaving === undefined) throw new Error('nobody goes')
   const beginning = { name: 'a plan of three voters, one of which leaves', cluster, messages: [] }
   const begun = replicationModel({
     ...beginning,
     bounds: NO_CRASH,
     disks,
-    wanted: ({ act }) => (act === null ? [{ kind: 'remove', node: goes, why: 'dead' }] : []),
+    wanted: ({ act }) => (act === null ? [{ kind: 'remove', node: leaving, why: 'dead' }] : []),
   })
   return replicationModel({
     ...beginning,
     bounds,
     disks: disksAfter(begun, keys, 0, ['campaigns', 'is asked for a change']),
-    wanted: ({ act }) => (act === null ? [] : [{ kind: 'left', node: goes, attempt: act.attempt }]),
+    wanted: ({ act }) => (act === null ? [] : [{ kind: 'left', node: leaving, attempt: act.attempt }]),
   })
 }
 

@@ -251,7 +251,7 @@ function lastOf({ voting, certified }: Durable): Position {
 }
 
 /** Whether the candidacy for this term is over. A new candidacy always uses a term above the one on disk. */
-const hasStood = ({ durable, replication }: NodeState, term: number): boolean =>
+const isCandidacyOver = ({ durable, replication }: NodeState, term: number): boolean =>
   durable.voting.term > term || (durable.voting.term === term && replication.role !== 'candidate')
 
 /** Whether the leader no longer waits for this voter's signature on the entry. */
@@ -277,11 +277,11 @@ function isOver(
     case 'poll.answer':
       if (!message.granted || message.pre) return message.term <= voting.term
       // A duplicate vote can still have an effect if a voter change has reduced the quorum.
-      return hasStood(receiver, message.term)
+      return isCandidacyOver(receiver, message.term)
     case 'poll': {
       if (from.durable.voting.term < highest) return false
       if (voting.term !== message.term) return voting.term > message.term
-      return voting.vote !== null && (voting.vote !== sender || hasStood(from, message.term))
+      return voting.vote !== null && (voting.vote !== sender || isCandidacyOver(from, message.term))
     }
     case 'offer': {
       if (from.durable.voting.term < highest || voting.term < message.term) return false

@@ -32,7 +32,7 @@ export interface SearchResult {
   readonly found: Counterexample | null
 }
 
-interface Mail {
+interface MessageSet {
   readonly messages: readonly number[]
   readonly to: readonly (readonly number[])[]
   /** For each machine, the messages that it sent or may receive. */
@@ -51,13 +51,13 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
   let count = 0
   let transitions = 0
   let found: Counterexample | null = null
-  let doubt: string | null = null
+  let modelError: string | null = null
 
-  const mails: Mail[] = []
-  const knownMails = new Map<string, number>()
-  const mailOf = (messages: readonly number[]): number => {
+  const messageSets: MessageSet[] = []
+  const messageSetNumbers = new Map<string, number>()
+  const internMessageSet = (messages: readonly number[]): number => {
     const text = messages.join()
-    const number = knownMails.get(text)
+    const number = messageSetNumbers.get(text)
     if (number !== undefined) return number
     const to: number[][] = Array.from({ length: machines }, () => [])
     const near: number[][] = to.map(() => [])
@@ -69,9 +69,9 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
       near[envelope.from]?.push(number)
     }
     const claims = messages.flatMap((envelope) => cores.claimsOf(envelope))
-    mails.push({ messages, to, near, claims })
-    knownMails.set(text, mails.length - 1)
-    return mails.length - 1
+    messageSets.push({ messages, to, near, claims })
+    messageSetNumbers.set(text, messageSets.length - 1)
+    return messageSets.length - 1
   }
   /** Only messages from or to `machine` can have become irrelevant. */
   const messagesAfter = (
@@ -80,14 +80,16 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
     machine: number,
     said: readonly number[],
   ): number => {
-    const mail = mails[number]
-    if (mail === undefined) return number
-    const gone = mail.near[machine]?.filter((envelope) => isOver(row, envelope)) ?? []
-    const come = said.filter((envelope) => !mail.messages.includes(envelope) && !isOver(row, envelope))
-    if (gone.length === 0 && come.length === 0) return number
+    const messageSet = messageSets[number]
+    if (messageSet === undefined) return number
+    const gone = messageSet.near[machine]?.filter((envelope) => isOver(row, envelope)) ?? []
+    const added = said.filter((envelope) => !messageSet.messages.includes(envelope) && !isOver(row, envelope))
+    if (gone.length === 0 && added.length === 0) return number
     const left =
-      gone.length === 0 ? mail.messages : mail.messages.filter((envelope) => !gone.includes(envelope))
-    return mailOf([...left, ...come].sort((a, b) => a - b))
+      gone.length === 0
+        ? messageSet.messages
+        : messageSet.messages.filter((envelope) => !gone.includes(envelope))
+    return internMessageSet([...left, ...added].sort((a, b) => a - b))
   }
   const isOver = (row: Int32Array, number: number): boolean => {
     const envelope = cores.messages[number]
@@ -104,7 +106,7 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
     const answer = cores.hears(receiver, number)
     if (answer === null) return true
     if (answer.next === receiver && answer.said.every((envelope) => isOver(row, envelope))) return true
-    doubt ??= `a discarded message still has an effect: ${cores.messages[number]?.message.kind}`
+    modelError ??= `a discarded message still has an effect: ${cores.messages[number]?.message.kind}`
     return false
   }
 
@@ -185,12 +187,12 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
     return null
   }
 
-  const wrongIn = (row: Int32Array, machine: number, answer: CoreAnswer): Broken | null => {
+  const violationIn = (row: Int32Array, machine: number, answer: CoreAnswer): Broken | null => {
     if (answer.fault !== null) return answer.fault
-    const mail = mails[row[machines] ?? 0]
+    const messageSet = messageSets[row[machines] ?? 0]
     const { next } = answer
-    if (mail === undefined) return null
-    const own = conflictOf(next.claims, mail.claims)
+    if (messageSet === undefined) return null
+    const own = conflictOf(next.claims, messageSet.claims)
     if (own !== null) return own
     for (let other = 0; other < machines; other++) {
       const local = cores.locals[row[other] ?? 0]
@@ -200,7 +202,7 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
     }
     for (const envelope of answer.said) {
       const claims = cores.claimsOf(envelope)
-      const said = conflictOf(claims, mail.claims)
+      const said = conflictOf(claims, messageSet.claims)
       if (said !== null) return said
       for (let other = 0; other < machines; other++) {
         const disk = conflictOf(claims, cores.locals[row[other] ?? 0]?.claims ?? [])
@@ -222,7 +224,7 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
   cores.first.forEach((local, i) => {
     row[i] = local.number
   })
-  row[machines] = mailOf(cores.firstLetters)
+  row[machines] = internMessageSet(cores.firstLetters)
   add(row, -1, 0, 0)
 
   const moves = cores.moveNames.length
@@ -234,14 +236,17 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
     row[machine] = answer.next.number
     row[machines] = messagesAfter(row, row[machines] ?? 0, machine, answer.said)
     if (!add(row, at, machine, code)) return
-    const wrong = wrongIn(row, machine, answer)
+    const wrong = violationIn(row, machine, answer)
     if (wrong !== null) found = { ...wrong, path: pathTo(count - 1) }
   }
-  const takeAll = (at: number, test: (machine: number, local: Local, mail: Mail) => void): void => {
-    const mail = mails[rows[at * width + machines] ?? 0]
+  const takeAll = (
+    at: number,
+    test: (machine: number, local: Local, messageSet: MessageSet) => void,
+  ): void => {
+    const messageSet = messageSets[rows[at * width + machines] ?? 0]
     for (let machine = 0; machine < machines && found === null; machine++) {
       const local = cores.locals[rows[at * width + machine] ?? 0]
-      if (local !== undefined && mail !== undefined) test(machine, local, mail)
+      if (local !== undefined && messageSet !== undefined) test(machine, local, messageSet)
     }
   }
   let at = 0
@@ -251,8 +256,8 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
   const isRunning = (): boolean => found === null && count < maxStates
   while (isRunning()) {
     for (; at < count && isRunning(); at++) {
-      takeAll(at, (machine, local, mail) => {
-        for (const envelope of mail.to[machine] ?? [])
+      takeAll(at, (machine, local, messageSet) => {
+        for (const envelope of messageSet.to[machine] ?? [])
           take(at, machine, envelope, cores.hears(local, envelope))
         for (let move = 0; move < crash; move++) take(at, machine, -1 - move, cores.moves(local, move))
       })
@@ -266,7 +271,7 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
       takeAll(i, (machine, local) => take(i, machine, -1 - crash, cores.moves(local, crash)))
   }
   // Prefer to report a violation. This error only means that the model does not match the core.
-  if (found === null && doubt !== null) throw new Error(doubt)
+  if (found === null && modelError !== null) throw new Error(modelError)
   return {
     states: count,
     transitions,

@@ -13,11 +13,11 @@ export const quorumLoss: FaultType<QuorumLoss> = {
   isEverywhere: true,
   inject: ({ world }, { left: wanted, afterMs, signed }) => {
     const voters = world.oracles.plans.newest()?.plan.voters ?? []
-    const there = world.machines.filter(({ keys, isDead }) => voters.includes(keys.id) && !isDead)
+    const alive = world.machines.filter(({ keys, isDead }) => voters.includes(keys.id) && !isDead)
     const left = Math.min(wanted, Math.floor(voters.length / 2))
-    if (left === 0 || there.length <= left) return
+    if (left === 0 || alive.length <= left) return
     world.counters.add('ruins')
-    for (const machine of there.slice(left)) {
+    for (const machine of alive.slice(left)) {
       world.trace?.machine(machine, 'burns')
       machine.die()
     }

@@ -40,11 +40,11 @@ export const targeted: FaultType<TargetedFault> = {
   }),
   inject: (context, fault) => {
     const random = randomFrom(context.world.seed, `hunt ${fault.at} ${fault.machine}`)
-    look(context, fault, random, new Set())
+    poll(context, fault, random, new Set())
   },
 }
 
-function look(
+function poll(
   context: FaultContext,
   fault: TargetedFault & Target,
   random: Random,
@@ -53,7 +53,7 @@ function look(
   const { world, calmAt } = context
   const until = Math.min(fault.at + fault.ms, calmAt)
   if (world.now >= until) return
-  world.at(Math.min(until, world.now + fault.everyMs), () => look(context, fault, random, known))
+  world.at(Math.min(until, world.now + fault.everyMs), () => poll(context, fault, random, known))
   const candidates = world.machines.filter((machine) => isTarget(machine, fault))
   const fresh = fault.once === true ? candidates.filter(({ index }) => !known.has(index)) : candidates
   known.clear()

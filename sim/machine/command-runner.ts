@@ -22,7 +22,7 @@ export interface GuardedCommandRunnerPart {
 
 const RETRY_MS = 1_000
 const LATE_MS = 45_000
-const CUT_SHORT = 'it did not come to its end'
+const INTERRUPTED = 'it did not come to its end'
 
 interface RolloutStep {
   readonly order: GuardedCommandOrder
@@ -41,44 +41,44 @@ export function createGuardedCommandRunnerPart(world: World, machine: Machine): 
   let current: RolloutStep | null = null
   let asked = 0
 
-  const later = (ms: number, one: RolloutStep, run: () => void): void =>
+  const later = (ms: number, step: RolloutStep, run: () => void): void =>
     world.at(world.now + ms, () => {
-      if (current === one) run()
+      if (current === step) run()
     })
 
-  const ask = (one: RolloutStep): void => {
-    if (one.isRunning || one.isCancelled) return
+  const ask = (step: RolloutStep): void => {
+    if (step.isRunning || step.isCancelled) return
     if (machine.state !== null && !machine.paused) {
       asked += 1
       const request = `order ${machine.index} ${asked}`
-      one.request = request
-      const { attempt, reboots } = one.order
+      step.request = request
+      const { attempt, reboots } = step.order
       machine.expectAnswer(request, GUARDED_COMMAND_ASK_MS + LATE_MS)
-      machine.handle({ kind: 'errand.begin', request, attempt, process: one.process, reboots })
+      machine.handle({ kind: 'errand.begin', request, attempt, process: step.process, reboots })
     }
-    later(GUARDED_COMMAND_ASK_MS + LATE_MS, one, () => ask(one))
+    later(GUARDED_COMMAND_ASK_MS + LATE_MS, step, () => ask(step))
   }
 
-  const run = (one: RolloutStep): void => {
-    if (one.isCancelled) world.oracles.violate(23, `${machine.name} starts a command of an aborted rollout`)
-    one.isRunning = true
-    const [how, ms = '0'] = one.order.words
+  const run = (step: RolloutStep): void => {
+    if (step.isCancelled) world.oracles.violate(23, `${machine.name} starts a command of an aborted rollout`)
+    step.isRunning = true
+    const [how, ms = '0'] = step.order.words
     counters.add('ordered commands begun')
-    world.oracles.commandStarted(machine, one.order.attempt)
-    world.trace?.machine(machine, `runs the rollout’s command: ${one.order.words.join(' ')}`)
+    world.oracles.commandStarted(machine, step.order.attempt)
+    world.trace?.machine(machine, `runs the rollout’s command: ${step.order.words.join(' ')}`)
     if (how === 'stops') machine.datastore.hang(true)
-    later(Number(ms), one, () => finish(one))
+    later(Number(ms), step, () => finish(step))
   }
 
-  const finish = (one: RolloutStep): void => {
-    const [how, , end] = one.order.words
+  const finish = (step: RolloutStep): void => {
+    const [how, , end] = step.order.words
     const reboots = how === 'reboots' && end !== 'fails'
     // The simulator can reboot a machine only while its daemon runs.
     if (reboots && machine.state === null) {
-      later(RETRY_MS, one, () => finish(one))
+      later(RETRY_MS, step, () => finish(step))
       return
     }
-    codes.set(one.order.attempt, end === 'fails' ? 'it failed' : null)
+    codes.set(step.order.attempt, end === 'fails' ? 'it failed' : null)
     if (reboots) {
       current = null
       machine.crash(true)
@@ -87,14 +87,14 @@ export function createGuardedCommandRunnerPart(world: World, machine: Machine): 
     }
     if (how === 'stops') machine.datastore.hang(false)
     current = null
-    tell(one.order)
+    reportResult(step.order)
   }
 
   /** Reports the result. A stopped daemon gets the result after its next start. */
-  const tell = ({ attempt, hasBooted, words: [how] }: GuardedCommandOrder): void => {
+  const reportResult = ({ attempt, hasBooted, words: [how] }: GuardedCommandOrder): void => {
     if (machine.state === null) return
     const isExpected = hasBooted && how === 'reboots'
-    const fault = codes.has(attempt) ? (codes.get(attempt) ?? null) : isExpected ? null : CUT_SHORT
+    const fault = codes.has(attempt) ? (codes.get(attempt) ?? null) : isExpected ? null : INTERRUPTED
     reported.add(attempt)
     machine.handle({ kind: 'errand.verdict', attempt, fault })
   }
@@ -110,7 +110,7 @@ export function createGuardedCommandRunnerPart(world: World, machine: Machine): 
       current = null
       if (order === null) return
       if (order.process !== null) {
-        tell(order)
+        reportResult(order)
         return
       }
       current = {
@@ -122,11 +122,11 @@ export function createGuardedCommandRunnerPart(world: World, machine: Machine): 
       ask(current)
     },
     answered: ({ request, ok }) => {
-      const one = current
-      if (one === null || one.request !== request || one.isRunning) return
-      one.request = null
-      if (ok) run(one)
-      else later(RETRY_MS, one, () => ask(one))
+      const step = current
+      if (step === null || step.request !== request || step.isRunning) return
+      step.request = null
+      if (ok) run(step)
+      else later(RETRY_MS, step, () => ask(step))
     },
     stopped: (power) => {
       // A command that has not started yet exits with the daemon.

@@ -52,7 +52,7 @@ export interface DatastorePart extends Part {
   copy(): DatastoreCopy
   /** Replaces the data while the machine is off. Null deletes the data. */
   restore(copy: DatastoreCopy | null): void
-  /** When the member last responded as a voter, and until when the driver did not report its state. */
+  /** `servedAt` is when the member last responded as a voter. `muteUntil` is when the driver resumed its reports. */
   readonly servedAt: number
   readonly muteUntil: number
   /** Whether the API server or kubelet, and this machine's Node, are ready. */
@@ -73,7 +73,7 @@ const POLL_MS = 400
 const CAUGHT_UP_MS = 600
 const EVICT_AFTER_MS = 10_000
 
-type KeptOrder = Exclude<DistributionOrder, { kind: 'none' }>
+type DatastoreOrder = Exclude<DistributionOrder, { kind: 'none' }>
 
 export function createDatastorePart(world: World, machine: Machine): DatastorePart {
   let data: Data | null = null
@@ -94,12 +94,12 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
   const { answers, hasQuorum, hasLeader, isSteady } = quorumsOf(world)
 
   const facts = (): DistributionFacts => {
-    const base = keptFacts()
+    const base = datastoreFacts()
     if (order?.kind === 'k3s') return k3s.facts(order, base)
     return order === null && k3s.disk.revision !== null ? k3s.facts(null, base) : base
   }
 
-  const keptFacts = (): DistributionFacts => {
+  const datastoreFacts = (): DistributionFacts => {
     const store = data?.store ?? null
     const member = data?.member ?? null
     const running = member !== null && answers(member)
@@ -170,7 +170,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
   const wasRemoved = (of: Data): boolean =>
     of.store !== null && of.member !== null && !of.store.members.includes(of.member)
 
-  const reconcile = (given: KeptOrder): void => {
+  const reconcile = (given: DatastoreOrder): void => {
     problem = null
     const isOurs = data !== null && data.genesis === given.genesis && data.epoch === given.epoch
     switch (given.action) {
@@ -224,7 +224,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
   }
 
   /** Rebuilds the datastore from this machine's data of an earlier epoch. */
-  const reset = (given: KeptOrder, isOurs: boolean): void => {
+  const reset = (given: DatastoreOrder, isOurs: boolean): void => {
     if (data === null || data.store === null || data.genesis !== given.genesis) {
       problem = NO_DATA
       return
@@ -252,7 +252,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
     if (data.member !== null) startMember(data.member)
   }
 
-  const create = (given: KeptOrder, into: Data, isReturned = false): void => {
+  const create = (given: DatastoreOrder, into: Data, isRestored = false): void => {
     const member = newMember(given, true)
     const store: Datastore = {
       id: `ds-${world.datastores.length + 1}-${machine.name}`,
@@ -261,7 +261,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
       madeBy: machine.keys.id,
       isInitialised: given.action === 'initialise',
       members: [member],
-      restoredIn: isReturned ? (machine.disk.durable?.certified?.plan.os?.number ?? null) : null,
+      restoredIn: isRestored ? (machine.disk.durable?.certified?.plan.os?.number ?? null) : null,
     }
     world.datastores.push(store)
     counters.add('datastores made')
@@ -271,7 +271,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
     into.member = member
   }
 
-  const newMember = (given: KeptOrder, voter: boolean): Member => ({
+  const newMember = (given: DatastoreOrder, voter: boolean): Member => ({
     id: given.self.id,
     name: given.self.name,
     machine,
@@ -280,7 +280,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
     startedAt: 0,
   })
 
-  const join = (given: KeptOrder, isOurs: boolean): void => {
+  const join = (given: DatastoreOrder, isOurs: boolean): void => {
     if (
       data !== null &&
       ((!isOurs && data.genesis === given.genesis && data.epoch < given.epoch) || wasRemoved(data))
@@ -309,8 +309,8 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
     }
   }
 
-  /** Joins as a learner through any responsive member that has a quorum. With `vpn.mode: none`, any machine can. */
-  const enter = (given: KeptOrder, into: Data): void => {
+  /** Joins as a learner through any responsive member that has a quorum. */
+  const enter = (given: DatastoreOrder, into: Data): void => {
     const through = world.datastores
       .flatMap((store) => store.members.map((member) => ({ store, member })))
       .find(
@@ -346,7 +346,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
     world.oracles.datastoreJoined(machine, store)
   }
 
-  const evict = (given: KeptOrder, from: Data): void => {
+  const evict = (given: DatastoreOrder, from: Data): void => {
     const leftover = from.store?.members.find(
       (member) =>
         !member.voter &&
@@ -365,7 +365,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
   }
 
   /** Like etcd, removes a member only if enough others are up without it. */
-  const remove = (given: KeptOrder, from: Data): void => {
+  const remove = (given: DatastoreOrder, from: Data): void => {
     const { store } = from
     if (store === null || !hasQuorum(store, machine)) return
     const target = store.members.find(

@@ -124,7 +124,7 @@ export function createMachine(
   const lanAddress = (): string => `192.${168 + moves}.${index >> 7}.${(index % 128) + 1}`
   let endpoint = `${lanAddress()}:51820`
 
-  const tellAddresses = (): void => handle(addressesOf(lanAddress(), endpoint))
+  const reportAddresses = (): void => handle(addressesOf(lanAddress(), endpoint))
 
   const boot = (): void => {
     if (state !== null || isDead) return
@@ -174,7 +174,7 @@ export function createMachine(
     world.network.joined(index)
     carryOut(first.effects)
     if (state === null) return
-    tellAddresses()
+    reportAddresses()
     mesh.started()
     datastore.started()
     os?.started()
@@ -526,7 +526,7 @@ export function createMachine(
       moves += 1
       endpoint = `${lanAddress()}:51820`
       world.moved()
-      tellAddresses()
+      reportAddresses()
     },
     jump: (byMs) => {
       wallJumpMs += byMs

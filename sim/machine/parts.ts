@@ -30,8 +30,8 @@ export interface MeshPart extends Part {
 }
 
 /** What this machine knows about a peer. A peer with an outdated endpoint can still initiate the connection. */
-type Known = typeof STRANGER | typeof PEER | typeof FOUND
-const STRANGER = 0
+type Known = typeof UNKNOWN | typeof PEER | typeof FOUND
+const UNKNOWN = 0
 const PEER = 1
 const FOUND = 2
 
@@ -55,10 +55,10 @@ export function createMeshPart(world: World, machine: Machine): MeshPart {
   let hangs = false
   let fails = false
   let mute = false
-  let looking = false
+  let isPolling = false
   let lastReport: MeshFacts | null = null
   /** These tables are indexed by machine, and rebuilt when the configuration or a machine's address changes. */
-  let surveyed = -1
+  let indexedAt = -1
   let known: Known[] = []
   let places: (number | null)[] = []
   /** The paths, as of the value `lookedAt` of the global mesh change counter. */
@@ -70,38 +70,38 @@ export function createMeshPart(world: World, machine: Machine): MeshPart {
     world.meshes.changedAt[machine.index] = world.meshes.changes
   }
 
-  const survey = (): void => {
-    if (surveyed === world.moves || order === null) return
-    surveyed = world.moves
+  const indexPeers = (): void => {
+    if (indexedAt === world.moves || order === null) return
+    indexedAt = world.moves
     lookedAt = -1
     paths = []
     const peers = new Map(applied?.peers.map((peer) => [peer.id, peer]))
     known = world.machines.map(({ keys, endpoint }) => {
       const peer = peers.get(keys.id)
-      if (peer === undefined) return STRANGER
+      if (peer === undefined) return UNKNOWN
       return peer.endpoints.includes(endpoint) ? FOUND : PEER
     })
     places = order.peers.map(({ id }) => world.machineOf(id)?.index ?? null)
   }
 
   const knows = (index: number): Known => {
-    if (order === null) return STRANGER
-    survey()
-    return known[index] ?? STRANGER
+    if (order === null) return UNKNOWN
+    indexPeers()
+    return known[index] ?? UNKNOWN
   }
 
   const pathTo = (place: number | null): 'direct' | 'none' => {
     if (place === null || !world.network.passes(machine.index, place)) return 'none'
     const mesh = world.machines[place]?.mesh
-    if (mesh === undefined || !mesh.isUp() || known[place] === STRANGER) return 'none'
+    if (mesh === undefined || !mesh.isUp() || known[place] === UNKNOWN) return 'none'
     // A path exists if at least one side knows the other's address.
     const theirs = mesh.knows(machine.index)
     return theirs === FOUND || (theirs === PEER && known[place] === FOUND) ? 'direct' : 'none'
   }
 
-  const look = (): void => {
+  const report = (): void => {
     if (order === null || machine.state === null || mute || hangs) return
-    survey()
+    indexPeers()
     const { peers } = order
     const before = lastReport
     const up = isUp && applied?.address === order.address
@@ -126,34 +126,34 @@ export function createMeshPart(world: World, machine: Machine): MeshPart {
   }
 
   const pollAgain = (): void => {
-    if (looking) return
-    looking = true
+    if (isPolling) return
+    isPolling = true
     world.at(world.now + POLL_INTERVAL_MS, () => {
-      looking = false
+      isPolling = false
       if (order === null || machine.state === null) return
-      look()
+      report()
       pollAgain()
     })
   }
 
-  const raise = (): void => {
+  const bringUp = (): void => {
     world.at(world.now + world.random.pick(INTERFACE_MS), () => {
       if (order === null || isLost || hangs || fails || machine.state === null) return
       isUp = true
       changed()
-      look()
+      report()
     })
   }
 
   const apply = (): void => {
     if (order === null || hangs || fails) {
-      look()
+      report()
       return
     }
     applied = order
-    surveyed = -1
+    indexedAt = -1
     changed()
-    raise()
+    bringUp()
   }
 
   return {
@@ -172,9 +172,9 @@ export function createMeshPart(world: World, machine: Machine): MeshPart {
     lose: (now) => {
       isLost = now
       if (now) isUp = false
-      else raise()
+      else bringUp()
       changed()
-      look()
+      report()
     },
     hang: (now) => {
       hangs = now
@@ -186,12 +186,12 @@ export function createMeshPart(world: World, machine: Machine): MeshPart {
     },
     mute: (now) => {
       mute = now
-      if (!now) look()
+      if (!now) report()
     },
     muted: () => mute || hangs,
     order: (effect) => {
       order = effect.order
-      surveyed = -1
+      indexedAt = -1
       changed()
       apply()
       pollAgain()

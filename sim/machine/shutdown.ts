@@ -38,7 +38,7 @@ import type { World } from '../engine/world.ts'
 import type { Machine } from './machine.ts'
 
 const POLL_INTERVAL_MS = { going: 250, returning: 2_000 } as const
-const WAY_MS = [5, 5, 5, 50, 1_200] as const
+const LATENCY_MS = [5, 5, 5, 50, 1_200] as const
 const WORK_MS = [100, 3_000, 3_600_000] as const
 const POWER_OFF_MS = [10, 500, 3_000] as const
 
@@ -149,14 +149,14 @@ export class ShutdownPart {
     this.#work = { callees: new Map(), begun: new Set() }
     const hold = holdOf(this.#record)
     if (hold === null) return
-    const look = (record: ShutdownRecord, state: NodeState): void => {
-      this.#after(POLL_INTERVAL_MS[hold], look)
+    const poll = (record: ShutdownRecord, state: NodeState): void => {
+      this.#after(POLL_INTERVAL_MS[hold], poll)
       const aged = recordAt(record, this.#uptime())
       if (aged.phase !== hold) this.#change(aged)
       else if (hold === 'going') this.#goDown(aged, state)
       else this.#change(this.#isOver(aged, state) ? { ...aged, phase: 'over' } : aged)
     }
-    this.#after(0, look)
+    this.#after(0, poll)
   }
 
   #isOver(record: ShutdownRecord, state: NodeState): boolean {
@@ -246,9 +246,9 @@ export class ShutdownPart {
       if (other.paused) world.at(world.now + POLL_INTERVAL_MS.going, arrive)
       else {
         const report = other.shutdown.#answer(order, from)
-        this.#after(this.#random.pick(WAY_MS), () => end(report))
+        this.#after(this.#random.pick(LATENCY_MS), () => end(report))
       }
     }
-    world.at(world.now + this.#random.pick(WAY_MS), arrive)
+    world.at(world.now + this.#random.pick(LATENCY_MS), arrive)
   }
 }

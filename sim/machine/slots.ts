@@ -39,9 +39,9 @@ const CHECK_MS = [500, 3_000, 15_000] as const
 const DRAIN_MS = [200, 3_000] as const
 /** Drain times for rollouts with a maintenance window, so that the window often closes mid-drain. */
 const SLOW_DRAIN_MS = [3_000, 30_000] as const
-/** The simulated day. The time outside the window is long enough for a machine to decline its rollout step. */
+/** The length of a simulated day. It leaves enough time outside the maintenance window to decline a rollout step. */
 const DAY_MS = 150_000
-const NIGHT_MS = 60_000
+const WINDOW_MS = 60_000
 
 const FIRST_IMAGE = 'good-0'
 
@@ -74,7 +74,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
   let isPowered = false
   let order: OsOrder | null = null
   let doing: { readonly key: string; readonly at: number } | null = null
-  let looking = false
+  let isPolling = false
   let lastReport = ''
   /** The attempt for which the machine has been drained before a rollback. */
   let leaving: number | null = null
@@ -82,7 +82,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
   let awakeMs = 0
   let lateMs = 0
   let serving: ServingOrder | null = null
-  /** The change whose baseline is on the disk. */
+  /** The change for which the baseline of the serving checks is stored on disk. */
   let baseline: string | null = null
   const windowOffsetMs = randomFrom(world.seed, `dusk ${machine.index}`).below(DAY_MS)
   const kept = new Set<string>([FIRST_IMAGE])
@@ -103,8 +103,8 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
   const isReversible = (): boolean => disk.armed === null && (disk.good !== booted || disk.former !== null)
 
   /** Returns the time since the maintenance window closed, by the machine's own clock. */
-  const sinceNight = (): number =>
-    order?.window == null ? 0 : Math.max(0, ((world.now + windowOffsetMs) % DAY_MS) - NIGHT_MS)
+  const sinceWindowClosed = (): number =>
+    order?.window == null ? 0 : Math.max(0, ((world.now + windowOffsetMs) % DAY_MS) - WINDOW_MS)
 
   const trial = (): number | null => (disk.armed?.isTried === true ? disk.armed.attempt : null)
 
@@ -171,7 +171,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
       staged: number,
       isReversible: isReversible(),
       fetched: null,
-      isOpen: order !== null && sinceNight() === 0,
+      isOpen: order !== null && sinceWindowClosed() === 0,
       drained: armed() ?? leaving,
       armed: armed(),
       armedVersion: null,
@@ -201,7 +201,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
   }
 
   /** Disarms the trial boot, so that a power cut cannot boot an image whose rollout step has ended. */
-  const withdraw = (): void => {
+  const disarm = (): void => {
     if (armed() === null) return
     counters.add('systems disarmed')
     world.trace?.machine(machine, `disarms ${disk.armed?.digest}`)
@@ -217,7 +217,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
     world.at(world.now + random.pick(REBOOT_MS), () => machine.boot())
   }
 
-  const look = (): void => {
+  const reconcile = (): void => {
     if (order === null || machine.state === null) return
     const { number, target, window, step } = order
     const drainMs = window === null ? DRAIN_MS : SLOW_DRAIN_MS
@@ -230,10 +230,10 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
         break
       case 'rest':
         doing = null
-        withdraw()
+        disarm()
         break
       case 'stage':
-        withdraw()
+        disarm()
         if (target === null || stagedImage()?.number === number || isOf(digest, 'missing')) break
         if (!takes(`stage ${number}`, STAGE_MS)) break
         disk = { ...disk, staged: { number, digest }, former: null }
@@ -257,7 +257,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
       case 'reboot':
         if (disk.rebooted === step.attempt || (disk.armed?.attempt ?? leaving) !== step.attempt) break
         if (target === null) counters.add('rollbacks to the previous image')
-        lateMs = sinceNight()
+        lateMs = sinceWindowClosed()
         goDown(step.attempt, step.attempt)
         return
       case 'confirm':
@@ -282,12 +282,12 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
   }
 
   const pollAgain = (): void => {
-    if (looking) return
-    looking = true
+    if (isPolling) return
+    isPolling = true
     world.at(world.now + POLL_INTERVAL_MS, () => {
-      looking = false
+      isPolling = false
       if (order === null || machine.state === null) return
-      look()
+      reconcile()
       pollAgain()
     })
   }
@@ -316,7 +316,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
     },
     order: (given) => {
       order = given
-      look()
+      reconcile()
       pollAgain()
     },
     orderServing: (given) => {

@@ -46,7 +46,7 @@ process.exitCode = await runCommand(USAGE, async (args) => {
   const isMixed = values.kind === 'mixed'
   const mutant = mutants.find(({ name }) => name === process.env.MUSTER_MUTANT)
   const mark = isMixed ? 'level-' : (mutant?.schedule ?? slugOf(mutant?.name ?? ''))
-  const kept = readCorpus().map(({ name, schedule }) => ({ name, schedule, replay: `corpus ${name}` }))
+  const corpus = readCorpus().map(({ name, schedule }) => ({ name, schedule, replay: `corpus ${name}` }))
   const isOwn = ({ name }: { readonly name: string }): boolean => mark !== '' && name.startsWith(mark)
   let drawn = 0
   let next = from
@@ -56,9 +56,9 @@ process.exitCode = await runCommand(USAGE, async (args) => {
     return isWanted ? schedule : nextFrom(seed + 1)
   }
   function* schedules(): Iterable<{ readonly schedule: Schedule; readonly replay: string }> {
-    yield* kept.filter(isOwn)
+    yield* corpus.filter(isOwn)
     for (let i = 0; i < seeds; i++) {
-      if (!isMixed && i === Math.min(EARLY_SEEDS, seeds - 1)) yield* kept.filter((entry) => !isOwn(entry))
+      if (!isMixed && i === Math.min(EARLY_SEEDS, seeds - 1)) yield* corpus.filter((entry) => !isOwn(entry))
       const schedule = nextFrom(next)
       next = schedule.seed + 1
       drawn += 1
@@ -67,9 +67,10 @@ process.exitCode = await runCommand(USAGE, async (args) => {
   }
   const { failures } = await tallyOf(schedules(), { first: true, twiceEvery: TWICE_EVERY })
   const lines = failures[0]?.text.split('\n')
-  const [said] = lines ?? []
+  const [firstLine] = lines ?? []
   const where = lines?.at(-1)?.trim() ?? ''
-  const by = said === undefined ? null : where.startsWith('corpus') ? `${where}: ${said}` : said
+  const by =
+    firstLine === undefined ? null : where.startsWith('corpus') ? `${where}: ${firstLine}` : firstLine
   const result: MutantResult = { by, seeds: drawn }
   console.log(JSON.stringify(result))
   return 0

@@ -1,4 +1,4 @@
-/** Planted bugs for the disk encryption simulation. muster 0.3.0 had the first six. */
+/** Planted bugs for the disk encryption simulation. */
 import type { Mutant } from './mutant.ts'
 
 const bug = (name: string, file: string, from: string, to: string): Mutant => ({

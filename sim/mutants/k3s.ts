@@ -1,4 +1,4 @@
-/** The planted bugs of k3s: its rollouts and its secrets. */
+/** Planted bugs in the rollout of k3s settings and in the handling of k3s secrets. */
 import type { Mutant } from './mutant.ts'
 
 export const k3sMutants: readonly Mutant[] = [

@@ -1,4 +1,4 @@
-/** The planted bugs of rule 13. */
+/** Planted bugs in the manifest lease (rule 13). */
 import type { Mutant } from './mutant.ts'
 
 export const manifestMutants: readonly Mutant[] = [

@@ -1,4 +1,4 @@
-/** A planted bug: one small change of the core's source, made while it is loaded. */
+/** A planted bug is a small patch that is applied to the core's source as the module loads. */
 
 interface Also {
   /** Defaults to the file of the first patch. */

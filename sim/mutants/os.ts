@@ -1,4 +1,4 @@
-/** The planted bugs of operating systems' rollouts: rules 6 and 7. */
+/** Planted bugs in OS rollouts (rules 6 and 7). */
 import type { Mutant } from './mutant.ts'
 
 export const osMutants: readonly Mutant[] = [

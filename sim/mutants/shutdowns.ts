@@ -1,4 +1,4 @@
-/** The planted bugs of rule 15. */
+/** Planted bugs in the cluster shutdown (rule 15). */
 import type { Mutant } from './mutant.ts'
 
 export const shutdownMutants: readonly Mutant[] = [

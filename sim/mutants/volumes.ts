@@ -1,4 +1,4 @@
-/** Planted bugs of the volume jobs. muster 0.3.0 had each of them. */
+/** Planted bugs in the jobs that back up, restore and move volumes. */
 import type { Fault } from '../volumes/scenario.ts'
 import type { Mutant } from './mutant.ts'
 

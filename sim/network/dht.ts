@@ -1,4 +1,4 @@
-/** A simulated DHT. After a delay, a lookup returns the last value that anyone wrote for the key, or nothing. */
+/** A simulated DHT. After a delay, a lookup returns the last three records that were published for the key, if any. */
 
 import type { Digest } from '../../src/core/base/ids.ts'
 import type { LeaderRecord } from '../../src/core/consensus/leader-record.ts'

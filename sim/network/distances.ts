@@ -17,18 +17,18 @@ export interface Distances {
 
 export function createDistances(world: World, index: number, handle: (event: Event) => void): Distances {
   const far = new Map<NodeId, number | null>()
-  const tell = (): void => handle({ kind: 'latencies', peers: [...far].map(([id, ms]) => ({ id, ms })) })
+  const report = (): void => handle({ kind: 'latencies', peers: [...far].map(([id, ms]) => ({ id, ms })) })
   const measure = (peer: NodeId): void => {
     const other = world.machineOf(peer)
     const ms = other === undefined ? null : world.network.roundTripMs(index, other.index)
     if (ms === null) return
     far.set(peer, null)
-    tell()
+    report()
     world.at(world.now + 2 * ms, () => {
       if (far.get(peer) !== null) return
       if (ms <= NEAR_MS) far.delete(peer)
       else far.set(peer, ms)
-      tell()
+      report()
     })
   }
   return {
@@ -37,7 +37,7 @@ export function createDistances(world: World, index: number, handle: (event: Eve
       handle({ kind: 'connected', peer })
     },
     closed: (peer) => {
-      if (far.delete(peer)) tell()
+      if (far.delete(peer)) report()
       handle({ kind: 'disconnected', peer })
     },
     forget: () => far.clear(),

@@ -82,7 +82,7 @@ export const LARGE_FROM = 66
 const CONNECTIONS_KEPT = 10
 
 /** The delay until keepalives close a connection across a partition. */
-const GIVE_UP_MS = [1_500, 6_000, 20_000] as const
+const KEEPALIVE_TIMEOUT_MS = [1_500, 6_000, 20_000] as const
 
 interface Waiting {
   readonly at: number
@@ -145,9 +145,9 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
     (slowness[lane.to.index] ?? 0)
   const indexes = new Map<NodeId, number>()
   /** Endpoints that share an ID because of a cloned disk. A sender may reach any of them. */
-  const twins = new Map<NodeId, Set<number>>()
+  const clones = new Map<NodeId, Set<number>>()
   const indexOf = (id: NodeId, from: number): number => {
-    const some = twins.get(id)
+    const some = clones.get(id)
     if (some === undefined) return indexes.get(id) ?? -1
     const reached = [...some].filter(
       (index) => endpoints[index]?.id() === id && laneOf(index, from)?.told === id && linkOf(index, from)?.up,
@@ -156,7 +156,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
   }
   /** Whether there is a second connection to the same ID, which happens only with clones. */
   const hasAnother = (lane: Lane, peer: NodeId): boolean =>
-    [...(twins.get(peer) ?? [])].some((index) => {
+    [...(clones.get(peer) ?? [])].some((index) => {
       const other = laneOf(index, lane.to.index)
       return other !== undefined && other !== lane && other.told === peer
     })
@@ -206,7 +206,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
     ),
   )
 
-  const keepSome = (index: number): void => {
+  const linkRandomPeers = (index: number): void => {
     const others = endpoints.filter((other) => other.index !== index && other.id() !== null)
     for (let i = 0; i < CONNECTIONS_KEPT && others.length > 0; i++) {
       const at = random.below(others.length)
@@ -248,13 +248,13 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
       const peer = lane.from.id()
       world.at(world.now + random.pick(plan.delaysMs) + apartMs(lane.from.index, lane.to.index), () => {
         if (link.generation !== generation || lane.to.id() === null || peer === null) return
-        tell(lane, peer)
+        notifyConnected(lane, peer)
       })
     }
   }
 
-  /** A side that missed the end of the last connection may also miss the new one. */
-  const tell = (lane: Lane, peer: NodeId): void => {
+  /** Reports a new connection. An endpoint that did not notice the disconnect may not notice the reconnect either. */
+  const notifyConnected = (lane: Lane, peer: NodeId): void => {
     if (lane.told === peer && random.perMille(500)) return
     if (lane.told !== null && !hasAnother(lane, lane.told)) lane.to.disconnected(lane.told)
     lane.told = peer
@@ -415,11 +415,11 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
       if (id != null) {
         const before = indexes.get(id)
         if (before !== undefined && before !== index) {
-          twins.set(id, new Set([...(twins.get(id) ?? [before]), index]))
+          clones.set(id, new Set([...(clones.get(id) ?? [before]), index]))
         }
         indexes.set(id, index)
       }
-      if (isLarge) keepSome(index)
+      if (isLarge) linkRandomPeers(index)
       for (const link of linksOf(index)) tryLater(link, plan.discoverMs)
     },
     left: (index, silent) => {
@@ -459,7 +459,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
       const affected = from.flatMap((a) => to.flatMap((b) => linkOf(a, b) ?? []))
       for (const link of affected) {
         const { generation } = link
-        world.at(world.now + random.pick(GIVE_UP_MS), () => {
+        world.at(world.now + random.pick(KEEPALIVE_TIMEOUT_MS), () => {
           if (link.generation === generation && isBlocked(link)) close(link, plan.noticeMs)
         })
       }

@@ -3,7 +3,7 @@ import { RELAYED_MAX } from '../../src/host/net/p2p/relay/relay-budget.ts'
 import type { Random } from '../engine/random.ts'
 
 /** The number of relays that relay-dialling.ts tries in sequence. */
-const ASKED = 4
+const RELAYS_TRIED = 4
 
 type Pair = readonly [number, number]
 
@@ -24,15 +24,15 @@ export function createRelays(
   /** The relayed connections, keyed by their two ends. */
   const carriers = new Map<string, { readonly ends: Pair; readonly relay: number }>()
   const carried = new Map<number, number>()
-  const isBehind = (index: number): boolean => index % every === every - 1
+  const isBehindNat = (index: number): boolean => index % every === every - 1
   const keyOf = (a: number, b: number): string => `${Math.min(a, b)} ${Math.max(a, b)}`
   const isDirect = (a: number, b: number): boolean => connected(a).includes(b) && !carriers.has(keyOf(a, b))
 
   return {
     connect: (a, b) => {
-      if (!isBehind(a) || !isBehind(b)) return true
+      if (!isBehindNat(a) || !isBehindNat(b)) return true
       const others = connected(a).filter((other) => !carriers.has(keyOf(a, other)))
-      for (let i = 0; i < ASKED && others.length > 0; i++) {
+      for (let i = 0; i < RELAYS_TRIED && others.length > 0; i++) {
         const [relay] = others.splice(random.below(others.length), 1)
         if (relay === undefined || !isDirect(relay, b) || (carried.get(relay) ?? 0) >= RELAYED_MAX) continue
         carried.set(relay, (carried.get(relay) ?? 0) + 1)

@@ -35,9 +35,9 @@ export function differs(
   const { leader, term } = cluster
   const isLater = leader !== null && term > (newest?.term ?? 0)
   const isAgreed = isLater && replication.isElected(plan.era, term, leader, plan.voters)
-  const hasBadSettings = mayMislead(world, plan)
+  const hasByzantineVoter = mayMislead(world, plan)
   if (!isAgreed && newest !== null && (cluster.leader !== newest.leader || cluster.term !== newest.term)) {
-    if (hasBadSettings) world.counters.add('exempt: a status believes a Byzantine voter')
+    if (hasByzantineVoter) world.counters.add('exempt: a status believes a Byzantine voter')
     else
       return `it shows ${cluster.leader} as the leader of term ${cluster.term}, not ${newest.leader} of ${newest.term}`
   }
@@ -75,7 +75,7 @@ function differsInHealth(
   const codes = new Set(status.problems.map(({ code }) => code))
   const wrong = plan.members.find(
     (member) =>
-      !byzantineIds.has(member.id) && seesWrongly(shown.get(member.id), codes, member, up.get(member.id)),
+      !byzantineIds.has(member.id) && isMisreported(shown.get(member.id), codes, member, up.get(member.id)),
   )
   if (wrong !== undefined) return `it is wrong about ${wrong.name}`
   const servers = plan.members
@@ -84,10 +84,10 @@ function differsInHealth(
   const isDegraded = servers.some((server) => server === undefined)
   // A blocked machine sends no heartbeats, but may still appear alive at times.
   const isUnclear = servers.some((server) => server?.state?.blocked != null)
-  const isBlamed = status.problems.some(({ severity }) => severity === 'error')
+  const hasError = status.problems.some(({ severity }) => severity === 'error')
   const { state } = status.cluster
   if (isDegraded && state === 'formed') return 'it is formed, though a server is gone'
-  if (!isDegraded && !isUnclear && !isBlamed && state !== 'formed')
+  if (!isDegraded && !isUnclear && !hasError && state !== 'formed')
     return `it is ${state}, though all servers are here`
   return null
 }
@@ -97,7 +97,7 @@ export const upIn = (world: World): ReadonlyMap<string, Machine> =>
 
 const isUp = ({ state, paused }: Machine): boolean => state !== null && !paused
 
-function seesWrongly(
+function isMisreported(
   shown: StatusNode | undefined,
   codes: ReadonlySet<string>,
   member: Member,

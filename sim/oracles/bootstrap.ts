@@ -11,7 +11,7 @@ import { contentOf, short } from './contents.ts'
 import type { Copies } from './copies.ts'
 import type { Oracle, Violate } from './watch.ts'
 
-interface Said {
+interface Statements {
   readonly promises: Map<number, NodeId>
   /** The previously accepted genesis that each promise reported, by term. */
   readonly words: Map<number, string>
@@ -38,14 +38,14 @@ export function createBootstrapOracle(
   world: () => World,
   copies: Copies,
 ): BootstrapOracle {
-  const said = new Map<NodeId, Said>()
+  const statements = new Map<NodeId, Statements>()
   const geneses = new Map<string, NodeId>()
   const promisers = new Set<NodeId>()
   /** The nodes that have persisted each acceptance, keyed by `term genesis`. */
   const accepted = new Map<string, Set<NodeId>>()
 
-  const saidBy = (id: NodeId): Said => {
-    let entry = said.get(id)
+  const statementsOf = (id: NodeId): Statements => {
+    let entry = statements.get(id)
     if (entry === undefined) {
       entry = {
         promises: new Map(),
@@ -54,7 +54,7 @@ export function createBootstrapOracle(
         proposals: new Map(),
         highestPromise: -1,
       }
-      said.set(id, entry)
+      statements.set(id, entry)
     }
     return entry
   }
@@ -77,11 +77,11 @@ export function createBootstrapOracle(
 
   const notePromise = (id: NodeId, inTerm: number, candidate: NodeId): void => {
     promisers.add(id)
-    once(saidBy(id).promises, inTerm, candidate, 'promised', id)
+    once(statementsOf(id).promises, inTerm, candidate, 'promised', id)
   }
 
   const noteAcceptance = (id: NodeId, inTerm: number, genesis: string): void => {
-    once(saidBy(id).acceptances, inTerm, genesis, 'accepted', id)
+    once(statementsOf(id).acceptances, inTerm, genesis, 'accepted', id)
     const key = `${inTerm} ${genesis}`
     const set = accepted.get(key) ?? new Set()
     set.add(id)
@@ -114,18 +114,18 @@ export function createBootstrapOracle(
       }
     }
     const { term, acceptances } = certified.certificate
-    const really = accepted.get(`${term} ${genesis}`) ?? new Set()
+    const acceptors = accepted.get(`${term} ${genesis}`) ?? new Set()
     const count = new Set(
-      acceptances.map(({ node }) => node).filter((node) => really.has(node) || byzantineIds.has(node)),
+      acceptances.map(({ node }) => node).filter((node) => acceptors.has(node) || byzantineIds.has(node)),
     ).size
-    const stranger = certified.genesis.members.find(
+    const withoutPromise = certified.genesis.members.find(
       ({ id: member }) => !promisers.has(member) && !byzantineIds.has(member),
     )
     const byzantine = certified.genesis.members.find(
       ({ id: member }) => byzantineIds.has(member) && !promisers.has(member),
     )
-    if (stranger !== undefined || byzantine !== undefined) {
-      violate(9, `${id} holds a genesis with ${stranger?.id ?? byzantine?.id}, who never promised`)
+    if (withoutPromise !== undefined || byzantine !== undefined) {
+      violate(9, `${id} holds a genesis with ${withoutPromise?.id ?? byzantine?.id}, who never promised`)
     }
     if (count < quorumOf(certified.genesis.expect)) {
       violate(9, `${id} holds a genesis that only ${count} really accepted in term ${term}`)
@@ -133,7 +133,7 @@ export function createBootstrapOracle(
   }
 
   /** A node that has long been connected to a peer with a genesis must know about that genesis. */
-  const checkBeside = (machine: Machine): void => {
+  const checkPeerGenesis = (machine: Machine): void => {
     const { network, machines, now } = world()
     const isAwake = (other: Machine | undefined): boolean =>
       other !== undefined && !other.paused && now - other.awakeSince >= KNOWN_AFTER_MS
@@ -154,12 +154,12 @@ export function createBootstrapOracle(
       case 'promise': {
         const { promise } = message
         notePromise(id, promise.term, to)
-        checkBeside(machine)
+        checkPeerGenesis(machine)
         const isOnDisk =
           onDisk !== undefined &&
           (onDisk.term > promise.term || (onDisk.term === promise.term && onDisk.candidate === to))
         if (!isOnDisk) violate(2, `${id} promised term ${promise.term} before it was on its disk`)
-        const mine = saidBy(id)
+        const mine = statementsOf(id)
         mine.highestPromise = Math.max(mine.highestPromise, promise.term)
         const { accepted: word } = promise
         once(
@@ -176,7 +176,7 @@ export function createBootstrapOracle(
         return
       }
       case 'accepted': {
-        const mine = saidBy(id)
+        const mine = statementsOf(id)
         const heldTerm = onDisk?.accepted?.layers.at(-1)?.term ?? -1
         if (heldTerm < message.term)
           violate(2, `${id} accepted in term ${message.term} before it was on its disk`)
@@ -191,7 +191,7 @@ export function createBootstrapOracle(
         }
         return
       case 'propose':
-        once(saidBy(id).proposals, message.term, contentOf(message.proposal.genesis), 'proposed', id)
+        once(statementsOf(id).proposals, message.term, contentOf(message.proposal.genesis), 'proposed', id)
         return
       default:
         return

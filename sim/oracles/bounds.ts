@@ -39,13 +39,13 @@ export function createBounds(violate: Violate, world: () => World, isProvoked: b
   }
 
   /** Allows ten times the traffic after a freeze or restart, because the machine then processes a backlog. */
-  const patience = (): number =>
+  const burstFactor = (): number =>
     world().machines.some(({ awakeSince }) => world().now - awakeSince < 2 * WINDOW_MS && awakeSince > 0)
       ? 10
       : 1
 
   const isTooMuch = (amount: number, most: number): boolean =>
-    !isProvoked && amount > most && amount > most * patience()
+    !isProvoked && amount > most && amount > most * burstFactor()
 
   return {
     sent: (machine) => {

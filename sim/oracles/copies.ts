@@ -76,7 +76,7 @@ export function createCopies(violate: Violate, world: () => World): Copies {
     broken ??= 'a copied disk equivocated before it was found'
   }
   /** A stale node must stop signing once it has long been connected to a peer that holds its forgotten signature. */
-  const checkBeside = (machine: Machine): void => {
+  const checkStaleDetected = (machine: Machine): void => {
     const { id } = machine.keys
     const entry = ids.get(id)
     const { network, machines, now, isFast } = world()
@@ -150,14 +150,14 @@ export function createCopies(violate: Violate, world: () => World): Copies {
       const { forgotten } = entry
       const candidate = message.kind === 'poll' ? id : to
       const isVote = message.kind === 'poll' || (message.kind === 'poll.answer' && message.granted)
-      if ((isVote && !message.pre) || message.kind === 'signed') checkBeside(machine)
+      if ((isVote && !message.pre) || message.kind === 'signed') checkStaleDetected(machine)
       if (isVote && !message.pre) {
         const known = polls.get(`${candidate} ${message.term}`)
         if (known !== undefined && isBefore(known, forgotten)) markEquivocation()
       }
       if (message.kind !== 'signed' && message.kind !== 'offer') return
       const { term, index } = message
-      // The copy knows what it signs now, so that cannot reveal a stale disk.
+      // A signature made after the disk was copied is not forgotten, so it cannot prove that the disk is stale.
       if (isBefore(entry.remembered, message)) entry.remembered = { term, index }
       if (message.kind === 'offer') return
       if (index < forgotten.index || (index === forgotten.index && term !== forgotten.term))

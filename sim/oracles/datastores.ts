@@ -27,7 +27,7 @@ export function createDatastoreOracle(
   const begun = new Set<string>()
   const agentSecrets = new Map<string, Set<string>>()
   /** The daemons whose last desired state contradicts the plan, with the reason. */
-  const doubtful = new Map<
+  const pendingViolations = new Map<
     NodeId,
     { readonly session: string; readonly rule: number; readonly text: string }
   >()
@@ -81,8 +81,8 @@ export function createDatastoreOracle(
     const isAgent = order.order.kind === 'k3s' && order.order.role === 'agent'
     // Only the last desired state in a batch counts.
     const doubt = (text: string, rule = 4): unknown =>
-      doubtful.set(id, { session: machine.state?.session ?? '', rule, text: `${id} ${text}` })
-    doubtful.delete(id)
+      pendingViolations.set(id, { session: machine.state?.session ?? '', rule, text: `${id} ${text}` })
+    pendingViolations.delete(id)
     const isServing = isServer && plan.datastore.members.includes(id)
     if (isServing && has && action === 'stop' && !isFirstBack(plan, id) && !copies.has(id))
       doubt('is ordered to stop its datastore, although the plan lists it as a member', 6)
@@ -134,10 +134,10 @@ export function createDatastoreOracle(
     },
     ordered: checkOrder,
     settled: ({ keys: { id }, state }) => {
-      const doubt = doubtful.size === 0 ? undefined : doubtful.get(id)
+      const doubt = pendingViolations.size === 0 ? undefined : pendingViolations.get(id)
       if (doubt === undefined || doubt.session !== (state?.session ?? '')) return
       violate(doubt.rule, doubt.text)
-      doubtful.delete(id)
+      pendingViolations.delete(id)
     },
     datastoreLeft: (machine: Machine, target: NodeId) => {
       const plan = plans.newest()?.plan

@@ -17,11 +17,11 @@ export interface FailoverOracle {
   ordered(machine: Machine, order: FailoverOrder): void
 }
 
-/** This allows for two probe rounds, a slow clock and a slow disk. */
+/** The maximum age of a failed probe, which allows for two probe rounds, a slow clock and a slow disk. */
 const RECENT_MS = 10_000
 /** The maximum delay from a decision to its effect, or from sending a message to its delivery. */
 const UNDER_WAY_MS = 700
-/** Machines that have been off for longer than this may be left out of the count. */
+/** Machines that have been off for longer than this need not count when the leader checks that half are reachable. */
 const LONG_GONE_MS = 9 * 60_000
 
 export function createFailoverOracle(

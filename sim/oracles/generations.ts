@@ -45,9 +45,9 @@ export function createGenerationOracle(violate: Violate): GenerationOracle {
     const isKept = certified.plan.datastore.clusterId !== null && base.plan.settings.k3s?.external !== true
     if (isKept && members.filter((node) => survivors.includes(node)).length * 2 <= members.length)
       violate(4, `a new generation keeps the datastore ${clusterId}, although too few of its members survive`)
-    const stranger = voters.find((node) => !base.plan.voters.includes(node))
-    if (stranger !== undefined)
-      violate(9, `${stranger} votes in a new generation, and did not in the one before`)
+    const newVoter = voters.find((node) => !base.plan.voters.includes(node))
+    if (newVoter !== undefined)
+      violate(9, `${newVoter} votes in a new generation, and did not in the one before`)
   }
 
   return {

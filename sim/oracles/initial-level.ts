@@ -1,6 +1,6 @@
 /**
- * Checks rule 16: a cluster that only this release forms gets its format level and volume backup settings, whichever
- * machines lose power. The exception is a first leader that never saw some initial member's record.
+ * Checks rule 16: if all initial members run this release, the cluster gets its format level and volume backup
+ * settings, whichever machines lose power. A run is exempt if the first leader never saw an initial member's record.
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import { LEVEL, levelOf } from '../../src/core/base/levels.ts'

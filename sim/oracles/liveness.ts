@@ -38,7 +38,7 @@ export function whyNotReady(world: World, machine: Machine, up: ReadonlyMap<stri
   if (member.role === 'server' && kind !== 'none') {
     if (!members.includes(id) || !machine.datastore.serves(clusterId)) return 'its datastore is unhealthy'
   }
-  const isRequired = isWhole(world, certified.plan) && !asksForDowntime(certified.plan)
+  const isRequired = areAllMembersUp(world, certified.plan) && !asksForDowntime(certified.plan)
   const isDue = (kind: RolloutKind): boolean => mayProceed(world, certified.plan, kind)
   if (isRequired && isDue('settings')) return 'the rollout is not over'
   const { errand, voters } = certified.plan
@@ -70,7 +70,7 @@ function mayProceed(world: World, plan: Plan, kind: RolloutKind): boolean {
 }
 
 /** Whether all members are running and able to apply changes. */
-const isWhole = (world: World, plan: Plan): boolean =>
+const areAllMembersUp = (world: World, plan: Plan): boolean =>
   plan.members.every(({ id }) =>
     world.machines.some(
       ({ keys, state, datastore }) =>
@@ -92,7 +92,7 @@ function mustFinishUpgrade(world: World, plan: Plan): boolean {
     os === null ||
     hasByzantineMember ||
     hasBadSettings ||
-    !isWhole(world, plan) ||
+    !areAllMembersUp(world, plan) ||
     world.machines.some((m) => m.os?.errorOf(os) != null)
   )
     return false
@@ -171,7 +171,7 @@ export function expectedReady(world: World): {
   const isClosed =
     (isHeldUp && plan.act?.kind === 'join') ||
     (plan.act?.kind === 'run' && isLost(world, plan.act.node)) ||
-    (store?.members.some(({ voter, machine }) => voter && !isLeft(world, store, machine)) ?? false)
+    (store?.members.some(({ voter, machine }) => voter && !isSurvivingMember(world, store, machine)) ?? false)
   return {
     machines: isClosed ? able.filter(({ keys }) => !waitsToJoin(plan, keys.id)) : able,
     exemption: null,
@@ -179,7 +179,7 @@ export function expectedReady(world: World): {
 }
 
 /** A dead server with a longer grace period than this need not be replaced before the run ends. */
-const PATIENCE_SEEN_MS = 5 * 60_000
+const GRACE_PERIOD_MAX_MS = 5 * 60_000
 
 /** Describes outstanding work, such as a dead server that a spare should replace, or returns null. */
 export function outstandingWork(world: World): string | null {
@@ -220,7 +220,7 @@ export function outstandingWork(world: World): string | null {
   const isFormed = plan.settings.distribution === 'none' || plan.datastore.clusterId !== null
   if (dead.length > 0) {
     const isRequired = dead.length * 2 < length && replaceAfterMs > 0 && spares.length > 0 && isFormed
-    if (isRequired && replaceDelayMs(plan) > PATIENCE_SEEN_MS) {
+    if (isRequired && replaceDelayMs(plan) > GRACE_PERIOD_MAX_MS) {
       world.counters.add('exempt: flapping servers have a longer grace period')
       return null
     }
@@ -245,8 +245,8 @@ function keepsLock(
     return holder === undefined || isBlocked(world, holder) || awaitsUnknownReboot(holder, lock)
   if (lock.kind !== 'upgrade' && lock.kind !== 'reboot') return false
   if (holder === undefined || (lock.kind === 'upgrade' && !holder.datastore.isReady())) return true
-  const mayGoBack = voters.length > 2 && voters.every((id) => !isLost(world, id))
-  return lock.kind === 'reboot' && isUnhealthyOnTrial(holder) && !mayGoBack
+  const mayFallBack = voters.length > 2 && voters.every((id) => !isLost(world, id))
+  return lock.kind === 'reboot' && isUnhealthyOnTrial(holder) && !mayFallBack
 }
 
 /** After an abort, the daemon cannot tell whether the command will reboot the machine, so it asks an operator. */
@@ -283,7 +283,7 @@ const isBlocked = (world: World, machine: Machine | undefined): boolean =>
 const waitsToJoin = (plan: Plan, id: NodeId): boolean =>
   plan.settings.distribution !== 'none' && plan.voters.includes(id) && !plan.datastore.members.includes(id)
 
-const isLeft = (world: World, store: Datastore, machine: Machine): boolean =>
+const isSurvivingMember = (world: World, store: Datastore, machine: Machine): boolean =>
   machine.state !== null && machine.datastore.data?.store === store && needsOperator(world, machine) === null
 
 /** Returns the reason if the machine reports that it needs an operator, and otherwise null. */
@@ -337,6 +337,6 @@ function datastoreLost(world: World, clusterId: string | null): string | null {
   const store = world.datastores.find((candidate) => candidate.id === clusterId)
   if (store === undefined) return null
   const voters = store.members.filter((member) => member.voter)
-  const left = voters.filter(({ machine }) => isLeft(world, store, machine))
+  const left = voters.filter(({ machine }) => isSurvivingMember(world, store, machine))
   return left.length * 2 > voters.length ? null : 'the datastore lost its members'
 }

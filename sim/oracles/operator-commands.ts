@@ -30,7 +30,7 @@ export const OPERATOR = 'operator'
 const VIEW_AGE_MS = 15_000
 /** The maximum time from the leader's decision to its commit on slow disks. */
 const CERTIFIED_MS = 4_000
-/** This exceeds every simulated grace period for a dead server. */
+/** How long the arrival times of messages are kept. It exceeds every simulated grace period for a dead server. */
 const REMEMBERED_MS = 40_000
 
 /** The commands that can cause each kind of history entry. */
@@ -53,7 +53,7 @@ const COMMANDS: Readonly<Record<string, readonly Command['verb'][]>> = {
 }
 
 export function createCommandLog(violate: Violate, world: () => World): CommandLog {
-  const wasThere = (machine: Machine): boolean => {
+  const wasRecentlyUp = (machine: Machine): boolean => {
     const { now } = world()
     return (machine.state !== null && !machine.paused) || now - machine.leftAt < VIEW_AGE_MS
   }
@@ -117,9 +117,9 @@ export function createCommandLog(violate: Violate, world: () => World): CommandL
       if (isDead && leader !== undefined && isHeard(leader.index, target, replaceAfterMs))
         violate(6, `${target} is replaced as dead, although ${by} keeps receiving its messages`)
       world().counters.add('removals begun')
-      const there = new Set(
+      const recentlyUp = new Set(
         world()
-          .machines.filter(wasThere)
+          .machines.filter(wasRecentlyUp)
           .flatMap(({ keys, formerIds, leftAt }) => [
             keys.id,
             ...(world().now - leftAt < VIEW_AGE_MS ? formerIds.slice(-1) : []),
@@ -130,7 +130,7 @@ export function createCommandLog(violate: Violate, world: () => World): CommandL
         ['members of the datastore', before.datastore.members],
       ] as const) {
         const rest = ids.filter((id) => id !== target)
-        const left = rest.filter((id) => there.has(id))
+        const left = rest.filter((id) => recentlyUp.has(id))
         if (ids.includes(target) && rest.length > 0 && left.length * 2 <= rest.length)
           violate(
             6,

@@ -12,7 +12,7 @@ import { isOutOfRestored, RECENT_MS, type StepOracle } from './rollout-steps.ts'
 import type { Oracle, Violate } from './watch.ts'
 
 const FAILS: ReadonlySet<string> = new Set(['fell-back', 'os-failed'])
-const GOES_ON: ReadonlySet<string> = new Set(['resumed', 'upgrade-begun', 'rollback-begun'])
+const RESUMES: ReadonlySet<string> = new Set(['resumed', 'upgrade-begun', 'rollback-begun'])
 
 export function createOsOracle(
   violate: Violate,
@@ -22,12 +22,12 @@ export function createOsOracle(
   rolloutSteps: StepOracle,
   quorums: Quorums,
 ): Oracle {
-  const through = new Set<string>()
+  const checked = new Set<string>()
   const permits = new Map<string, Map<NodeId, number>>()
   const began = new Set<string>()
   /** Each machine's latest command. Other machines may learn late that its previous command has ended. */
   const latest = new Map<NodeId, string>()
-  const givenBack = new Set<string>()
+  const released = new Set<string>()
   /** The time since which each machine's stored plan has had no rollout step for it. */
   const withoutStepSince = new Map<NodeId, number>()
 
@@ -40,12 +40,12 @@ export function createOsOracle(
     if (plan.voters.length > 1 && machine.state?.replication.leadership != null)
       world().counters.add('leaders that reboot')
     const { now } = world()
-    const isThere = (id: NodeId): boolean => {
+    const wasRecentlyUp = (id: NodeId): boolean => {
       const other = world().machineOf(id)
       if (other === undefined || copies.has(id)) return copies.has(id)
       return (other.state !== null && !other.paused) || now - other.leftAt <= RECENT_MS
     }
-    const others = plan.voters.filter((voter) => voter !== id && isThere(voter))
+    const others = plan.voters.filter((voter) => voter !== id && wasRecentlyUp(voter))
     if (others.length * 2 <= plan.voters.length)
       violate(6, `${machine.name} reboots, and ${others.length} of ${plan.voters.length} servers are left`)
   }
@@ -63,7 +63,7 @@ export function createOsOracle(
   }
 
   /** Whether a server falls back without permits, which is allowed only if no quorum depends on it. */
-  const isUnasked = (machine: Machine, plan: Plan, attempt: number): boolean => {
+  const fallsBackWithoutPermits = (machine: Machine, plan: Plan, attempt: number): boolean => {
     const { name, keys, leftAt } = machine
     if (rolloutSteps.isHeldUp(machine) || isPermitted(plan, keys.id, attempt, leftAt)) return false
     if (!isAccepted(plan) && quorums.misses(machine))
@@ -99,7 +99,7 @@ export function createOsOracle(
    */
   const checkHalted = ({ os, history }: Plan): void => {
     if (os?.state !== 'running' && os?.state !== 'paused') return
-    const last = history.findLast(({ cause }) => FAILS.has(cause) || GOES_ON.has(cause))
+    const last = history.findLast(({ cause }) => FAILS.has(cause) || RESUMES.has(cause))
     if (last !== undefined && FAILS.has(last.cause))
       violate(7, `${last.node} fell back from the image of rollout ${os.number}, which is ${os.state}`)
   }
@@ -111,8 +111,8 @@ export function createOsOracle(
     for (const node of os.moved) {
       const key = `${era} ${os.number} ${node}`
       const machine = world().machineOf(node)
-      if (through.has(key) || machine === undefined) continue
-      through.add(key)
+      if (checked.has(key) || machine === undefined) continue
+      checked.add(key)
       if (byzantineIds.has(node) || copies.has(node)) continue
       const { kept, booted = '' } = machine.os ?? {}
       if (os.isBack && digests.includes(booted))
@@ -144,12 +144,12 @@ export function createOsOracle(
     const key = `${plan?.era} ${attempt}`
     if (
       plan === undefined ||
-      givenBack.has(key) ||
+      released.has(key) ||
       copies.has(machine.keys.id) ||
       rolloutSteps.isHeldUp(machine)
     )
       return
-    givenBack.add(key)
+    released.add(key)
     if (machine.guardedCommand?.isRunning === true)
       violate(6, `${machine.name} releases lock ${attempt} while its command runs`)
     const isMember = plan.datastore.members.includes(machine.keys.id)
@@ -203,7 +203,7 @@ export function createOsOracle(
       if (lateMs > RECENT_MS && !rolloutSteps.isHeldUp(machine))
         violate(6, `${machine.name} reboots, and its window closed ${lateMs} ms ago`)
       const isServer = plan.voters.includes(id)
-      if (isServer && tried === null && isUnasked(machine, plan, attempt)) return
+      if (isServer && tried === null && fallsBackWithoutPermits(machine, plan, attempt)) return
       if (isServer) checkServer(machine, plan, 'reboot', attempt)
       else if (plan.os?.under.some((step) => step.node === id && step.attempt === attempt) !== true)
         violate(6, `${machine.name} reboots for ${attempt} outside its rollout step`)

@@ -119,16 +119,17 @@ export function createPlanOracle(
       if (why === 'revoked') era.revoked.set(id, Math.min(index, era.revoked.get(id) ?? index))
     }
     commands.commandedLines(plan.history)
-    const thief = plan.history.find(({ by }) => by !== null && !commands.isOperator(by.who))
-    if (thief !== undefined) violate(9, `${thief.by?.who} commanded '${thief.cause}' in plan ${index}`)
+    const unauthorized = plan.history.find(({ by }) => by !== null && !commands.isOperator(by.who))
+    if (unauthorized !== undefined)
+      violate(9, `${unauthorized.by?.who} commanded '${unauthorized.cause}' in plan ${index}`)
     const { clusterId, members, initialiser } = plan.datastore
     const servers = [
       ...members,
       ...(initialiser === null ? [] : [initialiser]),
       ...(plan.act === null || plan.act.kind === 'run' ? [] : [plan.act.node]),
     ]
-    const stranger = servers.find((id) => !mayServe(era, plan, id) && !era.revoked.has(id))
-    if (stranger !== undefined) violate(9, `plan ${index} gives ${stranger} a part in the datastore`)
+    const nonServer = servers.find((id) => !mayServe(era, plan, id) && !era.revoked.has(id))
+    if (nonServer !== undefined) violate(9, `plan ${index} gives ${nonServer} a part in the datastore`)
     if (clusterId !== null) {
       const ids = done.get(plan.era) ?? new Set()
       ids.add(clusterId)
@@ -250,13 +251,13 @@ export function createPlanOracle(
     const beginning = beginnings.beginningOf(certified.plan.era)
     if (beginning !== null && index === beginning.index + 1) checkBeginning(certified, beginning)
     else if (index > 0) {
-      const really = replication.signersOf({ term, index }, content)
+      const signers = replication.signersOf({ term, index }, content)
       const before = era.indexes.filter((other) => other < index).at(-1) ?? 0
       // Not every plan of a batch reaches a disk, so take the previous voters from the chain.
       const skipped = certified.chain.findLast((change) => change.index > before && change.index < index)
       const old = skipped?.voters ?? era.plans.get(before)?.plan.voters ?? era.founders.voters
       const signedOf = (voters: readonly NodeId[]): NodeId[] =>
-        voters.filter((voter) => really.has(voter) || byzantineIds.has(voter))
+        voters.filter((voter) => signers.has(voter) || byzantineIds.has(voter))
       const signed = signedOf([...new Set([...old, ...certified.plan.voters])])
       const isMajority = (voters: readonly NodeId[]): boolean => signedOf(voters).length * 2 > voters.length
       if (!isMajority(old) || !isMajority(certified.plan.voters)) {

@@ -14,7 +14,7 @@ export interface Quorums {
 }
 
 export function createQuorums(world: () => World, plans: PlanOracle): Quorums {
-  const spared = new Map<Machine, number>()
+  const lastUnneededAt = new Map<Machine, number>()
 
   const isOn = ({ state, paused }: Machine): boolean => state !== null && !paused
   const isNeeded = (
@@ -28,7 +28,7 @@ export function createQuorums(world: () => World, plans: PlanOracle): Quorums {
       some.some((hub) => some.filter(({ index }) => reaches(hub.index, index)).length * 2 > seats.length)
     return isQuorum(on.filter(votes)) && !isQuorum(on.filter((other) => other !== machine))
   }
-  const missesNow = (machine: Machine): boolean => {
+  const isNeededNow = (machine: Machine): boolean => {
     const { machineOf, network } = world()
     const voters = plans.newest()?.plan.voters ?? []
     const members = machine.datastore.data?.store?.members.filter(({ voter }) => voter) ?? []
@@ -47,9 +47,10 @@ export function createQuorums(world: () => World, plans: PlanOracle): Quorums {
   return {
     watch: () => {
       for (const machine of world().machines)
-        if (machine.os?.isOnTrial === true && !missesNow(machine)) spared.set(machine, world().now)
+        if (machine.os?.isOnTrial === true && !isNeededNow(machine)) lastUnneededAt.set(machine, world().now)
     },
     misses: (machine) =>
-      missesNow(machine) && world().now - (spared.get(machine) ?? Number.NEGATIVE_INFINITY) > RECENT_MS,
+      isNeededNow(machine) &&
+      world().now - (lastUnneededAt.get(machine) ?? Number.NEGATIVE_INFINITY) > RECENT_MS,
   }
 }

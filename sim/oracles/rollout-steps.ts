@@ -90,9 +90,9 @@ export function createStepOracle(violate: Violate, world: () => World, copies: C
       if (isAccepted || isHeldUp(machine) || !isTold()) return
       if (isOutOfRestored(disk.durable?.certified?.plan, id)) return
       const voters = datastore.data?.store?.members.filter(({ voter }) => voter) ?? []
-      const well = voters.filter((member) => member.machine !== machine && serves(member.machine))
-      if (voters.length > 0 && well.length * 2 <= voters.length)
-        violate(6, `${name} goes down, and ${well.length} of ${voters.length} members are left`)
+      const healthy = voters.filter((member) => member.machine !== machine && serves(member.machine))
+      if (voters.length > 0 && healthy.length * 2 <= voters.length)
+        violate(6, `${name} goes down, and ${healthy.length} of ${voters.length} members are left`)
     },
     persisted: (id, durable, before) => {
       if (durable.declined !== null) checkDecline(id, durable.declined)

@@ -21,7 +21,7 @@ export function createRolloutOracle(
   const snapshots = new Set<string>()
   /** When each node last wrote a plan, and the index of its previous plan. */
   const basis = new Map<NodeId, { readonly at: number; readonly index: number }>()
-  const through = new Set<string>()
+  const checked = new Set<string>()
   /** The datastore for which each machine last started k3s. */
   const startedFor = new Map<Machine, string | null>()
 
@@ -41,8 +41,8 @@ export function createRolloutOracle(
     const former = startedFor.get(machine) ?? null
     startedFor.set(machine, clusterId)
     const store = world().datastores.find((one) => one.id === clusterId)
-    const isAnew = former !== null && former !== clusterId && store?.isInitialised === true
-    const isInUse = clusterId !== null && isPart && !isAnew && !copies.has(id)
+    const isRecreated = former !== null && former !== clusterId && store?.isInitialised === true
+    const isInUse = clusterId !== null && isPart && !isRecreated && !copies.has(id)
     if (before !== null && isInUse) {
       const step = minorsBetween(before, version)
       if (step > 1 || step < 0) violate(6, `${machine.name} goes from ${before} to ${version}`)
@@ -107,8 +107,8 @@ export function createRolloutOracle(
     for (const node of rollout.moved) {
       const key = `${plan.era} ${rollout.number} ${node}`
       const machine = world().machineOf(node)
-      if (through.has(key) || machine === undefined) continue
-      through.add(key)
+      if (checked.has(key) || machine === undefined) continue
+      checked.add(key)
       const { revision, version } = machine.datastore.k3s
       if (copies.has(node) || (revision !== null && revision >= rollout.number)) continue
       violate(6, `${machine.name} is recorded as updated, but has revision ${revision} (${version})`)

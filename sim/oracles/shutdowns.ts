@@ -1,7 +1,6 @@
 /**
- * Checks rule 15: a shutdown powers off each machine once, before the deadline, and only on a server's order. No
- * machine is replaced or marked as failed until at most ten minutes after the next start. All times are in simulator
- * time.
+ * Checks rule 15: a shutdown powers off each machine once, before the deadline, and only on a server's order. Server
+ * replacement and failover are suspended, and resume within ten minutes of the next start. All times are simulated.
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { ShutdownRecord } from '../../src/core/shutdown/order.ts'

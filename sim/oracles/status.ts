@@ -21,13 +21,13 @@ export interface StatusOracle {
 
 /** The sampling interval in batches. It is prime, so that it cannot synchronise with the protocol's timers. */
 const READ_EVERY = 97
-/** The drivers poll the mesh and the datastore twice within this many checks. */
-const STALE_LOOKS = 12
+/** The number of polls for which a status may be outdated. The mesh and datastore drivers report within that time. */
+const STALE_POLLS = 12
 const POLL_INTERVAL_MS = 500
 /** The time that a node needs to detect a lost leader and to wait for an election. */
 const NO_QUORUM_MS = 50_000
 /** A repeatedly frozen machine can still appear alive if it ran within this time. */
-const SIGNS_MS = 10_000
+const APPEARS_ALIVE_MS = 10_000
 
 /** An independent quorum formula, because oracles must not rely on the core. */
 const quorumOf = (expect: number): number => (expect === 1 ? 1 : Math.floor((expect + 1) / 2) + 1)
@@ -82,12 +82,15 @@ export function createStatusOracle(
     checkHost(machine, status)
     if (certified !== null && lacksKey(state.settings.cluster, certified.plan.settings))
       world().counters.add('statuses where the file lacks a key of the plan')
-    const mute = problems.find(({ message, hint, since }) => !(message && hint && Date.parse(since) > 0))
-    if (mute !== undefined) violate(11, `${id}'s status says ${mute.code} without a message, time or hint`)
+    const incomplete = problems.find(
+      ({ message, hint, since }) => !(message && hint && Date.parse(since) > 0),
+    )
+    if (incomplete !== undefined)
+      violate(11, `${id}'s status says ${incomplete.code} without a message, time or hint`)
     if (self.stage !== 'ready' && problems.length + waitingFor.length === 0 && certified === null) {
       violate(11, `${id}'s status is ${self.stage}, and does not say what it waits for`)
     }
-    if (falseReadiness(machine) !== null) follow(machine, STALE_LOOKS)
+    if (falseReadiness(machine) !== null) follow(machine, STALE_POLLS)
   }
 
   /** The status must show every problem that the host has reported. */
@@ -146,18 +149,18 @@ export function createStatusOracle(
   }
 
   /** Checks that the host's state reaches the status within a bounded time. */
-  const follow = (machine: Machine, looks: number): void => {
+  const follow = (machine: Machine, pollsLeft: number): void => {
     const { index } = machine
-    if (looks === STALE_LOOKS) {
+    if (pollsLeft === STALE_POLLS) {
       if (followed.has(index)) return
       followed.add(index)
     }
     world().at(world().now + POLL_INTERVAL_MS, () => {
       const wrong = falseReadiness(machine)
-      if (wrong === null || looks === 0) followed.delete(index)
+      if (wrong === null || pollsLeft === 0) followed.delete(index)
       if (wrong === null) return
-      if (looks === 0) violate(11, `${machine.keys.id}'s status says ready, but ${wrong}`)
-      else follow(machine, looks - 1)
+      if (pollsLeft === 0) violate(11, `${machine.keys.id}'s status says ready, but ${wrong}`)
+      else follow(machine, pollsLeft - 1)
     })
   }
 
@@ -165,12 +168,12 @@ export function createStatusOracle(
     machine !== undefined && machine.state !== null && !machine.paused
 
   /** Whether peers may have heard from the machine recently. */
-  const showsItself = (machine: Machine): boolean =>
-    machine.state !== null && (!machine.paused || world().now - machine.awakeSince < SIGNS_MS)
+  const appearsAlive = (machine: Machine): boolean =>
+    machine.state !== null && (!machine.paused || world().now - machine.awakeSince < APPEARS_ALIVE_MS)
 
   const hasQuorum = (voters: Plan['voters']): boolean => {
     const { machines, network } = world()
-    const up = machines.filter((machine) => showsItself(machine) && voters.includes(machine.keys.id))
+    const up = machines.filter((machine) => appearsAlive(machine) && voters.includes(machine.keys.id))
     return up.some(
       (one) => up.filter((other) => network.connects(one.index, other.index)).length * 2 > voters.length,
     )
@@ -180,10 +183,10 @@ export function createStatusOracle(
     const { machines, network } = world()
     const { disk, settings, index, keys } = machine
     const certified = disk.durable?.certified
-    const reached = machines.filter((other) => showsItself(other) && network.connects(index, other.index))
+    const reached = machines.filter((other) => appearsAlive(other) && network.connects(index, other.index))
     if (certified != null) {
       const { voters } = certified.plan
-      // A lying voter can claim to be the leader, and is not counted among the machines.
+      // A Byzantine voter can claim to be the leader, and is not in the list of machines.
       if (voters.some((id) => world().oracles.byzantineIds.has(id))) return null
       const isCutOff = !reached.some(({ keys: { id } }) => id !== keys.id && voters.includes(id))
       const leadsAlone = voters.join() === keys.id
@@ -206,13 +209,13 @@ export function createStatusOracle(
     }
   }
 
-  const unsaid = (machine: Machine, { unreached }: QuorumLoss): string | null => {
+  const omissionOf = (machine: Machine, { unreached }: QuorumLoss): string | null => {
     const { state, disk } = machine
     if (state === null) return null
     const { cluster, problems, waitingFor } = machine.core.statusOf(state, machine.clock())
     // A missing leader is only a note while the cluster starts after a shutdown. Rule 15 limits that time.
     const isStarting = state.shutdown === 'returning'
-    const said = problems.filter(
+    const reported = problems.filter(
       ({ severity, code }) => severity !== 'info' || (isStarting && code === 'leader.none'),
     )
     const wallMs = machine.clock() + state.wallOffsetMs
@@ -220,16 +223,16 @@ export function createStatusOracle(
     const isNew = waitingFor.some(
       (text) => wallMs - Date.parse(/since ([^)]*)/.exec(text)?.[1] ?? '') < NO_QUORUM_MS,
     )
-    if (said.length === 0 && cluster.era === null && isNew) return null
-    if (said.length === 0) return `names no problem, and waits for ${waitingFor.join('; ')}`
+    if (reported.length === 0 && cluster.era === null && isNew) return null
+    if (reported.length === 0) return `names no problem, and waits for ${waitingFor.join('; ')}`
     if (state.blocked !== null) return null
     if (cluster.era === null) return waitingFor.length === 0 ? 'does not say what it waits for' : null
-    if (!said.some(({ code }) => code === 'leader.none')) return 'does not say that nobody leads'
+    if (!reported.some(({ code }) => code === 'leader.none')) return 'does not say that nobody leads'
     if (cluster.leader !== null || cluster.state === 'formed') {
       return `is ${cluster.state}, under the leader ${cluster.leader}`
     }
     const plan = disk.durable?.certified?.plan
-    const text = said.map(({ message }) => message).join('\n')
+    const text = reported.map(({ message }) => message).join('\n')
     const unnamed = plan?.voters.find(
       (voter) =>
         voter !== machine.keys.id &&
@@ -262,10 +265,10 @@ export function createStatusOracle(
         noteUnreached(machine, entry)
         if ((now / 1_000 + index) % 5 !== 0) continue
         counters.add('statuses without a quorum')
-        const silence = unsaid(machine, entry)
-        if (silence === null) entry.saidAt = now
+        const omission = omissionOf(machine, entry)
+        if (omission === null) entry.saidAt = now
         else if (now - entry.saidAt >= NO_QUORUM_MS) {
-          violate(11, `${keys.id} has long been without a quorum, and its status ${silence}`)
+          violate(11, `${keys.id} has long been without a quorum, and its status ${omission}`)
         }
       }
     },

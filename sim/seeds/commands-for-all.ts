@@ -13,8 +13,8 @@ export const withCommandsForAll: ScheduleExtension = (schedule) => {
   const { machines, seed } = schedule
   // A separate random stream leaves the rest of the schedule unchanged.
   const random = randomFrom(seed, 'commands for all')
-  const isOne = machines.every(({ expect }) => expect === machines[0]?.expect)
-  if (machines.length > 9 || !isOne || !random.perMille(100)) return schedule
+  const isSameExpect = machines.every(({ expect }) => expect === machines[0]?.expect)
+  if (machines.length > 9 || !isSameExpect || !random.perMille(100)) return schedule
   const calmAt = Math.max(schedule.calmAt, random.pick([150_000, 250_000]))
   const when = (): number => random.between(QUIET_MS, calmAt)
   const machine = (): number => random.below(machines.length)

@@ -18,7 +18,7 @@ type Choices<T> = { readonly [Key in keyof T]-?: readonly Exclude<T[Key], undefi
 const file = (name: string, digit: string) => ({ name, url: null, sha256: digit.repeat(64) })
 const ARGUMENTS = { args: ['--later'], env: { LATER: '1' }, replaceArgs: false, replaceEnv: false }
 
-/** One table compares all these keys, so `address` represents all optional keys. */
+/** The core compares all optional settings in the same way, so `address` is the only one that varies here. */
 type Drawn = Pick<OwnFile, 'servers' | 'admission' | 'promote' | 'replaceAfterMs' | 'maxNodes' | 'address'>
 type Written = Omit<KubernetesSettings, 'etcdHeartbeatMs'>
 
@@ -54,7 +54,7 @@ export const withDifferingFiles: ScheduleExtension = (schedule, random) => {
     cluster.k3s !== null && random.perMille(500)
       ? { ...cluster.k3s, manifests: random.pick(manifests) }
       : cluster.k3s
-  const firstDay = { ...cluster, k3s }
+  const initial = { ...cluster, k3s }
   // An operator adds an app, so that the plan gets a key that no file has.
   const apps = Array.from(
     { length: k3s === null ? 0 : random.below(3) },
@@ -68,10 +68,10 @@ export const withDifferingFiles: ScheduleExtension = (schedule, random) => {
   )
   return {
     ...schedule,
-    cluster: firstDay,
+    cluster: initial,
     machines: machines.map((machine) => {
       const draw = random.pick([null, tokenOnly, later])
-      return draw === null ? machine : { ...machine, file: draw(firstDay, random) }
+      return draw === null ? machine : { ...machine, file: draw(initial, random) }
     }),
     faults: [...schedule.faults, ...apps],
   }
@@ -84,7 +84,7 @@ function tokenOnly({ k3s }: ClusterSettings): OwnFile {
 }
 
 /** Generates a later file, in which each key is unchanged, changed or removed. */
-function later(firstDay: ClusterSettings, random: Random): OwnFile {
+function later(initial: ClusterSettings, random: Random): OwnFile {
   const edited = <T extends object>(first: T, defaults: T, choices: Choices<T>): T => {
     const entries = (Object.keys(choices) as (keyof T)[]).map((key) => [
       key,
@@ -93,7 +93,7 @@ function later(firstDay: ClusterSettings, random: Random): OwnFile {
     return Object.fromEntries(entries.filter(([, value]) => value !== undefined))
   }
   return {
-    ...edited<Drawn>(firstDay, tokenOnly(firstDay), OF_CLUSTER),
-    k3s: firstDay.k3s && edited<Written>(firstDay.k3s, plainKubernetes(), OF_KUBERNETES),
+    ...edited<Drawn>(initial, tokenOnly(initial), OF_CLUSTER),
+    k3s: initial.k3s && edited<Written>(initial.k3s, plainKubernetes(), OF_KUBERNETES),
   }
 }

@@ -17,7 +17,7 @@ export const MIXED_REQUIRED_COUNTERS = [
   'power cuts during bootstrap',
 ]
 
-/** This exceeds the time for which a command is retried. */
+/** The time allowed for the last attempt to raise the format level. It exceeds a command's retry period. */
 const LAST_RAISE_MS = 40_000
 const MACHINES_MAX = 9
 

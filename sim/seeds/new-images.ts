@@ -16,8 +16,8 @@ const BOUND_MS = 2_400_000
 
 export const withNewImages: ScheduleExtension = (schedule, random) => {
   const isLarge = schedule.machines.length > 9
-  const isOne = schedule.machines.every(({ expect }) => expect === schedule.machines[0]?.expect)
-  if (isLarge || !isOne || !random.perMille(200)) return schedule
+  const isSameExpect = schedule.machines.every(({ expect }) => expect === schedule.machines[0]?.expect)
+  if (isLarge || !isSameExpect || !random.perMille(200)) return schedule
   const calmAt = Math.max(schedule.calmAt, random.pick([120_000, 250_000]))
   const upgrades = drawUpgrades(random, schedule.machines.length, calmAt)
   const rollbackFaults = drawRollback(random, upgrades)
@@ -66,7 +66,7 @@ function cuttingOff(seed: number): (fault: Fault) => Fault {
 
 function drawUpgrades(random: Random, count: number, calmAt: number): Fault[] {
   const faults: Fault[] = []
-  // Half of the seeds have a maintenance window, because only a few rollout steps miss it.
+  // Few rollout steps overrun a maintenance window, so half of the seeds need a window to cover that case.
   const window = random.perMille(500) ? '22:00-05:00' : null
   const when = (): number => random.between(Math.min(calmAt, QUIET_MS), calmAt)
   for (let i = random.pick([1, 1, 1, 2]); i > 0; i--) {

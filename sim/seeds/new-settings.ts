@@ -17,10 +17,10 @@ export const withNewSettings: ScheduleExtension = (schedule, random) => {
   if (schedule.cluster.distribution !== 'etcd' || isLarge || !random.perMille(330)) return schedule
   const k3s: KubernetesSettings = { ...plainKubernetes(), version: random.perMille(800) ? BASE : null }
   // Machines that expect different cluster sizes never form one cluster.
-  const isOne = schedule.machines.every(({ expect }) => expect === schedule.machines[0]?.expect)
+  const isSameExpect = schedule.machines.every(({ expect }) => expect === schedule.machines[0]?.expect)
   const isLong = random.perMille(700)
   const calmAt =
-    isLong && isOne ? Math.max(schedule.calmAt, random.pick([120_000, 200_000])) : schedule.calmAt
+    isLong && isSameExpect ? Math.max(schedule.calmAt, random.pick([120_000, 200_000])) : schedule.calmAt
   return {
     ...schedule,
     calmAt,

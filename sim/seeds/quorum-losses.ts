@@ -2,12 +2,13 @@
 import type { ScheduleExtension } from '../engine/schedule.ts'
 
 /** The time that the operator needs to confirm on every machine. */
-const WAY_MS = 60_000
+const CONFIRM_MS = 60_000
 
 export const withQuorumLoss: ScheduleExtension = (schedule, random) => {
   const { machines } = schedule
-  const isOne = machines.every(({ expect }) => expect === machines[0]?.expect)
-  if (!isOne || machines.length > 9 || schedule.byzantine !== null || !random.perMille(130)) return schedule
+  const isSameExpect = machines.every(({ expect }) => expect === machines[0]?.expect)
+  if (!isSameExpect || machines.length > 9 || schedule.byzantine !== null || !random.perMille(130))
+    return schedule
   const at = random.between(25_000, 90_000)
   const quorumLoss = {
     kind: 'quorum-loss',
@@ -20,6 +21,6 @@ export const withQuorumLoss: ScheduleExtension = (schedule, random) => {
   return {
     ...schedule,
     faults: [...schedule.faults, quorumLoss],
-    calmAt: Math.max(schedule.calmAt, at + WAY_MS),
+    calmAt: Math.max(schedule.calmAt, at + CONFIRM_MS),
   }
 }

@@ -5,16 +5,16 @@ import type { Fault } from '../faults/list.ts'
 
 /** After this time, all machines have booted the new image unless something blocks them. */
 const LATER_MS = 300_000
-/** The faults that would prevent or delay such a rollout. */
-const APART: ReadonlySet<Fault['kind']> = new Set(['configure', 'steer', 'rotate', 'steer-os'])
+/** The faults that would prevent or delay the OS rollout and its rollback. */
+const CONFLICTING: ReadonlySet<Fault['kind']> = new Set(['configure', 'steer', 'rotate', 'steer-os'])
 
 export const withRestores: ScheduleExtension = (schedule, random) => {
-  const isAble = schedule.cluster.distribution === 'k3s' && schedule.cluster.k3s?.external !== true
-  if (!isAble || !schedule.faults.some(({ kind }) => kind === 'upgrade') || !random.perMille(700))
+  const canRestore = schedule.cluster.distribution === 'k3s' && schedule.cluster.k3s?.external !== true
+  if (!canRestore || !schedule.faults.some(({ kind }) => kind === 'upgrade') || !random.perMille(700))
     return schedule
   const isAlone = random.perMille(800)
   const faults = schedule.faults
-    .filter(({ kind }) => !isAlone || !APART.has(kind))
+    .filter(({ kind }) => !isAlone || !CONFLICTING.has(kind))
     .map((fault): Fault => {
       if (fault.kind !== 'upgrade') return fault
       const image = random.perMille(700) ? `good-${fault.at}` : fault.image

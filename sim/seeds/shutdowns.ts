@@ -19,6 +19,6 @@ export const withShutdowns: ScheduleExtension = (schedule) => {
   if (random.perMille(300)) faults.push({ ...aim(), kind: 'cut', with: [], oneWay: false, ms })
   if (random.perMille(300))
     faults.push({ ...aim(), kind: 'crash', point: null, skip: 0, power: random.perMille(500), offMs: ms })
-  // The cluster may wait that long for a machine that never returns.
+  // Extend the liveness bound by the time that the cluster may wait for a machine that never returns.
   return { ...schedule, faults, boundMs: boundMs + OVERDUE_MS + RETURN_MS }
 }

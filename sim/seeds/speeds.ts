@@ -16,7 +16,7 @@ const DELAYS: readonly (readonly number[])[] = [
 export const drawNetwork = (random: Random, count: number): NetworkPlan => ({
   ...cappedForSize(drawSpeeds(random), count),
   ...drawNoise(random),
-  ...drawWidth(random),
+  ...drawBandwidth(random),
 })
 
 /**
@@ -53,10 +53,10 @@ function drawSpeeds(random: Random): NetworkPlan {
   }
 }
 
-/** Adds bit flips, which the cipher detects by closing the connection. */
+/** Adds bit flips. The transport encryption detects each one and closes the connection. */
 const drawNoise = (random: Random): Partial<NetworkPlan> =>
   random.perMille(100) ? { corruptPerMille: random.pick([1, 5, 30]) } : {}
 
 /** Adds a bandwidth limit, which applies only if messages are encoded. */
-const drawWidth = (random: Random): Partial<NetworkPlan> =>
+const drawBandwidth = (random: Random): Partial<NetworkPlan> =>
   random.perMille(350) ? { bytesPerSecond: random.pick([4_000, 20_000, 100_000]) } : {}

@@ -5,8 +5,8 @@ export interface SeedDigests {
   readonly digests: ReadonlyMap<string, string>
 }
 
-export function differing(endings: readonly SeedDigests[]): string[] {
-  const [first, ...others] = endings
+export function differing(results: readonly SeedDigests[]): string[] {
+  const [first, ...others] = results
   if (first === undefined || others.length === 0) return ['nothing proven: only one version ran']
   if (first.digests.size === 0) return [`nothing proven: ${first.version} ran no seed`]
   return others.flatMap((other) => {

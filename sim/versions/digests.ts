@@ -12,7 +12,7 @@ const RARE: readonly ((schedule: Schedule) => boolean)[] = [
   ({ byzantine }) => byzantine !== null,
 ]
 
-function handful(): Schedule[] {
+function sampleSchedules(): Schedule[] {
   const plain = Array.from({ length: PLAIN_SEEDS }, (_, i) => drawSchedule(i + 1))
   const rare = RARE.map((isKind) => {
     for (let seed = PLAIN_SEEDS + 1; ; seed++) {
@@ -23,7 +23,7 @@ function handful(): Schedule[] {
   return [...plain, ...rare]
 }
 
-for (const schedule of handful()) {
+for (const schedule of sampleSchedules()) {
   const { digest } = await runSchedule(schedule)
   console.log(`${schedule.seed} ${digest}`)
 }

@@ -1,4 +1,7 @@
-/** Runs one seed: faults and commands, then usually a calm period, then the loss of all machines. Checks rules 18 to 21. */
+/**
+ * Runs one seed and checks rules 18 to 21. A run has faults and commands, then usually a fault-free phase, and finally
+ * the loss of all machines.
+ */
 import { errorText } from '../../src/core/base/error-text.ts'
 import { placeOrder } from '../../src/features/volumes/backup-server/place-order.ts'
 import {
@@ -40,7 +43,7 @@ export type Fault = (typeof FAULTS)[number]
 /** The record fields that 0.3.0 keeps when it rewrites a record. */
 const OLD_FIELDS =
   'volume claim cluster since cameFrom left keeper backup copies triedAt fault order outcome'.split(' ')
-const STORM_MS = 10 * MINUTE
+const FAULT_PHASE_MS = 10 * MINUTE
 const { signal } = new AbortController()
 
 export class Scenario {
@@ -70,16 +73,16 @@ export class Scenario {
     world.every(2_000, () => this.#checkOrders())
     world.every(5_000, () => this.#checkStatus())
     for (const fault of [...this.faults, ...this.faults])
-      world.after(random.below(STORM_MS), () => this.#inject(fault, random.pick(world.hosts)))
+      world.after(random.below(FAULT_PHASE_MS), () => this.#inject(fault, random.pick(world.hosts)))
     world.atCriticalStep = (host, isUpload) => {
       const fault = isUpload ? 'bucket' : random.pick(['crash', 'freeze', 'partition'] as const)
-      if (this.#has(fault) && world.now < STORM_MS && random.perMille(400)) this.#inject(fault, host)
+      if (this.#has(fault) && world.now < FAULT_PHASE_MS && random.perMille(400)) this.#inject(fault, host)
     }
     for (const kind of ['save', 'save', 'save', 'restore', 'restore', 'move', 'move', 'cancel'] as const)
-      world.after(random.below(STORM_MS), () => void this.#command(kind, false))
-    for (let at = MINUTE; at < STORM_MS; at += MINUTE)
+      world.after(random.below(FAULT_PHASE_MS), () => void this.#command(kind, false))
+    for (let at = MINUTE; at < FAULT_PHASE_MS; at += MINUTE)
       world.after(at, () => void this.#command('restore', true))
-    await world.run(STORM_MS)
+    await world.run(FAULT_PHASE_MS)
     if (random.perMille(700)) await this.#calm()
     await this.#disaster()
     return world.violation
@@ -114,7 +117,7 @@ export class Scenario {
   #inject(fault: Fault, host: Host): void {
     const { world } = this
     const { random, record } = world
-    const ms = Math.min(random.pick([5_000, MINUTE, 3 * MINUTE, 8 * MINUTE]), STORM_MS - world.now)
+    const ms = Math.min(random.pick([5_000, MINUTE, 3 * MINUTE, 8 * MINUTE]), FAULT_PHASE_MS - world.now)
     const during = (set: (isOn: boolean) => unknown): void => {
       set(true)
       world.after(ms, () => set(false))
@@ -171,7 +174,7 @@ export class Scenario {
     const isBest = !existing.some(
       (one) => chosen && isSound(one) && (isNewer(one, chosen) || !isSound(chosen)),
     )
-    // A warning is enough only if a server could not know better.
+    // A wrong choice with a warning is acceptable only if a fault or an old release may have hidden the best backup.
     const isExempt = warnings.length > 0 && (!this.#isStable || this.#has('old-release'))
     this.world.require(
       19,
@@ -270,7 +273,7 @@ export class Scenario {
     for (let seconds = 0; seconds < 180 && world.podHost === undefined; seconds++) {
       await world.run(1_000)
       restored = world.snapshots.find(({ id }) => id === world.record?.order?.snapshot?.id) ?? restored
-      // The automatic recovery leaves a doubtful choice to the operator.
+      // If a backup is nearly empty, the automatic recovery may wait for an operator to start the restore.
       if (seconds === 60 && !world.snapshots.every(isSound)) void this.#command('restore', false)
     }
     world.require(

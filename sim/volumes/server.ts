@@ -217,10 +217,10 @@ export class SimulatedServer {
       },
       backups: async (asked, signal) => {
         const peer = this.#peers.get(host)
-        const silence = this.#clock.sleep(45_000).then(() => Promise.reject(new Unanswered(host.name)))
+        const timeout = this.#clock.sleep(45_000).then(() => Promise.reject(new Unanswered(host.name)))
         return await (peer === undefined
-          ? silence
-          : Promise.race([silence, backupsHere(peer.server, asked, signal)]))
+          ? timeout
+          : Promise.race([timeout, backupsHere(peer.server, asked, signal)]))
       },
       wake: async () => {
         this.#peers.get(host)?.scheduler.expectOrder()
@@ -229,7 +229,7 @@ export class SimulatedServer {
     }
   }
 
-  /** Takes the time of a transfer. Like restic, it waits for an unreachable bucket without failing. */
+  /** Waits for a simulated transfer. Like restic, it blocks without failing while the bucket is unreachable. */
   async #transfer(signal: AbortSignal, ...addresses: string[]): Promise<void> {
     do await this.#clock.sleep(this.#world.random.between(1_000, 12_000), signal)
     while (addresses.includes(BUCKET) && !this.#world.isBucketUp)
@@ -308,7 +308,7 @@ export class SimulatedServer {
   }
 }
 
-/** A machine's clock in virtual time. Its timers wait while the machine is frozen, and die with it. */
+/** A machine's clock in virtual time. Its timers pause while the machine is frozen, and never fire after a crash. */
 function clockOf(world: World, host: Host): Clock {
   const [boot, bootedAt] = [host.boot, world.now]
   const deliver = (settle: () => void): void => {

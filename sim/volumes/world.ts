@@ -96,7 +96,7 @@ export class World {
     while (this.violation === null && this.#queue.nextAt() <= end) {
       this.now = this.#queue.nextAt()
       this.#queue.take()?.()
-      // This lets every promise settle that the event has resolved.
+      // Run all promise callbacks that the event has triggered before virtual time advances.
       await setImmediate()
     }
   }

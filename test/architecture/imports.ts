@@ -183,7 +183,7 @@ function hostLayerOf(path: string): number | null {
   return folder === undefined ? null : HOST_LAYERS.indexOf(folder)
 }
 
-/** The only imports from the base into src/features: each entry point runs one list. */
+/** The only imports into src/features from the rest of src. The daemon and the CLI each load one list of features. */
 const FEATURE_LISTS: Readonly<Record<string, string>> = {
   'src/host/daemon.ts': 'src/features/daemon.ts',
   'src/cli/command.ts': 'src/features/cli.ts',

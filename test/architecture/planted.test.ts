@@ -256,7 +256,7 @@ describe('the check for broken references in comments and docs', () => {
   })
 })
 
-describe('a file with a syntax error', () => {
+describe('a source file with a syntax error', () => {
   it('fails the architecture check', () => {
     expect(() => parseSource('src/core/planted.ts', 'export const = 1')).toThrow('src/core/planted.ts')
   })
@@ -289,7 +289,7 @@ it.for([
   ],
   ['setInterval(poll, 1)', 'context.clock', 'features/backups/peers.ts'],
 ] as const)(
-  'the architecture check rejects `%s` and suggests muster’s wrapper `%s`, but exempts the file src/%s',
+  'the architecture check rejects `%s` in daemon code and suggests `%s` instead, except in the exempted file src/%s',
   ([text, fix, exempt]) => {
     expect(errorsOf(sharedToolErrors, 'src/features/a/planted.ts', text)).toMatchObject([
       { message: expect.stringContaining(fix) },

@@ -1,7 +1,6 @@
 /**
- * Finds what would make src/core non-deterministic. src/core/tsconfig.json gives it no host (clock, timers,
- * sockets, log, Node). This checks the language itself: clock and random numbers, time zone and locale,
- * promises, which leave the order to the host, and state that outlives a step.
+ * Finds nondeterministic code in src/core. src/core/tsconfig.json already excludes the Node.js APIs, so this check
+ * covers JavaScript's built-ins: the clock, random numbers, time zones, locales, promises and module-level state.
  */
 import { type CallExpression, type MemberExpression, type NewExpression, Visitor } from 'oxc-parser'
 import { type RuleViolation, type SourceFile, violationAt } from './source.ts'

@@ -73,12 +73,12 @@ const plants: readonly PlantedViolation[] = [
     'half a cycle': [
       "import { b } from './its-other-half.ts'\nexport const a = b",
       /noImportCycles/,
-      'an import cycle in the first file',
+      'the first of two files that import each other',
     ],
     'its other half': [
       "import { a } from './half-a-cycle.ts'\nexport const b = a",
       /noImportCycles/,
-      'an import cycle in the second file',
+      'the second of two files that import each other',
     ],
     'bad formatting': ['export const a = "b";', /format/],
   } as const).map(([what, [text, expected, label]]) => plant(LINT, what, 'src/host', text, expected, label)),

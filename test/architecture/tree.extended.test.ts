@@ -44,7 +44,7 @@ describe('the source tree', () => {
     expect(sources.flatMap(featureErrors)).toEqual([])
   })
 
-  it('starts programs and timers only through muster’s own wrappers, except in explicitly exempted files', () => {
+  it('has no direct use of execa or child_process in src, or of timers in the daemon code of features, except in exempted files', () => {
     expect(sources.flatMap(sharedToolErrors)).toEqual([])
     expect(unusedExceptions(sources)).toEqual([])
   })

@@ -1,4 +1,4 @@
-/** The mesh under AppArmor's profile for wg, which Ubuntu enforces from 25.04 on. lab/boot/apparmor/init.sh has the steps. */
+/** Tests the mesh under the AppArmor profile for `wg` in Ubuntu 25.04 and later. See lab/boot/apparmor/init.sh. */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { beforeAll, expect, it } from 'vitest'
 import { runAppArmorGuest } from '../../lab/boot/apparmor/machine.ts'
@@ -27,7 +27,7 @@ it('if AppArmor blocks wireguard-go, the status names AppArmor and suggests kern
   )
 })
 
-it('with kernel WireGuard, the mesh carries traffic between the host and a container', () => {
+it('the mesh connects a host and a container under AppArmor if it uses kernel WireGuard', () => {
   expect(linesOf('ping').join(), output).toContain('1 packets received')
 })
 

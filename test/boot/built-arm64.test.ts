@@ -1,4 +1,4 @@
-/** `muster image build --arch arm64` on a computer with amd64, and one machine that boots that disk. */
+/** Runs `muster image build --arch arm64` on an amd64 host, and boots one machine from the resulting disk image. */
 import { afterAll, expect, it, onTestFailed } from 'vitest'
 import { startArm64Programs } from '../../lab/boot/arm64-programs.ts'
 import { BUNDLED, buildDisk, SOURCES, writeCloudConfig } from '../../lab/boot/built-disk.ts'

@@ -1,6 +1,6 @@
 /**
  * Builds the full image for physical machines with an installed muster under sudo. A mirror on loopback serves a stub
- * for k3s. The image is inspected, but not booted: end-to-end.test.ts and recovery.test.ts do that.
+ * for k3s. These tests only inspect the image. end-to-end.test.ts and recovery.test.ts boot built images.
  */
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
@@ -76,8 +76,8 @@ it('the built OS image keeps mode 0600 on a private file that the user added, an
 })
 
 it('`sudo muster image build` creates the disk image, operator key and contexts.yaml with the invoking user as their owner', () => {
-  const theirs = ['lab.img', 'lab.pem', 'contexts.yaml'].map((name) => statSync(join(directory, name)))
-  expect(theirs.map(({ uid, mode }) => [uid, mode & 0o777])).toEqual(Array(3).fill([NOBODY, 0o600]))
+  const stats = ['lab.img', 'lab.pem', 'contexts.yaml'].map((name) => statSync(join(directory, name)))
+  expect(stats.map(({ uid, mode }) => [uid, mode & 0o777])).toEqual(Array(3).fill([NOBODY, 0o600]))
   expect(readdirSync(join(directory, 'work'))).toEqual([])
 })
 
@@ -100,15 +100,15 @@ describe('validation with the built OS image’s netplan and cloud-init', () => 
 
   it.each(
     VALIDATED_FILES.map(
-      ([label, text, fault]) => [fault ? 'rejects' : 'accepts', label, text, fault] as const,
+      ([label, text, error]) => [error ? 'rejects' : 'accepts', label, text, error] as const,
     ),
-  )('%s a cloud-config with %s', async (_, _label, text, fault) => {
+  )('%s a cloud-config with %s', async (_, _label, text, error) => {
     const file = join(directory, 'judged.yaml')
     writeFileSync(file, HEAD + text)
     const { review, machineErrors } = readDiskConfig(file, true, {})
     const { faults, warnings } = await judge(review, root())
     expect([...machineErrors, ...warnings]).toEqual([])
-    expect(faults.map(errorLine)).toEqual(fault === null ? [] : [expect.stringMatching(fault)])
+    expect(faults.map(errorLine)).toEqual(error === null ? [] : [expect.stringMatching(error)])
     expect(JSON.stringify(faults)).not.toContain('s3cret')
   })
 })

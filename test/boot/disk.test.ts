@@ -28,8 +28,8 @@ interface Made {
 const directory = useSharedDirectory('/var/tmp')
 let disk: string
 let made: Made
-/** Where each partition begins, in bytes, by its name. */
-let begins: ReadonlyMap<string, number>
+/** The byte offset of each partition, by partition name. */
+let offsets: ReadonlyMap<string, number>
 
 const make = (...more: readonly string[]): Promise<CommandResult> =>
   run(['image', 'make', join(directory, 'root'), join(directory, 'shop.yaml'), '--json', ...more])
@@ -42,7 +42,7 @@ beforeAll(async () => {
   vi.stubEnv('MKE2FS_CONFIG', join(directory, 'mke2fs.conf'))
   disk = join(directory, 'shop.img')
   made = documentOf(await make('--output', disk)) as Made
-  begins = new Map((await partitions(disk)).map(({ name, start }) => [name, start * 512]))
+  offsets = new Map((await partitions(disk)).map(({ name, start }) => [name, start * 512]))
 })
 afterAll(() => {
   vi.unstubAllEnvs()
@@ -58,12 +58,12 @@ async function partitions(path: string): Promise<readonly Partition[]> {
   return (JSON.parse(stdout) as { partitiontable: { partitions: Partition[] } }).partitiontable.partitions
 }
 const read = async (partition: string, request: string): Promise<string> =>
-  (await execa('debugfs', ['-R', request, `${disk}?offset=${begins.get(partition)}`])).stdout
+  (await execa('debugfs', ['-R', request, `${disk}?offset=${offsets.get(partition)}`])).stdout
 
 it('the disk image is a file with mode 0600 whose partitions are bios, efi, oem, recovery, state and persistent, in that order', () => {
   expect(made).toMatchObject({ file: disk, bytes: statSync(disk).size, system: { version: '1.2' } })
   expect(statSync(disk).mode & 0o777).toBe(0o600)
-  expect([...begins.keys()]).toEqual(['bios', 'efi', 'oem', 'recovery', 'state', 'persistent'])
+  expect([...offsets.keys()]).toEqual(['bios', 'efi', 'oem', 'recovery', 'state', 'persistent'])
 })
 
 it('the disk image uses only ext4 features that GRUB 2.06 and e2fsprogs 1.46 support', async () => {

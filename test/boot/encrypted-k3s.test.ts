@@ -1,4 +1,4 @@
-/** The real k3s on an encrypted disk, whose folders are mounted only after systemd has started. One machine in QEMU. */
+/** Tests the real k3s on one QEMU machine whose encrypted data directories are mounted after systemd has started. */
 import { randomUUID } from 'node:crypto'
 import { constants, writeFileSync } from 'node:fs'
 import { afterAll, beforeAll, describe, expect } from 'vitest'
@@ -17,9 +17,9 @@ const SECRET = `apiVersion: v1
 kind: Secret
 metadata: {name: till, namespace: default}
 stringData: {password: ${PASSWORD}}`
-const BOOKS = '/var/lib/rancher/k3s/storage/*/index.html'
+const VOLUME_FILE = '/var/lib/rancher/k3s/storage/*/index.html'
 /** These add-ons store nothing on the disk, and are slow to emulate. */
-const SPARED = ['traefik', 'servicelb', 'coredns'].map((name) => `--disable=${name}`)
+const DISABLED_ADDONS = ['traefik', 'servicelb', 'coredns'].map((name) => `--disable=${name}`)
 
 const k3s = fileIn(process.env, 'K3S_BIN')
 const images = fileIn(process.env, 'K3S_IMAGES', constants.R_OK)
@@ -30,7 +30,7 @@ function runScenario(program: string, archives: string): void {
   const step = stepsOf(SLOW_MS)
   let site: EncryptedSite
   let a: Box
-  let sold: string
+  let volumeData: string
 
   beforeAll(async () => {
     site = await EncryptedSite.start()
@@ -39,7 +39,7 @@ function runScenario(program: string, archives: string): void {
     writeFileSync(site.path('till.yaml'), `${TILL_APP}---\n${SECRET}\n`)
     const distribution = {
       ...(await supplyBuild(site.directory, program, archives)),
-      args: [WITHOUT_METRICS, ...SPARED],
+      args: [WITHOUT_METRICS, ...DISABLED_ADDONS],
       manifests: [{ file: 'till.yaml' }],
     }
     await site.build('shop', 1, { disk_encryption: { tang: [TANG] } }, { distribution })
@@ -50,9 +50,9 @@ function runScenario(program: string, archives: string): void {
   step('on an encrypted disk, an app from the configured manifests can write to its volume', async () => {
     await a.powerOn()
     await a.shows('login:')
-    await a.eventually(`[ -s ${BOOKS} ]`, POLL_MS)
-    sold = await a.run(`cat ${BOOKS}`)
-    expect(sold).toMatch(/^[\da-f-]{36}$/)
+    await a.eventually(`[ -s ${VOLUME_FILE} ]`, POLL_MS)
+    volumeData = await a.run(`cat ${VOLUME_FILE}`)
+    expect(volumeData).toMatch(/^[\da-f-]{36}$/)
   })
 
   step(
@@ -71,7 +71,7 @@ function runScenario(program: string, archives: string): void {
     expect(keys.split('\n')).toHaveLength(5)
     await a.qemu.cutPower()
     const harmless = site.read('ssh.pub')
-    expect(await a.qemu.readableOf([harmless, PASSWORD, sold, ...keys.split('\n')])).toEqual([harmless])
+    expect(await a.qemu.readableOf([harmless, PASSWORD, volumeData, ...keys.split('\n')])).toEqual([harmless])
   })
 
   step(
@@ -79,8 +79,8 @@ function runScenario(program: string, archives: string): void {
     async () => {
       await a.powerOn()
       await a.shows('login:')
-      await a.eventually(`[ $(cat ${BOOKS} | wc -l) -gt 1 ]`, POLL_MS)
-      expect(await a.run(`head -n 1 ${BOOKS}`)).toBe(sold)
+      await a.eventually(`[ $(cat ${VOLUME_FILE} | wc -l) -gt 1 ]`, POLL_MS)
+      expect(await a.run(`head -n 1 ${VOLUME_FILE}`)).toBe(volumeData)
       expect(await a.run('muster disk check')).toMatch(/^protected/)
     },
   )

@@ -18,7 +18,7 @@ let site: EncryptedSite
 let a: Box
 let b: Box
 let c: Box
-const all = (act: (box: Box) => Promise<unknown>) => Promise.all([a, b, c].map(act))
+const all = (action: (box: Box) => Promise<unknown>) => Promise.all([a, b, c].map(action))
 const cutAll = () => all((box) => box.qemu.cutPower())
 
 const boundTo = (count: number, box: Box) =>
@@ -57,14 +57,15 @@ afterAll(() => site[Symbol.asyncDispose]())
 step(
   'machines still form a cluster after power cuts while their disks are being encrypted or bound to unlock servers',
   async () => {
-    const moments = new Map([
+    const powerCutConditions = new Map([
       [a, '[ -e /dev/mapper/muster-data ]'],
       [b, '[ ! -e /oem/encrypted/new ]'],
     ])
     await all(async (box) => {
       await box.powerOn()
       await box.shows('disk: erasing and encrypting')
-      if (moments.has(box)) await box.until(moments.get(box) ?? '').then(() => box.powerOn())
+      if (powerCutConditions.has(box))
+        await box.until(powerCutConditions.get(box) ?? '').then(() => box.powerOn())
       await box.shows('login:')
     })
     await a.until(`${HEADER} | grep -aq '"9":'`)

@@ -12,7 +12,7 @@ const VOLUME = '/var/lib/rancher/till'
 
 let site: EncryptedSite
 let a: Box
-let endTang: () => Promise<void>
+let stopTang: () => Promise<void>
 
 /** Selects a boot menu entry for the next boot only. */
 const bootOnce = (entry: string) =>
@@ -31,7 +31,7 @@ step(
   async () => {
     await site.person.meet([site.addressOf('a')])
     await site.untilDiskProblems('a', ['disk.unprotected.a'])
-    endTang = site.startTang()
+    stopTang = site.startTang()
     await site.untilDiskProblems('a', [])
     expect(await a.run(`echo sold >${VOLUME}; sync; muster disk check`)).toContain(`${TANG} unlocks it`)
     await a.run('test -e /etc/ssl/certs/cloud-init-ca-cert-1.pem')
@@ -73,13 +73,13 @@ step(
 )
 
 step('the recovery key unlocks the disk in the recovery system if the Tang server is down', async () => {
-  await endTang()
+  await stopTang()
   await bootOnce('recovery')
   await a.powerOn()
   await a.shows('COS_PERSISTENT is locked')
   await a.run(`echo ${site.read('recovery-key')} | muster disk open && e2fsck -p /dev/mapper/muster-data`)
   await a.run('mount LABEL=COS_OEM /run/muster-disk/clear')
-  endTang = site.startTang()
+  stopTang = site.startTang()
 })
 
 step(

@@ -15,14 +15,14 @@ const VOLUME = '/var/lib/rancher/till'
 
 let site: EncryptedSite
 let a: Box
-let endTang: () => Promise<void>
+let stopTang: () => Promise<void>
 
 const upgrade = (...more: string[]) =>
   site.person.rollOut('upgrade', site.path('next.img'), '--accept-downtime', '--yes', ...more)
 
 beforeAll(async () => {
   site = await EncryptedSite.start()
-  endTang = site.startTang()
+  stopTang = site.startTang()
   await site.build('shop', 1, KEYS)
   a = await site.install('a', 'shop')
   await a.powerOn()
@@ -51,13 +51,13 @@ step(
 step(
   'an OS upgrade does not reboot a machine while the Tang server for the machine’s encrypted disk is down',
   async () => {
-    await endTang()
+    await stopTang()
     await site.untilDiskProblems('a', ['disk.locked-out.a'])
     expect(await upgrade('--with-config')).toMatchObject({
       state: 'halted',
       reason: expect.stringContaining('no unlock server could unlock'),
     })
-    endTang = site.startTang()
+    stopTang = site.startTang()
   },
 )
 

@@ -22,7 +22,7 @@ import { leaveOut } from '../left-out.ts'
 import { SCENARIO, SHOP_FILE } from './end-to-end-script.ts'
 import { stepsOf } from './steps.ts'
 
-/** The laptop's terminal and the machine's console. They stay after the run. */
+/** The directory that keeps the logs of the laptop's terminal and the machine's console after the run. */
 const RECORDS = join(import.meta.dirname, '../../dist/end-to-end-with-app')
 /** The shared address in the documented machines.yaml. */
 const ADDRESS = '192.0.2.10'
@@ -42,7 +42,7 @@ function machinesFile(token: string, release: object, sshKey: string): string {
   for (const [key, value] of Object.entries(distribution)) file.setIn(['muster', 'distribution', key], value)
   file.set('image', { virtual: true, files: 'files' })
   file.set('ssh_authorized_keys', [sshKey])
-  // The lab's DHCP names no name server, and k3s would then take Google's.
+  // The lab's DHCP server offers no DNS server, so k3s would otherwise fall back to Google's public DNS.
   const nic = {
     match: { macaddress: InstallLan.interfaceOf(1) },
     dhcp4: true,

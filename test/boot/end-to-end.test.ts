@@ -19,7 +19,7 @@ import { useSharedDirectory } from '../directories.ts'
 import { SCENARIO, SHOP_FILE } from './end-to-end-script.ts'
 import { stepsOf } from './steps.ts'
 
-/** The laptop's terminal, the machine's console and pictures of its screen. They stay after the run. */
+/** The directory that keeps the terminal log, the console log and the screenshots after the run. */
 const RECORDS = join(import.meta.dirname, '../../dist/end-to-end')
 const ADDRESS = '192.0.2.11'
 const SERIAL = 'S5GXNF0R'
@@ -76,7 +76,7 @@ function shopFile(token: string, sshKey: string): string {
   return file.toString({ defaultStringType: 'QUOTE_DOUBLE', defaultKeyType: 'PLAIN' })
 }
 
-/** The laptop needs Debian's mirror for this, and nothing else. */
+/** Builds the image. The laptop leaves the isolated LAN for the build, which needs the Debian mirror. */
 async function build(line: string): Promise<string> {
   laptop.pluggedInto = null
   const shown = await laptop.type(`${line} --one-machine`)

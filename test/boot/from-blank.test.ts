@@ -110,12 +110,12 @@ it(
     console.log(`${time.of(performance.now() - begun)} ms from power-on to the address`)
     for (const name of machines.keys()) await laptop.until(`is in the cluster: ${name}, server`)
     await operator.meet(FIRMWARE.map((_, i) => `192.0.2.${11 + i}`))
-    const isWhole = ({ nodes }: StatusDocument): boolean =>
+    const areAllReady = ({ nodes }: StatusDocument): boolean =>
       nodes.length === FIRMWARE.length && nodes.every(({ alive, stage }) => alive && stage === 'ready')
     const holderIn = ({ cluster }: StatusDocument) => machines.get(cluster.address?.holder ?? '')
     const formed = await operator.until(
       'one cluster of all machines, one of which has the address',
-      (status) => isWhole(status) && holderIn(status) !== undefined,
+      (status) => areAllReady(status) && holderIn(status) !== undefined,
     )
 
     const holder = holderIn(formed)
@@ -129,7 +129,7 @@ it(
       (status) => ![holder, undefined].includes(holderIn(status)),
     )
     await holder?.powerOn()
-    await operator.until('all are back', isWhole)
+    await operator.until('all are back', areAllReady)
     await answered()
 
     poller.begin()
@@ -138,7 +138,7 @@ it(
       ['done', 'halted'].includes(rollout?.state ?? ''),
     )
     expect(rollout).toMatchObject({ state: 'done', reason: null })
-    const { nodes } = await operator.until('all are ready', isWhole)
+    const { nodes } = await operator.until('all are ready', areAllReady)
     await answered()
     expectShortGaps('upgrade of all three')
     expect(poller.answers.failed / poller.answers.asked).toBeLessThan(0.1)

@@ -23,20 +23,20 @@ const FILES = ['/var/lib/longhorn/replica', '/home/notes', '/usr/local/orders']
 /** This health check runs after every rollout step, on both the old and the new system. */
 const HAS_ITS_DATA = FILES.map((path) => `grep -qxF "$(cat /proc/sys/kernel/hostname)" ${path}`).join(' && ')
 
-const ending = new AsyncDisposableStack()
+const cleanup = new AsyncDisposableStack()
 let operator: RemoteOperator
 let rack: Rack
 let system: string
 
 beforeAll(async () => {
   const directory = mkdtempSync('/var/tmp/muster-from-release-')
-  ending.defer(() => rmSync(directory, { recursive: true, force: true }))
+  cleanup.defer(() => rmSync(directory, { recursive: true, force: true }))
   const at = (name: string): string => join(directory, name)
   operator = new RemoteOperator((await buildMuster()).muster, directory)
   const cloudConfig = `#cloud-config\nmuster: ${await operator.settings(1, { health: [HAS_ITS_DATA] })}\n`
 
   const released = await release(DEBIAN_12_RELEASE)
-  ending.defer(() => rmSync(released.directory, { recursive: true }))
+  cleanup.defer(() => rmSync(released.directory, { recursive: true }))
   writeFileSync(at('shop.yaml'), cloudConfig, { mode: 0o600 })
   await makeReleasedDisk(released, at('shop.yaml'), at('installed.img'))
 
@@ -49,13 +49,13 @@ beforeAll(async () => {
   const server = createServer((_, response) => {
     createReadStream(system).pipe(response.writeHead(200, { 'content-length': statSync(system).size }))
   })
-  await once(ending.use(server).listen(registryPort, '127.0.0.1'), 'listening')
+  await once(cleanup.use(server).listen(registryPort, '127.0.0.1'), 'listening')
   const hardware = { firmware: 'UEFI', memoryMiB: 1_024, diskGiB: 16 } as const
-  rack = ending.use(
+  rack = cleanup.use(
     await Rack.of(directory, at('installed.img'), operator, { ...hardware, machines: 1, registryPort }),
   )
 }, SLOW_MS)
-afterAll(() => ending.disposeAsync())
+afterAll(() => cleanup.disposeAsync())
 
 /** Starts a rollout. @returns the status after it has finished */
 async function rolledOut(...command: readonly string[]): Promise<StatusDocument> {

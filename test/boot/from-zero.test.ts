@@ -90,7 +90,7 @@ function ownLayer(version: string): Buffer {
 }
 
 it(
-  'machines that boot copies of one disk image form one cluster, and upgrade their OS one after another',
+  'a cluster that boots a disk image from `muster image make` can upgrade its OS from a container registry',
   async () => {
     onTestFailed(() => void process.stderr.write(rack.screens))
     await rack.powerOn()
