@@ -33,10 +33,10 @@ afterEach(() => {
   journal.stop()
 })
 
-const wish: JournalQuery = { of: 'all', ageMs: null, lines: 100, follow: false }
+const query: JournalQuery = { of: 'all', ageMs: null, lines: 100, follow: false }
 const read = async (changes: Partial<JournalQuery> = {}): Promise<LogLine[]> => {
   const lines: LogLine[] = []
-  for await (const line of journal.read({ ...wish, ...changes }, new AbortController().signal))
+  for await (const line of journal.read({ ...query, ...changes }, new AbortController().signal))
     lines.push(line)
   return lines
 }
@@ -119,10 +119,11 @@ describe('the log reader', () => {
   it('streams new lines without losing any, even if log rotation truncates the file', async () => {
     writeFileSync(file, 'zero\n')
     log.write('info', 'event.zero')
-    const leaving = new AbortController()
+    const controller = new AbortController()
     const seen: string[] = []
     const following = (async () => {
-      for await (const { text } of journal.read({ ...wish, follow: true }, leaving.signal)) seen.push(text)
+      for await (const { text } of journal.read({ ...query, follow: true }, controller.signal))
+        seen.push(text)
     })()
     const until = (text: string) => eventually(() => expect(seen).toContain(text))
     await until('zero')
@@ -135,7 +136,7 @@ describe('the log reader', () => {
     truncateSync(file)
     appendFileSync(file, '3\n')
     await until('3')
-    leaving.abort()
+    controller.abort()
     await following
     expect(seen.toSorted()).toEqual(['3', 'event.one', 'event.zero', 'one', 'two', 'zero'])
   })

@@ -1,4 +1,4 @@
-/** A fake journalctl answers like systemd 252's. */
+/** Uses a fake journalctl that behaves like the journalctl of systemd 252. */
 import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
@@ -64,9 +64,9 @@ it('the journald reader handles concurrent read requests one at a time', async (
     program: () => ({ source: 'k3s', file: '', units: ['k3s.service'] }),
     secrets: async () => [],
   })
-  const wish = { of: 'program', ageMs: null, lines: 7, follow: false } as const
+  const query = { of: 'program', ageMs: null, lines: 7, follow: false } as const
   const { signal } = new AbortController()
-  await Promise.all([1, 2, 3].map(() => journal.read(wish, signal).next()))
+  await Promise.all([1, 2, 3].map(() => journal.read(query, signal).next()))
   expect(readFileSync(join(directory, 'asked'), 'utf8')).toBe('begin\nend\n'.repeat(3))
 })
 

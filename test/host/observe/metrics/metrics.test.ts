@@ -5,7 +5,7 @@ import type { PeerTraffic } from '../../../../src/host/net/mesh/wg.ts'
 import { createMetrics } from '../../../../src/host/observe/metrics/metrics.ts'
 import { formingStatus, readyStatus } from '../../api/fixtures.ts'
 
-const figures = (status: StatusDocument, traffic: readonly PeerTraffic[] = []) => ({
+const metricsInput = (status: StatusDocument, traffic: readonly PeerTraffic[] = []) => ({
   version: '1.2.3',
   status,
   traffic,
@@ -13,7 +13,7 @@ const figures = (status: StatusDocument, traffic: readonly PeerTraffic[] = []) =
 
 it('if computing one Prometheus metric throws an error, the other metrics are still exported', async () => {
   const parts: string[] = []
-  const broken = figures({ ...readyStatus(), problems: null as never })
+  const broken = metricsInput({ ...readyStatus(), problems: null as never })
   const text = await createMetrics().text(broken, (part) => parts.push(part))
   expect(parts).toEqual(['metrics.problems'])
   expect(text).toContain('muster_ready 1')
@@ -56,7 +56,7 @@ describe('Prometheus counters', () => {
 describe('Prometheus gauges', () => {
   it('report readiness, leadership, and the numbers of machines and problems from the cluster status', async () => {
     const metrics = createMetrics()
-    const ready = await metrics.text(figures(readyStatus()))
+    const ready = await metrics.text(metricsInput(readyStatus()))
     expect(ready).toContain('muster_ready 1\n')
     expect(ready).toContain('muster_leader 0\n')
     expect(ready).toContain('muster_plan_index 14\n')
@@ -64,7 +64,7 @@ describe('Prometheus gauges', () => {
     expect(ready).toContain('muster_nodes{role="agent",alive="true"} 1\n')
     expect(ready).toContain('muster_problems{severity="error"} 0\n')
     expect(ready).toMatch(/process_resident_memory_bytes \d{7,}/)
-    const forming = await metrics.text(figures(formingStatus()))
+    const forming = await metrics.text(metricsInput(formingStatus()))
     expect(forming).toContain('muster_ready 0\n')
     expect(forming).toContain('muster_waiting_for 1\n')
     expect(forming).not.toContain('muster_plan_index')
@@ -75,7 +75,7 @@ describe('Prometheus gauges', () => {
     const traffic = [
       { id: nodeId(other.id), handshakeS: 1_700_000_000, receivedBytes: 4_096, sentBytes: 512 },
     ]
-    const text = await createMetrics().text(figures(status, traffic))
+    const text = await createMetrics().text(metricsInput(status, traffic))
     expect(text).toContain('muster_build_info{version="1.2.3"} 1\n')
     expect(text).toContain('muster_node_info{node="rack-1",network="shop-12",role="server"} 1\n')
     expect(text).toContain('muster_peer_alive{node="rack-2",role="server"} 1\n')
@@ -95,7 +95,7 @@ describe('Prometheus gauges', () => {
       detail: null,
     }))
     const text = await createMetrics().text(
-      figures({
+      metricsInput({
         ...readyStatus(),
         problems: [{ ...problem, code: 'mesh.range-overlap' }],
         rollout: {

@@ -15,7 +15,7 @@ import { type CheckName, runCheck } from '../../../../src/host/observe/preflight
 import type { PreflightConfig } from '../../../../src/host/observe/preflight/environment.ts'
 
 const SETTINGS: ClusterSettings = { ...CLUSTER, maxNodes: 10 }
-const prospect = (
+const configWith = (
   cluster: Partial<ClusterSettings>,
   more: Partial<PreflightConfig> = {},
 ): PreflightConfig => ({
@@ -32,14 +32,14 @@ const prospect = (
 const codesOf = async (check: CheckName, given: PreflightConfig): Promise<string[]> =>
   (await runCheck(check, given)).map(({ code }) => code)
 
-const closing: (() => void)[] = []
+const cleanups: (() => void)[] = []
 afterEach(() => {
-  for (const close of closing.splice(0)) close()
+  for (const close of cleanups.splice(0)) close()
 })
 
 async function takenUdpPort(): Promise<number> {
   const socket = createSocket('udp4')
-  closing.push(() => socket.close())
+  cleanups.push(() => socket.close())
   socket.bind(0)
   await once(socket, 'listening')
   return socket.address().port
@@ -53,17 +53,17 @@ describe('a machine’s preflight checks report', () => {
     const tried = await execa('unshare', add, { reject: false })
     skip(tried.failed && !tried.stderr.includes('Unknown device type'), 'no namespaces here')
     const bin = mkdtempSync(join(tmpdir(), 'muster-checks-'))
-    closing.push(() => rmSync(bin, { recursive: true }), vi.unstubAllEnvs)
+    cleanups.push(() => rmSync(bin, { recursive: true }), vi.unstubAllEnvs)
     for (const tool of ['ip', 'unshare'])
       symlinkSync((await execa('sh', ['-c', `command -v ${tool}`])).stdout, join(bin, tool))
     vi.stubEnv('PATH', bin)
-    expect((await codesOf('programs', prospect({}))).includes('mesh.no-wireguard')).toBe(tried.failed)
+    expect((await codesOf('programs', configWith({}))).includes('mesh.no-wireguard')).toBe(tried.failed)
   })
 
   it('a mesh port that is in use', async () => {
     const meshPort = await takenUdpPort()
-    expect(await codesOf('ports', prospect({}, { meshPort }))).toEqual(['mesh.port-taken'])
-    expect(await codesOf('ports', prospect({ vpnMode: 'none' }, { meshPort }))).toEqual([])
+    expect(await codesOf('ports', configWith({}, { meshPort }))).toEqual(['mesh.port-taken'])
+    expect(await codesOf('ports', configWith({ vpnMode: 'none' }, { meshPort }))).toEqual([])
   })
 
   it('a pod CIDR that overlaps a local network, with a hint to set --cluster-cidr', async () => {
@@ -74,19 +74,22 @@ describe('a machine’s preflight checks report', () => {
       ...plainKubernetes(),
       server: { ...plainKubernetes().server, args: [`--cluster-cidr=${range}`] },
     })
-    const given = prospect({ vpnMode: 'none', distribution: 'k3s', k3s: k3s(own?.cidr ?? '') })
+    const given = configWith({ vpnMode: 'none', distribution: 'k3s', k3s: k3s(own?.cidr ?? '') })
     const problems = await runCheck('ranges', given)
     expect(problems).toMatchObject([
       { code: 'k3s.range-overlap', hint: expect.stringContaining('args: [--cluster-cidr=') },
     ])
     expect(
-      await codesOf('ranges', prospect({ vpnMode: 'none', distribution: 'k3s', k3s: k3s('198.18.0.0/24') })),
+      await codesOf(
+        'ranges',
+        configWith({ vpnMode: 'none', distribution: 'k3s', k3s: k3s('198.18.0.0/24') }),
+      ),
     ).toEqual([])
   })
 
   it('insufficient disk space', async () => {
-    expect(await codesOf('disk', prospect({}, { stateDirectory: '/proc/self' }))).toEqual(['disk.small'])
-    expect(await codesOf('disk', prospect({}))).toEqual([])
+    expect(await codesOf('disk', configWith({}, { stateDirectory: '/proc/self' }))).toEqual(['disk.small'])
+    expect(await codesOf('disk', configWith({}))).toEqual([])
   })
 })
 
@@ -94,7 +97,7 @@ describe('the firewall probe', () => {
   it('reports a UDP packet as refused if the target port is closed, but not if the port is open', async () => {
     const port = await takenUdpPort()
     expect(await isUdpRefused('127.0.0.1', port)).toBe(false)
-    for (const close of closing.splice(0)) close()
+    for (const close of cleanups.splice(0)) close()
     expect(await isUdpRefused('127.0.0.1', port)).toBe(true)
   })
 

@@ -2,10 +2,10 @@ import { describe, expect, it } from 'vitest'
 import type { NeighbourReport } from '../../../../src/host/observe/preflight/neighbour-protocol.ts'
 import { FORGET_MS, Neighbours, REPORT_AFTER_MS } from '../../../../src/host/observe/preflight/neighbours.ts'
 
-const WORD: NeighbourReport = { name: 'rack-2', now: 1_000_000, idlePort: 51_871, lost: [], problems: [] }
-const withReport = (word: Partial<NeighbourReport>, wallMs = 1_000_000): Neighbours => {
+const REPORT: NeighbourReport = { name: 'rack-2', now: 1_000_000, idlePort: 51_871, lost: [], problems: [] }
+const withReport = (report: Partial<NeighbourReport>, wallMs = 1_000_000): Neighbours => {
   const neighbours = new Neighbours()
-  neighbours.hear('peer', { ...WORD, ...word }, wallMs, 0)
+  neighbours.hear('peer', { ...REPORT, ...report }, wallMs, 0)
   return neighbours
 }
 const problemsOf = (neighbours: Neighbours, now = 0) => neighbours.problems(now, 51_871, 'muster0')
@@ -54,11 +54,11 @@ describe('the firewall and clock checks between machines', () => {
     const neighbours = withReport({ now: 1_300_000 })
     expect(problemsOf(neighbours)).toEqual([])
     expect(neighbours.isDoubted('peer')).toBe(true)
-    neighbours.hear('peer', { ...WORD, now: 1_330_000 }, 1_030_000, REPORT_AFTER_MS)
+    neighbours.hear('peer', { ...REPORT, now: 1_330_000 }, 1_030_000, REPORT_AFTER_MS)
     const [problem] = problemsOf(neighbours, REPORT_AFTER_MS)
     expect(problem).toMatchObject({ code: 'clock.differs.rack-2' })
     expect(problem?.message).toContain('rack-2 is 300 s ahead of')
-    neighbours.hear('peer', { ...WORD, now: 1_070_000 }, 1_040_000, REPORT_AFTER_MS + 10_000)
+    neighbours.hear('peer', { ...REPORT, now: 1_070_000 }, 1_040_000, REPORT_AFTER_MS + 10_000)
     expect(problemsOf(neighbours, REPORT_AFTER_MS + 10_000)).toEqual([])
     expect(neighbours.isDoubted('peer')).toBe(false)
   })

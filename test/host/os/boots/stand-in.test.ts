@@ -7,9 +7,13 @@ import { formatEnvBlock } from '../../../../src/host/os/engines/kairos/grub-env.
 
 const STATE = 'run/initramfs/cos-state'
 
-function standIn(slot: string, words = '', files: Readonly<Record<string, string | Uint8Array>> = {}) {
+function fallbackProblem(
+  slot: string,
+  kernelArgs = '',
+  files: Readonly<Record<string, string | Uint8Array>> = {},
+) {
   const root = mkdtempSync(join(tmpdir(), 'muster-stand-in-'))
-  const all = { ...files, 'proc/cmdline': `cos-img/filename=/cOS/${slot}.img ro ${words}\n` }
+  const all = { ...files, 'proc/cmdline': `cos-img/filename=/cOS/${slot}.img ro ${kernelArgs}\n` }
   for (const [path, content] of Object.entries(all)) {
     mkdirSync(dirname(join(root, path)), { recursive: true })
     writeFileSync(join(root, path), content)
@@ -19,25 +23,31 @@ function standIn(slot: string, words = '', files: Readonly<Record<string, string
   return found
 }
 
-const noted = (env: Record<string, string>) => ({
+const assessmentFile = (env: Record<string, string>) => ({
   [`${STATE}/boot_assessment`]: formatEnvBlock(new Map(Object.entries(env))),
 })
 
 it('a machine reports a problem if GRUB booted the passive slot because the active slot was unreadable, except during a trial boot', () => {
-  expect([standIn('active'), standIn('passive'), standIn('passive', 'upgrade_failure')]).toEqual([
-    null,
-    null,
-    null,
-  ])
+  expect([
+    fallbackProblem('active'),
+    fallbackProblem('passive'),
+    fallbackProblem('passive', 'upgrade_failure'),
+  ]).toEqual([null, null, null])
   expect(
-    standIn('passive', '', noted({ muster_why: 'unreadable', enable_boot_assessment: 'yes' })),
+    fallbackProblem(
+      'passive',
+      '',
+      assessmentFile({ muster_why: 'unreadable', enable_boot_assessment: 'yes' }),
+    ),
   ).toBeNull()
-  expect(standIn('passive', '', noted({ muster_why: 'unreadable' }))?.message).toContain('cannot be loaded')
+  expect(fallbackProblem('passive', '', assessmentFile({ muster_why: 'unreadable' }))?.message).toContain(
+    'cannot be loaded',
+  )
 })
 
 it('the problem report after a fallback to the previous OS image quotes the initrd’s error without control characters', () => {
   const fault = { [`${STATE}/muster/boot-fault`]: `cannot mount\u001b\n/dev/sda6${'\0'.repeat(4_000)}` }
-  expect(standIn('passive', 'muster.fell=boots', fault)?.message).toMatch(
+  expect(fallbackProblem('passive', 'muster.fell=boots', fault)?.message).toMatch(
     /in a row \(cannot mount \/dev\/sda6\)$/,
   )
 })
@@ -50,7 +60,7 @@ it.each([
 ])(
   'after a fallback to the recovery system, the problem boot.recovery says that the partition %s, and gives the next step',
   (what, line, hint) => {
-    const found = standIn('recovery', 'muster.fell=boots', {
+    const found = fallbackProblem('recovery', 'muster.fell=boots', {
       'run/slots/partitions': `COS_STATE sound /dev/sda5\n${line}\n`,
     })
     expect(found).toEqual({
@@ -62,25 +72,25 @@ it.each([
 )
 
 it('a machine reports no problem if it booted a stock Kairos recovery system instead of muster’s', () => {
-  expect(standIn('recovery')).toBeNull()
+  expect(fallbackProblem('recovery')).toBeNull()
 })
 
-const SOUND = { 'run/slots/partitions': 'COS_STATE sound /dev/sda5\n' }
+const INTACT = { 'run/slots/partitions': 'COS_STATE sound /dev/sda5\n' }
 
 it('a machine in its recovery system advises the operator to reboot if all file systems are intact', () => {
-  expect(standIn('recovery', '', SOUND)).toMatchObject({
+  expect(fallbackProblem('recovery', '', INTACT)).toMatchObject({
     message: 'this machine is in recovery; its file systems are intact',
     hint: expect.stringMatching(/^`reboot` starts/),
   })
-  expect(standIn('active', '', SOUND)).toBeNull()
+  expect(fallbackProblem('active', '', INTACT)).toBeNull()
 })
 
 it.each([
   ['quotes the initrd’s error if repeated boot failures were the cause', 'boots', 'in a row (no root);'],
   ['omits the initrd’s error if an unreadable OS image was the cause', 'unreadable', 'from the disk;'],
-])('after a fallback to the recovery system, the reported problem %s', (_, fell, output) => {
+])('after a fallback to the recovery system, the reported problem %s', (_, cause, output) => {
   expect(
-    standIn('recovery', `muster.fell=${fell}`, { ...SOUND, 'run/slots/boot-fault': 'no root' }),
+    fallbackProblem('recovery', `muster.fell=${cause}`, { ...INTACT, 'run/slots/boot-fault': 'no root' }),
   ).toMatchObject({
     message: expect.stringContaining(output),
     hint: expect.stringMatching(/^log in/),

@@ -1,4 +1,4 @@
-/** Auto-update services reboot into an image as soon as it is staged, outside any rollout step. */
+/** Tests the check for auto-update services, which would reboot into a staged image outside any rollout step. */
 import { expect, it, onTestFinished } from 'vitest'
 import { BootcFake } from './deployments.ts'
 import { FlatcarFake } from './flatcar-fake.ts'

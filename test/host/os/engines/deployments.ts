@@ -9,12 +9,12 @@ import type { StageTarget } from '../../../../src/host/os/slot-engine.ts'
 import type { Version } from '../slot-engine.ts'
 import { by, FakeOs, failedWith, isActive, named, type ToolFake } from './fake.ts'
 
-/** All three have a list of deployments, the default first. */
+/** The base class of the three fakes. Each tool keeps a list of deployments, and boots the first by default. */
 abstract class Deployments extends FakeOs {
   protected order = [named('v1')]
   protected booted = named('v1')
   protected staged: string | null = null
-  /** The system falls back by itself. */
+  /** Whether greenboot is installed, which boots the previous deployment after a failed boot. */
   protected hasGreenboot = true
 
   protected versionOf(checksum: string): string {
@@ -60,9 +60,9 @@ export class OstreeFake extends Deployments {
   /** Overrides the head of every branch. If null, the head is derived from the branch name. */
   moved: string | null = null
   readonly programs: Readonly<Record<string, ToolFake>> = {
-    ostree: ([verb, ...args]) => {
-      if (verb === 'pull') return ''
-      if (verb === 'rev-parse') {
+    ostree: ([subcommand, ...args]) => {
+      if (subcommand === 'pull') return ''
+      if (subcommand === 'rev-parse') {
         const wanted = args.at(-1) ?? ''
         return `${/^[0-9a-f]{64}$/.test(wanted) ? wanted : named(this.moved ?? wanted.split(':')[1] ?? '')}\n`
       }
@@ -104,11 +104,11 @@ export class RpmOstreeFake extends Deployments {
     }
   }
 
-  #run([verb, ...args]: readonly string[]): string | ReturnType<ToolFake> {
+  #run([subcommand, ...args]: readonly string[]): string | ReturnType<ToolFake> {
     // On Fedora CoreOS, Zincati is the update driver. Atomic Host predates update drivers.
     const hasDriver = this.#command.length === 1
     const ref = args.at(-1) ?? ''
-    if (verb === 'deploy' || verb === 'rebase') {
+    if (subcommand === 'deploy' || subcommand === 'rebase') {
       const isBypassing = args.includes('--bypass-driver')
       if (args.includes('--help')) return hasDriver ? '  --bypass-driver  Force a deploy\n' : 'Usage:\n'
       if (!hasDriver && isBypassing) return failedWith('error: Unknown option --bypass-driver')
@@ -117,7 +117,7 @@ export class RpmOstreeFake extends Deployments {
       }
     }
     if (args.includes('--download-only')) return ''
-    switch (verb) {
+    switch (subcommand) {
       case 'status':
         return JSON.stringify({
           deployments: this.shown().map((checksum) => ({
@@ -154,9 +154,9 @@ export class RpmOstreeFake extends Deployments {
 
 export class BootcFake extends Deployments {
   readonly #by: 'ostree' | 'composefs'
-  /** bootc's own images enable this timer. */
+  /** Whether bootc-fetch-apply-updates.timer is active, as it is in bootc's own images. */
   rebootsAutomatically = false
-  /** Downloaded by `bootc upgrade --download-only`. */
+  /** The image that was downloaded by `bootc upgrade --download-only`. */
   fetched: string | null = null
 
   constructor(by: 'ostree' | 'composefs' = 'ostree') {
@@ -171,7 +171,7 @@ export class BootcFake extends Deployments {
     ostree: (args) => {
       if (this.#by !== 'ostree') return failedWith('error: loading sysroot: no such file')
       if (args.join(' ') !== 'admin undeploy 0') return failedWith('unknown')
-      // This always affects the first deployment.
+      // `undeploy 0` removes the first deployment, whether that is a staged image or a queued rollback.
       if (this.staged !== null) this.staged = null
       else if (this.#isQueued) [this.order, this.#isQueued] = [[this.booted], false]
       else return failedWith('error: Cannot undeploy currently booted deployment 0')
@@ -182,13 +182,13 @@ export class BootcFake extends Deployments {
       if (args.at(-1) === '/run/composefs/staged-deployment') this.staged = null
       return ''
     },
-    bootc: ([verb, ...args]) => {
-      if (verb === 'switch') {
+    bootc: ([subcommand, ...args]) => {
+      if (subcommand === 'switch') {
         this.fetched = null
         this.staged = this.commitOf(args.at(-1) ?? '')
         return ''
       }
-      if (verb === 'rollback') {
+      if (subcommand === 'rollback') {
         this.#isQueued = !this.#isQueued
         this.staged = null
         return ''

@@ -90,7 +90,7 @@ describe('detecting the OS update mechanism', () => {
     expect(await booted({ image: null, cachedUpdate: null, incompatible: false })).toBe('rpm-ostree')
     expect(await booted(null)).toBe('rpm-ostree')
     expect(await by('no JSON')).toBe('rpm-ostree')
-    // With composefs there is no OSTree.
+    // A bootc machine with composefs storage has no /run/ostree-booted.
     const stdout = JSON.stringify({ status: { booted: { image, incompatible: false } } })
     expect(await detectSlots(machine(shellOf({}, programs, { stdout })), AUTO)).toBe('bootc')
   })

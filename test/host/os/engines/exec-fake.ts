@@ -12,13 +12,13 @@ interface State {
   failed: string | null
 }
 
-const [, , path = '', verb = ''] = process.argv
+const [, , path = '', command = ''] = process.argv
 const state = JSON.parse(readFileSync(path, 'utf8')) as State
-const asked = verb === 'boot' ? {} : (JSON.parse(readFileSync(0, 'utf8')) as Record<string, string>)
+const request = command === 'boot' ? {} : (JSON.parse(readFileSync(0, 'utf8')) as Record<string, string>)
 const other = state.booted === 'A' ? 'B' : 'A'
 
 function answer(): object {
-  switch (verb) {
+  switch (command) {
     case 'status':
       return {
         booted: { slot: state.booted },
@@ -27,17 +27,17 @@ function answer(): object {
         fallback: state.failed === null ? null : { reason: 'died', evidence: state.failed },
       }
     case 'stage':
-      state.slots[other] = { digest: asked.digest ?? null, version: asked.version ?? '' }
+      state.slots[other] = { digest: request.digest ?? null, version: request.version ?? '' }
       return { slot: other }
     case 'arm':
       state.failed = null
-      state.once = asked.slot === 'A' ? 'A' : 'B'
+      state.once = request.slot === 'A' ? 'A' : 'B'
       return {}
     case 'confirm':
       state.next = state.booted
       return {}
     case 'rollback':
-      state.next = asked.from === 'A' ? 'A' : 'B'
+      state.next = request.from === 'A' ? 'A' : 'B'
       state.once = null
       return {}
     case 'boot': {

@@ -12,7 +12,7 @@ import type { TestMachine, Version } from '../slot-engine.ts'
 /** A fake program. A string result is its stdout, with exit code 0. */
 export type ToolFake = (args: readonly string[]) => string | Partial<ProgramResult>
 
-/** `systemctl is-active` prints one word per unit. */
+/** Builds a fake `systemctl is-active`, which prints `active` or `inactive` for each unit. */
 export const isActive =
   (active: () => readonly string[]): ToolFake =>
   ([, ...units]) =>
@@ -23,13 +23,13 @@ export abstract class FakeOs implements TestMachine {
   readonly #notes = new Map<string, string>()
   readonly record = join(this.#directory, 'slots.json')
   readonly files = new Map<string, string>()
-  /** The commands that were run, excluding queries. */
+  /** All commands that were run, oldest first. */
   readonly called: string[] = []
   #boots = 1
 
   abstract readonly programs: Readonly<Record<string, ToolFake>>
   abstract target(version: Version): StageTarget
-  /** @returns the running version */
+  /** Simulates a boot, and returns the version that is then running. */
   protected abstract start(): string
   protected abstract tool(shell: Shell): Promise<SlotTool> | SlotTool
 

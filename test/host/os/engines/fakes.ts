@@ -34,8 +34,8 @@ export class RaucFake extends FakeOs {
   }
 
   readonly programs: Readonly<Record<string, ToolFake>> = {
-    rauc: ([verb, ...args]) => {
-      if (verb === 'install') return this.#install(args.at(-1) ?? '')
+    rauc: ([subcommand, ...args]) => {
+      if (subcommand === 'install') return this.#install(args.at(-1) ?? '')
       if (args.at(-2) === 'mark-active') return this.#mark(args.at(-1) ?? '')
       if (args.at(-1) === 'mark-good') return this.#set(this.#booted, 'good')
       return JSON.stringify({
@@ -118,9 +118,9 @@ export class SnapperFake extends FakeOs {
   #working = 1
   #chosen = 1
   arch = 'x64'
-  /** A check of health-checker fails at each boot. */
+  /** Whether a check of the health-checker service fails at every boot. */
   failsHealthCheck = false
-  /** A second repository's URL. */
+  /** The URL of an additional package repository, or null if there is none. */
   own: string | null = null
 
   constructor(snapshots: Snapshots = new FakeSnapshots()) {
@@ -173,8 +173,8 @@ export class SnapperFake extends FakeOs {
 
   protected start(): string {
     this.#active = this.#snapshots.boot()
-    const isWell = this.#versions.get(this.#active) !== 'dies' && !this.failsHealthCheck
-    if (isWell) this.#noteWorking(this.#active)
+    const isHealthy = this.#versions.get(this.#active) !== 'dies' && !this.failsHealthCheck
+    if (isHealthy) this.#noteWorking(this.#active)
     else if (this.#working !== this.#active) {
       this.#rollback(this.#working)
       this.#active = this.#snapshots.boot()
@@ -227,10 +227,10 @@ export class SnapFake extends FakeOs {
   }
 
   readonly programs: Readonly<Record<string, ToolFake>> = {
-    snap: ([verb, ...args]) => {
+    snap: ([subcommand, ...args]) => {
       if (this.isGoingDown)
-        return failedWith(`error: cannot ${verb}: cannot communicate with server: timeout`)
-      switch (verb) {
+        return failedWith(`error: cannot ${subcommand}: cannot communicate with server: timeout`)
+      switch (subcommand) {
         case 'list': {
           const rows = this.#revisions.map(
             (each) =>
@@ -320,7 +320,7 @@ const fileOf = (revision: number | null): string => (revision === null ? '' : `p
 const VERSIONS: readonly string[] = ['', 'v1', 'v2', 'v3', 'dies']
 
 export class KairosAgentFake extends FakeOs {
-  /** Cloud-config by path. */
+  /** The values that `kairos-agent config get` prints, by key, such as `upgrade.reboot`. */
   readonly config: Record<string, string> = {}
   #active = 'v1'
   #passive = 'v0'
@@ -329,8 +329,8 @@ export class KairosAgentFake extends FakeOs {
   #next: string | null = null
 
   readonly programs: Readonly<Record<string, ToolFake>> = {
-    'kairos-agent': ([verb, ...args]) => {
-      switch (verb) {
+    'kairos-agent': ([subcommand, ...args]) => {
+      switch (subcommand) {
         case 'state':
           return args[1] === 'boot'
             ? `${this.#mode}_boot`
@@ -382,10 +382,10 @@ export class KairosAgentFake extends FakeOs {
 }
 
 /**
- * Tools that select a version in the boot loader's configuration or by a symlink. Nothing falls back by
- * itself.
+ * The base class for tools that select a version in the boot loader's configuration or by a symlink. These systems do
+ * not fall back automatically after a failed boot.
  */
-abstract class Chosen extends FakeOs {
+abstract class SelectedVersionOs extends FakeOs {
   protected running = 'v1'
   protected chosen = 'v1'
   protected previous: string | null = null
@@ -402,10 +402,10 @@ abstract class Chosen extends FakeOs {
   }
 }
 
-export class RosFake extends Chosen {
+export class RosFake extends SelectedVersionOs {
   readonly programs: Readonly<Record<string, ToolFake>> = {
-    ros: ([, verb, , image = '', ...flags]) => {
-      if (verb === 'version') return `${this.running}\n`
+    ros: ([, subcommand, , image = '', ...flags]) => {
+      if (subcommand === 'version') return `${this.running}\n`
       if (!flags.includes('--force') || !flags.includes('--no-reboot')) return failedWith('Continue [y/N]')
       return this.choose(image.split(':').at(-1) ?? '')
     },
@@ -420,13 +420,13 @@ export class RosFake extends Chosen {
   }
 }
 
-export class K3osFake extends Chosen {
+export class K3osFake extends SelectedVersionOs {
   isFull = false
   readonly programs: Readonly<Record<string, ToolFake>> = {
     k3os: () => `k3os version ${this.running}\n`,
-    k3s: ([, verb, ...args]) => {
-      if (verb === 'containers') return failedWith('not found')
-      if (verb === 'images') return ''
+    k3s: ([, subcommand, ...args]) => {
+      if (subcommand === 'containers') return failedWith('not found')
+      if (subcommand === 'images') return ''
       if (this.isFull) return 'time="…" level=error msg="no space left on device"'
       const image = args.find((word) => word.startsWith('docker.io/rancher/k3os:'))
       return this.choose(image?.split(':').at(-1) ?? '')
@@ -458,7 +458,7 @@ export class TalosFake extends FakeOs {
   #running = 'v1'
   #previous = 'v0'
   #pending: string | null = null
-  /** Before 1.13 an upgrade always reboots (talosctl: upgrade.go, upgradeLegacy). */
+  /** Whether a reboot has begun. Before Talos 1.13, an upgrade always reboots (talosctl: upgrade.go, upgradeLegacy). */
   isGoingDown = false
 
   /** @param release the Talos release in the images */
@@ -468,16 +468,16 @@ export class TalosFake extends FakeOs {
   }
 
   readonly programs: Readonly<Record<string, ToolFake>> = {
-    talosctl: ([, , verb, ...args]) => {
-      if (verb === 'upgrade') {
+    talosctl: ([, , subcommand, ...args]) => {
+      if (subcommand === 'upgrade') {
         const isOld = /^v1\.(\d|1[0-2])\./.test(this.#release)
-        // Without this flag the machine's disk is empty afterwards.
+        // Before Talos 1.13, an upgrade without --preserve wipes the machine's data.
         if (isOld && !args.includes('--preserve')) return failedWith('its data is gone')
         this.isGoingDown = isOld || !args.includes('--no-reboot')
         this.#pending = args[1]?.split('-').at(-1) ?? ''
       }
-      if (verb === 'rollback') this.#pending = this.#previous
-      return verb === 'version'
+      if (subcommand === 'rollback') this.#pending = this.#previous
+      return subcommand === 'version'
         ? JSON.stringify({ version: { tag: this.#tag(this.#running), sha: 'abc' } })
         : ''
     },

@@ -8,7 +8,7 @@ import { putFile, testDirectory } from '../../../directories.ts'
 import { eventually } from '../../../eventually.ts'
 
 let directory: string
-let part: OsUpdater
+let updater: OsUpdater
 let facts: (OsFacts | null)[]
 let logged: string[]
 
@@ -17,10 +17,10 @@ beforeEach(() => {
   facts = []
   logged = []
 })
-afterEach(() => part.stop())
+afterEach(() => updater.stop())
 
 async function start(settings: SlotsSettings): Promise<void> {
-  part = await startOsUpdater({
+  updater = await startOsUpdater({
     directory: join(directory, 'os'),
     root: directory,
     env: {},
@@ -53,25 +53,25 @@ it('muster retries detecting the OS update mechanism after a temporary error, an
   await start({ slots: 'auto', exec: program, talosNode: null })
   const image = { digest: 'one', arch: null, size: null, source: 'ref:one', signature: null }
   const target = { version: null, images: [image] }
-  part.apply({ number: 7, target, window: null, step: { kind: 'wait' } })
+  updater.apply({ number: 7, target, window: null, step: { kind: 'wait' } })
   const problem = expect.stringMatching(
     /slots cannot be read: .* cannot run `status` now: the disk is not there yet/,
   )
   await eventually(() => expect(facts).toMatchObject([{ problem }]))
-  const asked = { source: 'ref:v2', architectures: [], signature: null }
-  const offered = part.offer(asked, new AbortController().signal)
+  const request = { source: 'ref:v2', architectures: [], signature: null }
+  const offered = updater.offer(request, new AbortController().signal)
   await expect(offered).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_LATER' })
   rmSync(locked)
   const booted = { slot: 'A', digest: 'one', version: 'v1' }
   await vi.waitFor(() => expect(facts.at(-1)).toMatchObject({ problem: null, staged: 7, booted }), 20_000)
   expect(logged.filter((event) => event === 'slots.unreadable')).toHaveLength(1)
-  expect(await part.offer(asked, new AbortController().signal)).toMatchObject({ version: 'v2' })
+  expect(await updater.offer(request, new AbortController().signal)).toMatchObject({ version: 'v2' })
 })
 
 it('muster rejects an OS image, without retrying the detection of an update mechanism, if the machine is configured to have no OS slots', async () => {
   await start({ slots: 'none', exec: null, talosNode: null })
-  const asked = { source: 'ref:v2', architectures: [], signature: null }
-  const offered = part.offer(asked, new AbortController().signal)
+  const request = { source: 'ref:v2', architectures: [], signature: null }
+  const offered = updater.offer(request, new AbortController().signal)
   await expect(offered).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_SOURCE' })
   expect([...facts, ...logged]).toEqual([null])
 })

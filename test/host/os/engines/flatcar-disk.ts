@@ -43,7 +43,7 @@ export class FakeDisk implements Disk {
     this.device = device
   }
 
-  readonly cgpt: ToolFake = ([verb = '', ...args]) => {
+  readonly cgpt: ToolFake = ([subcommand = '', ...args]) => {
     const option = (short: string) => ({ type: 'string', short }) as const
     const { values, positionals } = parseArgs({
       args: [...args],
@@ -62,9 +62,11 @@ export class FakeDisk implements Disk {
         partitionOn(this, number) === at || (at === this.device && values.number === String(number)),
     )
     if (partition === undefined && at !== this.device) {
-      return failedWith(`ERROR: cgpt ${verb}: unable to access device ${at}: No such file or directory\n`)
+      return failedWith(
+        `ERROR: cgpt ${subcommand}: unable to access device ${at}: No such file or directory\n`,
+      )
     }
-    switch (verb) {
+    switch (subcommand) {
       case 'show':
         return `       start        size    part  contents\n${(partition === undefined ? this.#partitions : [partition]).map(shown).join('')}`
       case 'add':
@@ -83,7 +85,7 @@ export class FakeDisk implements Disk {
           .map(({ number }) => `${this.device}${number}\n`)
           .join('')
       default:
-        return verb === 'repair' ? '' : failedWith(`no ${verb}`)
+        return subcommand === 'repair' ? '' : failedWith(`no ${subcommand}`)
     }
   }
 
@@ -140,7 +142,7 @@ export class RealDisk implements Disk {
       write('add', '-i', String(number), '-l', label, '-u', uuid, ...place, `-P${1 - i}`, '-T0', `-S${1 - i}`)
     }
     this.device = execFileSync('losetup', ['--find', '--show', image], { encoding: 'utf8' }).trim()
-    // Some kernels do not read such tables by themselves.
+    // Some kernels do not scan a loop device's partition table automatically.
     execFileSync('partx', ['--add', this.device])
   }
 

@@ -20,11 +20,11 @@ export class FlatcarFake extends FakeOs {
   #operation = 'UPDATE_STATUS_IDLE'
   /** Whether locksmithd runs, as it does on a default installation. */
   rebootsAutomatically = false
-  /** The agent of Flatcar's update operator, in a pod. */
+  /** Whether the agent of the Flatcar Linux Update Operator runs in a pod on this machine. */
   hasOperator = false
-  /** update_engine finds the update damaged. */
+  /** Whether update_engine rejects the update as corrupt. */
   isDamaged = false
-  /** Ports in use. */
+  /** The TCP ports that other programs use. */
   taken: readonly number[] = []
 
   constructor(disk: Disk = new FakeDisk()) {

@@ -99,7 +99,7 @@ describe.each(disks)('on Flatcar with %s,', (_, make) => {
     expect(tried).toEqual(['e03dd35c', 'e03dd35c', '7130c94a'])
     output(disk, 'prioritize', at(3))
     expect(attributes()).toEqual(['priority=2 tries=0 successful=1', 'priority=1 tries=0 successful=0'])
-    // This wrong name is why muster finds partitions by label.
+    // `cgpt find` omits the "p" in names such as /dev/nvme0n1p4, so muster uses /dev/disk/by-partlabel instead.
     expect(output(disk, 'find', '-l', 'USR-B', disk.device)).toBe(`${disk.device}4\n`)
     expect(disk.cgpt(['show', '/dev/none'])).toMatchObject({
       exitCode: 1,

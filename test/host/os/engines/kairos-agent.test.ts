@@ -13,7 +13,7 @@ import { programAt } from './real.ts'
 
 interface Agent {
   readonly run: ToolFake
-  /** `upgrade.reboot: true` in the cloud-config. */
+  /** Sets `upgrade.reboot: true` in the cloud-config. */
   letReboot(): void
   remove(): unknown
 }
@@ -62,19 +62,19 @@ if (real === null)
 describe.each(agents)('%s', (_, make) => {
   it('prints only the requested value for `state get` and `config get`, and refuses to select a GRUB entry that does not exist', async () => {
     const agent = make()
-    const asked = (...args: readonly string[]) => {
+    const runAgent = (...args: readonly string[]) => {
       const output = agent.run(args)
       return { exitCode: 0, stdout: '', ...(typeof output === 'string' ? { stdout: output } : output) }
     }
     try {
-      expect(asked('state', 'get', 'boot').stdout).toBe('active_boot')
-      expect(asked('state', 'get', 'kairos.version').stdout.trim()).toBe('v1')
-      expect(asked('config', 'get', 'upgrade.reboot').stdout).toBe('')
+      expect(runAgent('state', 'get', 'boot').stdout).toBe('active_boot')
+      expect(runAgent('state', 'get', 'kairos.version').stdout.trim()).toBe('v1')
+      expect(runAgent('config', 'get', 'upgrade.reboot').stdout).toBe('')
       agent.letReboot()
-      expect(asked('config', 'get', 'upgrade.reboot').stdout).toBe('true\n')
-      expect(asked('grubedit', 'set', 'saved_entry=fallback').exitCode).toBe(0)
-      expect(asked('bootentry', '--select', 'fallback').exitCode).toBe(0)
-      const refused = asked('bootentry', '--select', 'nothing')
+      expect(runAgent('config', 'get', 'upgrade.reboot').stdout).toBe('true\n')
+      expect(runAgent('grubedit', 'set', 'saved_entry=fallback').exitCode).toBe(0)
+      expect(runAgent('bootentry', '--select', 'fallback').exitCode).toBe(0)
+      const refused = runAgent('bootentry', '--select', 'nothing')
       expect(refused.exitCode).toBe(1)
       expect(refused.stdout).toMatch(/entry nothing does not exist/)
     } finally {

@@ -1,6 +1,7 @@
 /**
- * A fake of Kairos with UEFI images: what its agent writes to the EFI partition (kairos-agent:
- * pkg/uki/upgrade.go), and systemd-boot, which selects an entry there and counts failed boots in its name.
+ * A fake of Kairos with unified kernel images. It simulates what kairos-agent writes to the EFI partition
+ * (kairos-agent: pkg/uki/upgrade.go). It also simulates systemd-boot, which selects a boot entry and counts failed
+ * boots in the entry's file name.
  */
 
 import { KairosAgentTool } from '../../../../src/host/os/engines/kairos-agent.ts'
@@ -14,9 +15,9 @@ const ROLES = ['active', 'passive', 'recovery']
 const ENTRY_OF: Readonly<Record<string, string>> = { cos: 'active', fallback: 'passive' }
 
 export class KairosUkiFake extends FakeOs {
-  /** Cloud-config by path. */
+  /** The values that `kairos-agent config get` prints, by key, such as `upgrade.reboot`. */
   readonly config: Record<string, string> = {}
-  /** Versions of the images. */
+  /** The OS version of each image file. */
   readonly #images = new Map([
     ['/efi/EFI/kairos/active.efi', 'v1'],
     ['/efi/EFI/kairos/passive.efi', 'v0'],
@@ -24,7 +25,7 @@ export class KairosUkiFake extends FakeOs {
   ])
   #entries = ROLES.map((role) => `${role}.conf`)
   #isWritable = false
-  /** EFI variables: a name, or a pattern of names. */
+  /** The EFI variables that hold the one-time boot entry's name and the default entry's glob pattern. */
   #once = ''
   #default = ''
   #running = { role: 'active', version: 'v1' }
@@ -35,8 +36,8 @@ export class KairosUkiFake extends FakeOs {
   }
 
   readonly programs: Readonly<Record<string, ToolFake>> = {
-    'kairos-agent': ([verb, ...args]) => {
-      switch (verb) {
+    'kairos-agent': ([subcommand, ...args]) => {
+      switch (subcommand) {
         case 'state':
           return args[1] === 'boot' ? `${this.#running.role}_boot` : `${this.#running.version}\n`
         case 'config':
@@ -112,7 +113,7 @@ export class KairosUkiFake extends FakeOs {
     )
     const matching = (pattern: string) =>
       sorted.find((entry) => new RegExp(`^${pattern.replaceAll('*', '.*')}$`).test(entry))
-    // Like systemd-boot 256, for which the counter is part of the name.
+    // Match the exact name, because systemd-boot 256 treats the boot counter as part of the entry's name.
     const once = sorted.find((entry) => entry === this.#once)
     return once ?? matching(this.#default) ?? sorted[0] ?? ''
   }

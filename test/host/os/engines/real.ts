@@ -1,12 +1,12 @@
 /**
- * Real programs, to compare their answers with the fakes'. Environment variables give their paths
- * (test/README.md); without them only the fakes run.
+ * Runs real programs, so that tests can compare their output with that of the fakes. Environment variables give the
+ * programs' paths (see test/README.md). If the variables are unset, only the fakes run.
  */
 import { spawnSync } from 'node:child_process'
 import { fileIn } from '../../../../lab/machines/real-program.ts'
 import type { ToolFake } from './fake.ts'
 
-/** Null if the variable is not set. */
+/** Returns the program at the path in the environment variable, or null if the variable is not set. */
 export function realProgram(variable: string): ToolFake | null {
   const path = fileIn(process.env, variable)
   return path === null ? null : programAt(path)

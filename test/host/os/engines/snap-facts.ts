@@ -1,4 +1,4 @@
-/** What muster reads from snapd: the last refresh was rolled back, and the next one waits for its reboot. */
+/** Tests what muster reads from snapd if one kernel refresh was rolled back and another is waiting for a reboot. */
 import { expect, it } from 'vitest'
 import { SnapTool } from '../../../../src/host/os/engines/snap.ts'
 import type { Shell } from '../../../../src/host/os/shell.ts'

@@ -1,6 +1,7 @@
 /**
- * The real snapd for one query, on Ubuntu Core 20 or later: the kernel is being refreshed, and the last
- * refresh was rolled back. It has its own root, network and PID namespace, and ends with them.
+ * Runs the real snapd briefly, as on Ubuntu Core 20 or later, and records the output of a few `snap` commands. In
+ * snapd's state, a kernel refresh is pending and the previous refresh was rolled back. snapd runs in a chroot with its
+ * own network and PID namespaces, so it exits when the script does.
  */
 import { execFileSync } from 'node:child_process'
 import type { Shell } from '../../../../src/host/os/shell.ts'
@@ -12,7 +13,7 @@ function stateAt(now: string): string {
   const sequence = ['1', '2'].map((revision) => ({ name: 'pc-kernel', revision, channel: '22/stable' }))
   const kernel = { type: 'kernel', sequence, active: true, current: '2', channel: '22/stable' }
   const change = { id: '1', kind: 'refresh-snap', summary: 'Refresh "pc-kernel" snap', status: 0 }
-  // Status 9 is an error.
+  // In snapd's state file, status 9 means that the task failed.
   const task = { id: '1', kind: 'auto-connect', summary: 'Automatically connect', status: 9, change: '1' }
   return JSON.stringify({
     data: { 'patch-level': 6, 'patch-sublevel': 3, seeded: true, snaps: { 'pc-kernel': kernel } },
@@ -24,7 +25,7 @@ function stateAt(now: string): string {
   })
 }
 
-const QUESTIONS = ['list --all', 'debug boot-vars', 'changes', 'change 1']
+const QUERIES = ['list --all', 'debug boot-vars', 'changes', 'change 1']
 
 const PREPARE = `set -e
 mount -t tmpfs none /run
@@ -53,9 +54,9 @@ exec chroot . /bin/sh -c "$2"`
 const ASK = `snap debug set-boot-vars kernel_status=try >&2
 /usr/lib/snapd/snapd >&2 &
 until snap changes >/dev/null 2>&1; do sleep 0.1; done
-${QUESTIONS.map((question) => `snap ${question}; printf '\\0'`).join('\n')}`
+${QUERIES.map((query) => `snap ${query}; printf '\\0'`).join('\n')}`
 
-/** @param unpacked directory of Debian's package snapd */
+/** @param unpacked the directory into which Debian's snapd package was extracted */
 export function realSnap(unpacked: string): Shell {
   const namespaces = ['--mount', '--net', '--pid', '--fork', '--kill-child']
   const state = stateAt(new Date().toISOString())
@@ -72,9 +73,9 @@ export function realSnap(unpacked: string): Shell {
   }
   return {
     run: async (program, args) => {
-      const question = args.join(' ')
-      const stdout = program === 'snap' ? output[QUESTIONS.indexOf(question)] : links[question]
-      if (stdout === undefined) throw new Error(`nobody asked ${program} ${question}`)
+      const query = args.join(' ')
+      const stdout = program === 'snap' ? output[QUERIES.indexOf(query)] : links[query]
+      if (stdout === undefined) throw new Error(`nobody asked ${program} ${query}`)
       return { exitCode: 0, stdout, stderr: '' }
     },
     read: async () => null,

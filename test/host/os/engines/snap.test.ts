@@ -1,4 +1,7 @@
-/** Set SNAPD_ROOT to an unpacked snapd package to test it too, as root. test/e2e/slots/snapd.slow.test.ts uses Debian's. */
+/**
+ * To test the real snapd too, run as root and set SNAPD_ROOT to an unpacked snapd package.
+ * test/e2e/slots/snapd.slow.test.ts uses Debian's package.
+ */
 
 import { constants } from 'node:fs'
 import { fileIn } from '../../../../lab/machines/real-program.ts'
@@ -8,7 +11,7 @@ import { SnapFake } from './fakes.ts'
 import { snapFacts } from './snap-facts.ts'
 import { realSnap } from './snap-real.ts'
 
-/** The last refresh was rolled back, and the next one waits for its reboot. */
+/** Sets up a fake snapd in which one kernel refresh was rolled back and another is waiting for a reboot. */
 async function fake(): Promise<Shell> {
   const machine = new SnapFake(true)
   await machine.shell.run('snap', ['refresh', '--revision=4', 'pc-kernel'])

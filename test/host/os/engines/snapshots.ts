@@ -12,7 +12,7 @@ export interface Snapshots {
   readonly snapper: ToolFake
   /** Snapshots the running system as the new default (transactional-update: tukit), and returns its number. */
   add(): number
-  /** @returns the running snapshot's number */
+  /** Boots the default snapshot, and returns its number. */
   boot(): number
   remove(): void
 }
@@ -66,7 +66,7 @@ export class FakeSnapshots implements Snapshots {
 /** The minimum size of a btrfs file system. */
 const BYTES = 128 * 1024 * 1024
 
-/** Needs root. */
+/** Uses the real snapper on a btrfs image file. Requires root. */
 export class RealSnapshots implements Snapshots {
   readonly #directory = mkdtempSync(join(tmpdir(), 'muster-snapper-'))
   readonly #image = join(this.#directory, 'disk.img')

@@ -10,10 +10,10 @@ beforeEach(() => {
 afterEach(() => machine.remove())
 
 /** Simulates a power cut when the tool is called with this argument. */
-function cutBefore(word: string): void {
+function cutBefore(argument: string): void {
   const { run } = machine.shell
   const cut: Shell['run'] = async (program, args) => {
-    if (args.includes(word)) throw new Error('the power was cut')
+    if (args.includes(argument)) throw new Error('the power was cut')
     return run(program, args)
   }
   Object.assign(machine.shell, { run: cut })
@@ -48,7 +48,7 @@ it('an OS rollback succeeds on retry if the daemon died before the OS update too
   await (await machine.engine()).arm({ attempt: 1, digest })
   expect(await machine.boot()).toBe('v2')
   const { run } = machine.shell
-  // The daemon dies here.
+  // Simulate that the daemon dies at `rauc status mark-active`, by never returning from that call.
   const dead = Promise.withResolvers<void>()
   const killed: Shell['run'] = (program, args) => {
     if (!args.includes('mark-active')) return run(program, args)

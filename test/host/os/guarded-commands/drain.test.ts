@@ -8,7 +8,7 @@ function machine(drain: NodeDrainer['drain'] = async () => true) {
   const directory = testDirectory()
   const node = { act: 7 as number | null, isCordoned: false, looks: 0 }
   const start = () => {
-    const part = startGuardedCommandDrain({
+    const service = startGuardedCommandDrain({
       mark: join(directory, 'emptied'),
       drainer: {
         drain: (signal) => {
@@ -25,8 +25,8 @@ function machine(drain: NodeDrainer['drain'] = async () => true) {
       },
       pollMs: 5,
     })
-    onTestFinished(part.stop)
-    return part
+    onTestFinished(service.stop)
+    return service
   }
   return { node, start }
 }
@@ -50,9 +50,9 @@ it('if the drain before a guarded command fails, the caller gets an error that n
   const { start } = machine(() =>
     Promise.reject(new DrainError('shop/till-0 did not leave', 'fix its budget')),
   )
-  const part = start()
+  const service = start()
   await expect
-    .poll(() => part.ask(7))
+    .poll(() => service.ask(7))
     .toEqual({ ok: false, later: false, message: 'shop/till-0 did not leave', hint: 'fix its budget' })
 })
 

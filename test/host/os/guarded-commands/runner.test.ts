@@ -16,13 +16,13 @@ const YES: CommandAnswer = { ok: true, message: 'go', hint: null, later: false }
 const NOT_YET: CommandAnswer = { ok: false, message: 'not yet', hint: null, later: true }
 
 let directory = ''
-let parts: GuardedCommandRunner[] = []
+let runners: GuardedCommandRunner[] = []
 beforeEach(() => {
   directory = testDirectory()
-  parts = []
+  runners = []
 })
 afterEach(() => {
-  for (const part of parts) part.stop()
+  for (const part of runners) part.stop()
 })
 
 const note = (name = 'note'): string => join(directory, name)
@@ -48,7 +48,7 @@ function start(options: Partial<GuardedCommandRunnerOptions> = {}) {
       asked.push(name)
       return YES
     },
-    onVerdict: (attempt, fault) => void verdicts.push([attempt, fault]),
+    onVerdict: (attempt, error) => void verdicts.push([attempt, error]),
     withoutSecrets: (text) => text.replaceAll('hunter2', '[secret]'),
     drain: async () => undefined,
     watchHealth: () => startHealthChecks({ commands: [], timeoutMs: 5_000, env: {} }),
@@ -56,7 +56,7 @@ function start(options: Partial<GuardedCommandRunnerOptions> = {}) {
     isGoingDown: async () => false,
     ...options,
   })
-  parts.push(part)
+  runners.push(part)
   return { part, verdicts, asked }
 }
 
@@ -129,7 +129,7 @@ it.each([
     false,
     'the command did not finish',
   ],
-])('after a reboot, muster reports a guarded command as %s', async (_, code, reboots, fault) => {
+])('after a reboot, muster reports a guarded command as %s', async (_, code, reboots, error) => {
   const { part, verdicts } = start()
   part.apply(order('true'))
   await expect.poll(() => verdicts).toHaveLength(1)
@@ -139,7 +139,7 @@ it.each([
   const next = start()
   next.part.apply(order('', { process: '1 1', hasBooted: true, reboots }))
   await expect.poll(() => next.verdicts).toHaveLength(1)
-  expect(next.verdicts[0]?.[1]).toEqual(fault === null ? null : expect.stringContaining(fault))
+  expect(next.verdicts[0]?.[1]).toEqual(error === null ? null : expect.stringContaining(error))
 })
 
 it('a guarded command counts as successful only after the configured health checks pass, and a check that keeps failing is named in the error', async () => {
@@ -161,13 +161,13 @@ it('a guarded command counts as successful only after the configured health chec
 })
 
 it('a machine is drained before a guarded command runs if the rollout requests a drain', async () => {
-  const did: string[] = []
+  const steps: string[] = []
   const { part, verdicts } = start({
-    drain: async () => void did.push(existsSync(note()) ? 'too late' : 'empty'),
+    drain: async () => void steps.push(existsSync(note()) ? 'too late' : 'empty'),
   })
   part.apply(order(`echo ran >${note()}`, { drains: true }))
   await expect.poll(() => verdicts).toEqual([[7, null]])
-  expect(did).toEqual(['empty'])
+  expect(steps).toEqual(['empty'])
 })
 
 it('a guarded command does not run if the drain fails, and the reason is reported', async () => {

@@ -14,10 +14,10 @@ import { eventually } from '../../../eventually.ts'
 
 let root = ''
 let watch: GuardedCommandWatch | null = null
-const over: [string, number | null][] = []
+const finished: [string, number | null][] = []
 beforeEach(() => {
   root = mkdtempSync(join(tmpdir(), 'muster-errand-'))
-  over.length = 0
+  finished.length = 0
 })
 afterEach(() => {
   watch?.stop()
@@ -25,20 +25,20 @@ afterEach(() => {
 })
 
 /** Writes a stat file as in proc(5), with a process name that imitates further fields. */
-function runs(pid: number, ticks: number, state = 'S'): void {
+function writeStat(pid: number, ticks: number, state = 'S'): void {
   mkdirSync(join(root, `proc/${pid}`), { recursive: true })
   const fields = Array.from({ length: 40 }, (_, i) => String(i))
   fields[0] = state
   fields[19] = String(ticks)
   writeFileSync(join(root, `proc/${pid}/stat`), `${pid} (a) b (c) S 1) ${fields.join(' ')}\n`)
 }
-const ends = (pid: number): void => rmSync(join(root, `proc/${pid}`), { recursive: true })
+const removeProcess = (pid: number): void => rmSync(join(root, `proc/${pid}`), { recursive: true })
 
 function watching(isGoingDown?: () => Promise<boolean>): GuardedCommandWatch {
   watch = startGuardedCommandWatch({
     root,
     pollMs: 5,
-    onOver: (process, code) => over.push([process, code]),
+    onOver: (process, code) => finished.push([process, code]),
     ...(isGoingDown === undefined ? {} : { isGoingDown }),
   })
   return watch
@@ -46,29 +46,33 @@ function watching(isGoingDown?: () => Promise<boolean>): GuardedCommandWatch {
 
 describe('the process of a guarded command', () => {
   it('counts as finished if it has exited, is a zombie, or its PID was reused', async () => {
-    for (const change of [() => ends(7), () => runs(7, 2_000), () => runs(7, 1_000, 'Z')]) {
-      runs(7, 1_000)
-      over.length = 0
+    for (const change of [
+      () => removeProcess(7),
+      () => writeStat(7, 2_000),
+      () => writeStat(7, 1_000, 'Z'),
+    ]) {
+      writeStat(7, 1_000)
+      finished.length = 0
       watching().watch('7 1000')
       await new Promise((resolve) => setImmediate(resolve))
-      expect(over).toEqual([])
+      expect(finished).toEqual([])
       change()
-      await eventually(() => expect(over).toEqual([['7 1000', null]]))
+      await eventually(() => expect(finished).toEqual([['7 1000', null]]))
       watch?.stop()
     }
   })
 
   it('has its exit code recorded, whether the daemon receives the code before or after the process exits', async () => {
-    runs(7, 1_000)
+    writeStat(7, 1_000)
     const one = watching()
     one.watch('7 1000')
     one.ended('7 1000', 3)
-    ends(7)
-    await eventually(() => expect(over).toEqual([['7 1000', 3]]))
+    removeProcess(7)
+    await eventually(() => expect(finished).toEqual([['7 1000', 3]]))
     one.watch('8 1000')
-    await eventually(() => expect(over).toContainEqual(['8 1000', null]))
+    await eventually(() => expect(finished).toContainEqual(['8 1000', null]))
     one.ended('8 1000', 1)
-    await eventually(() => expect(over).toContainEqual(['8 1000', 1]))
+    await eventually(() => expect(finished).toContainEqual(['8 1000', 1]))
   })
 
   it('does not count as finished while the machine is shutting down', async () => {
@@ -79,9 +83,9 @@ describe('the process of a guarded command', () => {
       return isGoingDown
     }).watch('7 1000')
     await eventually(() => expect(asked).toBeGreaterThan(3))
-    expect(over).toEqual([])
+    expect(finished).toEqual([])
     isGoingDown = false
-    await eventually(() => expect(over).toHaveLength(1))
+    await eventually(() => expect(finished).toHaveLength(1))
   })
 
   it.each(['run/systemd/shutdown/scheduled', 'run/openrc/rc.stopping'])(
@@ -95,9 +99,9 @@ describe('the process of a guarded command', () => {
         rounds += 1
         expect(rounds).toBeGreaterThan(3)
       })
-      expect(over).toEqual([])
+      expect(finished).toEqual([])
       rmSync(join(root, file))
-      await eventually(() => expect(over).toHaveLength(1))
+      await eventually(() => expect(finished).toHaveLength(1))
     },
   )
 

@@ -1,4 +1,4 @@
-/** Small container images of operating systems, as a layout on disk and in a registry with real TLS. */
+/** Builds small OS container images, and provides them as OCI layouts on disk or from a registry with real TLS. */
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
@@ -54,7 +54,7 @@ export function machineTree(path: string): string {
 export const tarOf = (tree: string, ...options: string[]): Buffer =>
   execFileSync('tar', ['-c', '--numeric-owner', ...options, '-C', tree, '.'], { maxBuffer: 2 ** 31 })
 
-/** Like zstd:chunked: one frame per part, and a last one with their offsets. */
+/** Compresses like zstd:chunked: one zstd frame per chunk, followed by a skippable frame for the metadata. */
 const frames = (bytes: Buffer): Buffer => {
   const parts = Array.from({ length: Math.ceil(bytes.length / 3_000) }, (_, i) =>
     zstdCompressSync(bytes.subarray(i * 3_000, (i + 1) * 3_000)),
@@ -105,7 +105,7 @@ export function containerOf(
     os: 'linux',
     config: { Labels: labels },
     rootfs: { type: 'layers', diff_ids: layers.map((layer) => `sha256:${digestOf(layer)}`) },
-    // bootc refuses an image with more layers than history.
+    // bootc refuses an image with more layers than history entries.
     history: layers.map(() => ({ created_by: 'tar' })),
   }
   const manifest = Buffer.from(
@@ -174,7 +174,7 @@ export interface Registry extends AsyncDisposable {
   readonly blobs: Map<string, Buffer>
   /** If set, the registry requires a token, which it issues for these credentials. */
   credentials: { readonly username: string; readonly password: string } | null
-  /** WWW-Authenticate challenges instead of the default; `REALM` becomes the token server's address. */
+  /** Replaces the default WWW-Authenticate challenges. `REALM` is replaced by the token server's URL. */
   logins: readonly string[] | null
   /** The valid token. Changing it invalidates all earlier tokens. */
   token: string
@@ -194,7 +194,7 @@ export interface Registry extends AsyncDisposable {
   elsewhere: string | null
   /** If set, every request gets this HTTP status. */
   status: number | null
-  /** Answers this many requests with 429, or this status, and Retry-After. */
+  /** If set, the next `times` requests get a Retry-After header and the HTTP status `status`, by default 429. */
   limit: { times: number; readonly retryAfter: string; readonly status?: number } | null
 }
 

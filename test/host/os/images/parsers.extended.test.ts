@@ -22,7 +22,7 @@ import { parseSource } from '../../../../src/host/os/sources/image-source.ts'
 const HEX = 'a'.repeat(64)
 
 /** Checks that parsing either succeeds or throws a SlotError. */
-function refusesOnlySo(parse: () => unknown): void {
+function expectOnlySlotError(parse: () => unknown): void {
   try {
     parse()
   } catch (error) {
@@ -103,7 +103,7 @@ describe('the parser of OS image sources', () => {
   })
 
   it('either accepts random text or throws a SlotError, never another error', () => {
-    fc.assert(fc.property(fc.string(), (text) => refusesOnlySo(() => parseSource(text))))
+    fc.assert(fc.property(fc.string(), (text) => expectOnlySlotError(() => parseSource(text))))
   })
 })
 
@@ -139,8 +139,8 @@ describe('parsing OCI documents', () => {
     )
     fc.assert(
       fc.property(any, (given) => {
-        refusesOnlySo(() => parseDocument(given, 'it'))
-        refusesOnlySo(() => parseConfig(given, 'it'))
+        expectOnlySlotError(() => parseDocument(given, 'it'))
+        expectOnlySlotError(() => parseConfig(given, 'it'))
       }),
     )
   })
@@ -163,14 +163,17 @@ describe('extracting a container image layer over its lower layers', () => {
   const file = (path: string): LayerEntry => ({ path, kind: 'other' })
   const link = (path: string): LayerEntry => ({ path, kind: 'symlink' })
   const directory = (path: string): LayerEntry => ({ path, kind: 'directory' })
-  const below = (tree: Record<string, LayerEntryKind>, links: Record<string, string> = {}): LowerLayers => ({
+  const lowerLayers = (
+    tree: Record<string, LayerEntryKind>,
+    links: Record<string, string> = {},
+  ): LowerLayers => ({
     kindOf: (path) => tree[path] ?? null,
     leadsTo: (link) => links[link] ?? null,
   })
   const through = new Map()
 
   it('first removes each existing path that the layer deletes by a whiteout or replaces with another file type', async () => {
-    const tree = below({ etc: 'directory', 'etc/a': 'other', lib: 'directory', run: 'symlink' })
+    const tree = lowerLayers({ etc: 'directory', 'etc/a': 'other', lib: 'directory', run: 'symlink' })
     const entries = [
       directory('etc'),
       file('etc/.wh.a'),
@@ -186,7 +189,11 @@ describe('extracting a container image layer over its lower layers', () => {
   })
 
   it('marks no path for deletion if the layer only overwrites a regular file with another regular file', async () => {
-    expect(await planLayer([file('a')], below({ a: 'other' }))).toEqual({ remove: [], empty: [], through })
+    expect(await planLayer([file('a')], lowerLayers({ a: 'other' }))).toEqual({
+      remove: [],
+      empty: [],
+      through,
+    })
   })
 
   it.each([
@@ -198,13 +205,16 @@ describe('extracting a container image layer over its lower layers', () => {
     ['through a symlink, even if the entry is a whiteout (a deletion)', [file('out/.wh.passwd')]],
     ['through a directory that the layer replaces with a symlink', [link('etc'), file('etc/passwd')]],
   ])('rejects a path that escapes the root %s', async (_, entries) => {
-    await expect(planLayer(entries, below({ out: 'symlink', etc: 'directory' }))).rejects.toThrow(
+    await expect(planLayer(entries, lowerLayers({ out: 'symlink', etc: 'directory' }))).rejects.toThrow(
       /outside|symbolic link/,
     )
   })
 
   it('resolves paths through a symlink from a lower layer', async () => {
-    const tree = below({ lib: 'symlink', 'usr/lib/a': 'other', 'usr/lib/b': 'symlink' }, { lib: 'usr/lib' })
+    const tree = lowerLayers(
+      { lib: 'symlink', 'usr/lib/a': 'other', 'usr/lib/b': 'symlink' },
+      { lib: 'usr/lib' },
+    )
     expect(await planLayer([file('lib/.wh.a'), directory('lib/b')], tree)).toEqual({
       remove: ['usr/lib/a', 'usr/lib/b'],
       empty: [],
@@ -215,7 +225,7 @@ describe('extracting a container image layer over its lower layers', () => {
 
   it('does not follow a symlink that the layer replaces with a directory', async () => {
     const entries = [directory('out'), file('out/passwd')]
-    expect((await planLayer(entries, below({ out: 'symlink' }))).remove).toEqual(['out'])
+    expect((await planLayer(entries, lowerLayers({ out: 'symlink' }))).remove).toEqual(['out'])
   })
 
   it('takes less than three times as much CPU time to check 60,000 files with 3,000 whiteouts as with one whiteout', async () => {
@@ -223,7 +233,10 @@ describe('extracting a container image layer over its lower layers', () => {
       Array.from({ length: count }, (_, i) => file(`usr/share/doc/${i % 500}/${name}${i}`))
     const cpuTime = async (whiteouts: number): Promise<number> => {
       const before = process.threadCpuUsage()
-      const { remove } = await planLayer([...names(whiteouts, '.wh.'), ...names(60_000, 'a')], below({}))
+      const { remove } = await planLayer(
+        [...names(whiteouts, '.wh.'), ...names(60_000, 'a')],
+        lowerLayers({}),
+      )
       expect(remove).toHaveLength(whiteouts)
       return process.threadCpuUsage(before).user
     }

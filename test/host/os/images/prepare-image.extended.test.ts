@@ -33,7 +33,7 @@ import {
 } from './containers.ts'
 
 const KEY = 'RWSNFKFKgT/3O9B9V+lUJ4VJAG/kGw5rZkVBrYBdsLrYiae12B8v+qHl'
-/** A signature by that key over different content. */
+/** A signature by `KEY` over a text that is not an OS image. */
 const SIGNATURE = `untrusted comment: signature from minisign secret key
 RUSNFKFKgT/3O7xuph1sSqxBa43mXIULMWV8lahyTl4tenNIixOM8glXElCW+khrkhDbMBSE1i+65g6UGjMJxl9E32TiyDJXBwY=
 trusted comment: muster test image 1.2
@@ -85,7 +85,7 @@ const read = (image: string, path: string): string =>
 const inodeOf = (image: string, path: string): string =>
   execFileSync('debugfs', ['-R', `stat ${path}`, image], { encoding: 'utf8', stdio: 'pipe' })
 
-const trusting = () => {
+const trustedKeys = () => {
   const key = defined(parseSigningKey(KEY))
   return [key]
 }
@@ -327,7 +327,7 @@ describe('OS image preparation rejects', () => {
   })
 
   it('an image with a missing or invalid signature if trusted signing keys are configured', async () => {
-    const keys = trusting()
+    const keys = trustedKeys()
     const path = await image(() => undefined)
     await refused(wanted(`file:${path}`), 'MUSTER_E_SLOT_SIGNATURE', { keys })
     await refused(wanted(`dir:${tree}`), 'MUSTER_E_SLOT_SIGNATURE', { keys })
@@ -360,7 +360,7 @@ describe('pulling an OS image from a container registry over TLS', () => {
       },
     }
   }
-  const reaching = (
+  const accessTo = (
     { host, caFile }: Registry,
     access: Partial<RegistrySettings> = {},
   ): Partial<PrepareOptions> => ({
@@ -373,7 +373,7 @@ describe('pulling an OS image from a container registry over TLS', () => {
     return layers.reduce((sum, { size }) => sum + size, 0)
   }
 
-  async function one(): Promise<{ registry: Registry } & AsyncDisposable> {
+  async function startOneRegistry(): Promise<{ registry: Registry } & AsyncDisposable> {
     const { all, [Symbol.asyncDispose]: end } = await registries('registry')
     const registry = defined(all[0])
     publish(registry, built, 'v1', indexOf([{ built, architecture: 'amd64' }]))
@@ -381,47 +381,47 @@ describe('pulling an OS image from a container registry over TLS', () => {
   }
 
   it('succeeds by tag or by digest, but fails if the registry’s manifest does not match the requested digest', async () => {
-    await using running = await one()
+    await using running = await startOneRegistry()
     const { registry } = running
-    const image = await prepareImage(source(registry), options(reaching(registry)))
+    const image = await prepareImage(source(registry), options(accessTo(registry)))
     expect(read(image.path, '/etc/os-release')).toContain('NAME=test')
     const digest = `@sha256:${digestOf(built.manifest)}`
-    await prepareImage(source(registry, digest), options(reaching(registry)))
+    await prepareImage(source(registry, digest), options(accessTo(registry)))
     registry.manifests.set(digestOf(built.manifest), Buffer.from('{}'))
-    await expect(prepareImage(source(registry, digest), options(reaching(registry)))).rejects.toMatchObject({
+    await expect(prepareImage(source(registry, digest), options(accessTo(registry)))).rejects.toMatchObject({
       code: 'MUSTER_E_SLOT_DIGEST',
     })
   })
 
   it('fails if the registry’s CA is not trusted', async () => {
-    await using running = await one()
+    await using running = await startOneRegistry()
     const { registry } = running
     await expect(
-      prepareImage(source(registry), options({ ...reaching(registry, { caFile: null }), backoffMs: 1 })),
+      prepareImage(source(registry), options({ ...accessTo(registry, { caFile: null }), backoffMs: 1 })),
     ).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_SOURCE' })
     expect(registry.asked).toEqual([])
   })
 
   it('obtains a registry access token with the configured credentials, and fails if the password is wrong or missing', async () => {
-    await using running = await one()
+    await using running = await startOneRegistry()
     const { registry } = running
     registry.credentials = { username: 'shop', password: 'right' }
-    const by = (password: string) => reaching(registry, { username: 'shop', password: new Secret(password) })
+    const by = (password: string) => accessTo(registry, { username: 'shop', password: new Secret(password) })
     await prepareImage(source(registry), options(by('right')))
     expect(registry.asked.filter((line) => line.startsWith('/token'))).toHaveLength(1)
     await expect(prepareImage(source(registry), options(by('wrong')))).rejects.toThrow(
       /did not return an access token/,
     )
-    const without = prepareImage(source(registry), options(reaching(registry)))
+    const without = prepareImage(source(registry), options(accessTo(registry)))
     await expect(without).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_SOURCE' })
   })
 
   it('resumes after a broken connection, and keeps partial layers for the next attempt', async () => {
-    await using running = await one()
+    await using running = await startOneRegistry()
     const { registry } = running
     registry.breaks = { after: 100, times: 3 }
-    const impatient = { ...reaching(registry), backoffMs: 1 }
-    await prepareImage(source(registry), options(impatient))
+    const fastRetries = { ...accessTo(registry), backoffMs: 1 }
+    await prepareImage(source(registry), options(fastRetries))
     expect(registry.breaks.times).toBe(0)
     // Break the connection in the middle of a layer, for longer than the retries last.
     const layers = join(work, 'images/layers')
@@ -431,25 +431,25 @@ describe('pulling an OS image from a container registry over TLS', () => {
       )
     registry.breaks = { after: 200, times: 1, status: 503, arrived }
     registry.sent = 0
-    await expect(prepareImage(source(registry), options(impatient))).rejects.toThrow(/HTTP status 503/)
+    await expect(prepareImage(source(registry), options(fastRetries))).rejects.toThrow(/HTTP status 503/)
     expect(registry.sent).toBe(200)
     registry.status = null
-    await prepareImage(source(registry), options(impatient))
+    await prepareImage(source(registry), options(fastRetries))
     expect(registry.sent).toBe(layerBytes(built))
   })
 
   it('downloads a layer again if a power cut has corrupted the cached copy', async () => {
-    await using running = await one()
+    await using running = await startOneRegistry()
     const { registry } = running
     const { layers } = JSON.parse(built.manifest.toString()) as { layers: [{ digest: string }] }
     mkdirSync(join(work, 'images/layers'), { recursive: true })
     writeFileSync(join(work, 'images/layers', layers[0].digest.slice(7)), '')
-    const image = await prepareImage(source(registry), options(reaching(registry)))
+    const image = await prepareImage(source(registry), options(accessTo(registry)))
     expect(read(image.path, '/etc/os-release')).toContain('NAME=test')
   })
 
   it('first deletes cached layers that do not belong to the requested image', async () => {
-    await using running = await one()
+    await using running = await startOneRegistry()
     const { registry } = running
     const layers = join(work, 'images/layers')
     mkdirSync(layers, { recursive: true })
@@ -457,7 +457,7 @@ describe('pulling an OS image from a container registry over TLS', () => {
     const manifest = JSON.parse(built.manifest.toString()) as { layers: { size: number }[] }
     const huge = { ...manifest, layers: manifest.layers.map((layer) => ({ ...layer, size: 2 ** 50 })) }
     publish(registry, built, 'v1', Buffer.from(JSON.stringify(huge)))
-    await expect(prepareImage(source(registry), options(reaching(registry)))).rejects.toThrow(/MiB free/)
+    await expect(prepareImage(source(registry), options(accessTo(registry)))).rejects.toThrow(/MiB free/)
     expect(readdirSync(layers)).toEqual([])
   })
 
@@ -470,7 +470,7 @@ describe('pulling an OS image from a container registry over TLS', () => {
       join(work, 'both.pem'),
       `${await readFile(registry.caFile, 'utf8')}\n${await readFile(mirror.caFile, 'utf8')}`,
     )
-    const access = reaching(registry, { mirror: mirror.host, caFile: both })
+    const access = accessTo(registry, { mirror: mirror.host, caFile: both })
     await prepareImage(source(registry), options(access))
     expect(mirror.asked.length).toBeGreaterThan(0)
     expect(registry.asked.length).toBeGreaterThan(0)
@@ -493,19 +493,19 @@ describe('pulling an OS image from a container registry over TLS', () => {
     const both = join(work, 'both.pem')
     writeFileSync(both, `${await readFile(registry.caFile, 'utf8')}\n${await readFile(store.caFile, 'utf8')}`)
     const access = { username: 'shop', password: new Secret('right'), caFile: both }
-    await prepareImage(source(registry), options(reaching(registry, access)))
+    await prepareImage(source(registry), options(accessTo(registry, access)))
     expect(store.asked.length).toBeGreaterThan(0)
     expect(store.asked.every((line) => line.endsWith(' open'))).toBe(true)
   })
 
   it('fails with "there is no such image" for an unknown tag, and with "access is denied" for HTTP 403', async () => {
-    await using running = await one()
+    await using running = await startOneRegistry()
     const { registry } = running
-    await expect(prepareImage(source(registry, ':v9'), options(reaching(registry)))).rejects.toThrow(
+    await expect(prepareImage(source(registry, ':v9'), options(accessTo(registry)))).rejects.toThrow(
       /there is no such image/,
     )
     registry.status = 403
-    await expect(prepareImage(source(registry), options(reaching(registry)))).rejects.toThrow(
+    await expect(prepareImage(source(registry), options(accessTo(registry)))).rejects.toThrow(
       /access is denied/,
     )
   })

@@ -10,7 +10,7 @@ import { putFile, useEmptyDirectory } from '../../../directories.ts'
 
 const directory = useEmptyDirectory()
 
-/** A UEFI program in PE format. */
+/** Writes a UEFI program in PE format with these sections, and returns its path. */
 function programWith(sections: Readonly<Record<string, Buffer>>): string {
   const head = Buffer.alloc(1_024)
   const [pe, optional] = [128, 240]

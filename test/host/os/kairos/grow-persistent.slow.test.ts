@@ -16,7 +16,7 @@ const ALL_MIB = 8 * 1_024 - 10
 const run = (program: string, args: readonly string[], input = ''): string =>
   execFileSync(program, args, { input, encoding: 'utf8', stdio: 'pipe' }).trim()
 
-/** A small disk image that was written to a larger disk, with its second partition mounted. */
+/** Sets up a small disk image that was written to a larger disk, with its second partition mounted. */
 function machine({ table = ',256M', label = 'COS_PERSISTENT', mode = 'rw', sector = 512 } = {}) {
   const directory = mkdtempSync(join(tmpdir(), 'muster-grow-'))
   const at = (name: string): string => join(directory, name)

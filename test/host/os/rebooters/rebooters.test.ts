@@ -6,16 +6,16 @@ import { findRebooters, watchRebooters } from '../../../../src/host/os/rebooters
 import type { Shell } from '../../../../src/host/os/shell.ts'
 import { putFile, testDirectory } from '../../../directories.ts'
 
-interface Made {
+interface MachineSetup {
   readonly active: readonly string[]
   readonly files?: Readonly<Record<string, string>>
-  /** Output by command line. */
+  /** The output of each command, keyed by its command line. */
   readonly says?: Readonly<Record<string, string>>
   readonly refuses?: boolean
 }
 
 /** A fake systemd machine, on which masking a unit stops it permanently. */
-function machineWith({ active, files = {}, says = {}, refuses = false }: Made) {
+function machineWith({ active, files = {}, says = {}, refuses = false }: MachineSetup) {
   const on = new Set(active)
   const ran: string[] = []
   const answer = (stdout: string, exitCode = 0, stderr = '') => ({ exitCode, stdout, stderr })
@@ -43,8 +43,8 @@ function machineWith({ active, files = {}, says = {}, refuses = false }: Made) {
 
 const ALLOWED = 'kairos-agent config get phonehome.allowed_commands'
 
-const unitsOf = async (made: Made): Promise<string[]> =>
-  (await findRebooters(machineWith(made).shell)).map(({ unit }) => unit)
+const unitsOf = async (setup: MachineSetup): Promise<string[]> =>
+  (await findRebooters(machineWith(setup).shell)).map(({ unit }) => unit)
 
 describe('muster’s scan for services that reboot the machine automatically', () => {
   it.each([
@@ -209,20 +209,20 @@ it.each([
 )
 
 describe('a service that reboots the machine on its own', () => {
-  const watch = async (made: Made, isAllowed: boolean) => {
-    const { shell, ran } = machineWith(made)
+  const watch = async (setup: MachineSetup, isAllowed: boolean) => {
+    const { shell, ran } = machineWith(setup)
     const log = vi.fn()
     const run = vi.spyOn(shell, 'run')
     const watching = watchRebooters({ shell, isAllowed, log })
-    // Stopping waits for a pass that has begun.
+    // Wait until the first scan has begun. `stop` then waits for that scan to finish.
     await expect.poll(() => run).toHaveBeenCalled()
     await watching.stop()
     return { problems: watching.problems(), ran, log }
   }
-  const made = { active: ['locksmithd.service'] }
+  const setup = { active: ['locksmithd.service'] }
 
   it('is reported as the problem os.others-reboot, with a command for disabling the service', async () => {
-    const { problems, ran } = await watch(made, false)
+    const { problems, ran } = await watch(setup, false)
     expect(ran).toEqual([])
     expect(problems).toMatchObject([{ code: 'os.others-reboot', severity: 'warning' }])
     expect(problems[0]?.message).toContain(
@@ -232,13 +232,13 @@ describe('a service that reboots the machine on its own', () => {
   })
 
   it('is masked with `systemctl mask` if muster is configured to disable such services', async () => {
-    const { problems, ran } = await watch(made, true)
+    const { problems, ran } = await watch(setup, true)
     expect(ran).toEqual(['systemctl mask --now locksmithd.service'])
     expect(problems).toEqual([])
   })
 
   it('is reported as a problem if muster’s attempt to disable the service fails', async () => {
-    const { problems, log } = await watch({ ...made, refuses: true }, true)
+    const { problems, log } = await watch({ ...setup, refuses: true }, true)
     expect(problems).toHaveLength(1)
     expect(log).toHaveBeenCalledWith('warn', 'rebooter.stays', {
       unit: 'locksmithd.service',

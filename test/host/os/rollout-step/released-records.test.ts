@@ -49,7 +49,7 @@ const WHEN: Readonly<Record<string, string>> = {
 const directory = useEmptyDirectory()
 
 /** Starts the current slot controller on the recorded files, and returns its first report. */
-async function openedHere({ declares, status }: Recorded): Promise<OsFacts | null> {
+async function firstReport({ declares, status }: Recorded): Promise<OsFacts | null> {
   let facts: OsFacts | null = null
   const engine = Object.assign(new TwoSlotMachine(), { declares, status: async () => status })
   const slots = new SlotController({
@@ -69,7 +69,7 @@ async function openedHere({ declares, status }: Recorded): Promise<OsFacts | nul
   return facts
 }
 
-/** All keys, as paths. */
+/** Returns the dotted path of every key in a nested object. */
 const keysOf = (value: unknown, path = ''): string[] =>
   typeof value !== 'object' || value === null
     ? []
@@ -78,14 +78,14 @@ const keysOf = (value: unknown, path = ''): string[] =>
 describe.each(recorded)('an OS upgrade progress file from the older muster commit $release', ({ turns }) => {
   const known = new Set(turns.flatMap(({ files }) => keysOf(files)))
 
-  it.each(turns.map((turn) => [WHEN[turn.state] ?? turn.state, turn] as const))(
+  it.each(turns.map((step) => [WHEN[step.state] ?? step.state, step] as const))(
     'is read correctly and stays backward compatible if the file was saved after %s',
-    async (_, turn) => {
-      for (const [name, content] of Object.entries(turn.files))
+    async (_, step) => {
+      for (const [name, content] of Object.entries(step.files))
         writeFileSync(join(directory, name), JSON.stringify(content))
-      expect(await openedHere(turn)).toMatchObject(turn.told)
+      expect(await firstReport(step)).toMatchObject(step.told)
       // The rewritten file must give the same result, and contain no key that the release does not know.
-      expect(await openedHere(turn)).toMatchObject(turn.told)
+      expect(await firstReport(step)).toMatchObject(step.told)
       const rollout = JSON.parse(readFileSync(join(directory, 'rollout.json'), 'utf8'))
       expect(keysOf(rollout, '.rollout.json').filter((key) => !known.has(key))).toEqual([])
     },

@@ -79,7 +79,7 @@ it('a machine boots the new OS image again if a rolled-back upgrade is retried',
 })
 
 it('muster retries a trial boot that was interrupted by a power cut, but gives up after a second interruption', async () => {
-  // muster's GRUB allows two boots per trial, Kairos' one.
+  // Use Kairos' grub.cfg, which allows only one boot per trial. muster's grub.cfg allows two.
   await slots.stop()
   await machine.remove()
   machine = await KairosTestMachine.installed('kairos', v1, v1)
@@ -100,7 +100,7 @@ it('muster retries a trial boot that was interrupted by a power cut, but gives u
   expect(await reboot()).toBe('v1')
   const fallback = expect.objectContaining({ attempt: 1 })
   await order({ kind: 'wait' }, { trial: null, fallback })
-  // The next attempt with the same image gets no second try.
+  // If a later rollout attempt with the same image is interrupted, its trial boot is not retried.
   await order({ kind: 'stage' }, { staged: 1 })
   await order({ kind: 'drain', attempt: 2 }, { drained: 2 })
   expect(await reboot()).toBe('v2')

@@ -1,4 +1,7 @@
-/** Rule 7 for boots outside of a trial: config/grub.cfg in the real GRUB, and the engine on real files. */
+/**
+ * Tests the fallback after failed boots other than trial boots (rule 7 in docs/protocol.md). The real GRUB runs
+ * config/grub.cfg, and the engine works on real files.
+ */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
 import { formatEnvBlock } from '../../../../../src/host/os/engines/kairos/grub-env.ts'
@@ -12,7 +15,7 @@ const old = await systemOf('old', false)
 const upgraded = () => GrubMachine.installed({ active: v2, passive: v1, recovery: v2 })
 const fresh = () => GrubMachine.installed({ active: v1, passive: null, recovery: v1 })
 
-async function cuts(machine: GrubMachine, count: number): Promise<void> {
+async function cutPowerDuringBoots(machine: GrubMachine, count: number): Promise<void> {
   for (let i = 0; i < count; i++) await machine.grub()
 }
 
@@ -48,7 +51,7 @@ describe('if a Kairos machine’s current OS image fails to boot,', () => {
     expect((await machine.engine().status()).slots[0]?.state).toBe('good')
   })
 
-  it('and the passive slot fails too, the machine settles in the recovery system instead of rebooting forever', async () => {
+  it('the machine ends up in the recovery system instead of rebooting forever when the passive slot fails too', async () => {
     await using machine = await upgraded()
     machine.broken.add('active').add('passive')
     expect(await machine.powerOn()).toBe(
@@ -81,9 +84,9 @@ describe('a Kairos machine that repeatedly loses power during boot', () => {
     async (count) => {
       for (const install of [fresh, upgraded]) {
         await using machine = await install()
-        await cuts(machine, count)
+        await cutPowerDuringBoots(machine, count)
         expect(await machine.powerOn()).toMatch(/active$/)
-        await cuts(machine, 2)
+        await cutPowerDuringBoots(machine, 2)
         expect(await machine.powerOn()).toBe('active')
       }
     },
@@ -99,7 +102,7 @@ describe('a power cut while muster records a successful boot', () => {
     for (const isBroken of slot === 'active' ? [false] : [false, true]) {
       for (let step = 0, isCut = true; isCut; step++) {
         await using machine = await install()
-        await cuts(machine, before)
+        await cutPowerDuringBoots(machine, before)
         expect(await machine.grub()).toBe(slot)
         isCut = await machine.files.isCut(step, false, () => machine.engine().cameUp())
         await machine.files.isCut(Number.POSITIVE_INFINITY, false, async () => undefined)
@@ -174,8 +177,8 @@ describe('for compatibility with muster 0.1.0,', () => {
       await using machine = await GrubMachine.installed({ active: old, passive: null, recovery: old, config })
       for (const [i, next] of [v1, old, null].entries()) {
         for (let boot = 0; boot < 4; boot++) expect(await machine.powerOn()).toBe('active')
-        // An old image never clears the boot counter.
-        await cuts(machine, 2)
+        // An image with muster 0.1.0 never clears the boot counter.
+        await cutPowerDuringBoots(machine, 2)
         if (next !== null) expect(await upgrade(machine, next, i + 1)).toBe('active')
       }
     },
@@ -189,7 +192,7 @@ describe('for compatibility with muster 0.1.0,', () => {
 
   it('a machine returns to its active slot after booting a recovery image that contains muster 0.1.0', async () => {
     await using machine = await GrubMachine.installed({ active: v1, passive: null, recovery: old })
-    await cuts(machine, 3)
+    await cutPowerDuringBoots(machine, 3)
     expect([await machine.powerOn(), await machine.powerOn()]).toEqual(['recovery', 'active'])
   })
 

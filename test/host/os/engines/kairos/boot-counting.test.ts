@@ -1,4 +1,4 @@
-/** Tests the table in docs/protocol.md. boot-counting.slow.test.ts runs it with the real GRUB. */
+/** Tests the boot counting table in docs/protocol.md. boot-counting.slow.test.ts uses the real GRUB. */
 import { expect, it } from 'vitest'
 import {
   afterBoot,
@@ -6,7 +6,7 @@ import {
   triesLeft,
 } from '../../../../../src/host/os/engines/kairos/boot-counting.ts'
 
-const STANDS_IN = { muster_active: '2', muster_passive: null, muster_stood_in: 'passive' }
+const FELL_BACK = { muster_active: '2', muster_passive: null, muster_stood_in: 'passive' }
 
 it.each([
   [
@@ -21,14 +21,14 @@ it.each([
     { slot: 'passive', fell: 'boots' },
     null,
     true,
-    STANDS_IN,
+    FELL_BACK,
   ],
   [
     'stays on the passive slot, without retrying the active slot, if an earlier boot fell back to the recovery system',
     { slot: 'passive', fell: 'boots' },
     'recovery',
     false,
-    STANDS_IN,
+    FELL_BACK,
   ],
   [
     'stays on the passive slot, without a reboot, if GRUB could not read the active slot',
@@ -65,8 +65,8 @@ it.each([
     false,
     {},
   ],
-] as const)('at boot, muster %s', (_, booted, stoodIn, isAgain, changes) => {
-  const env = new Map(stoodIn === null ? [] : [['muster_stood_in', stoodIn]])
+] as const)('at boot, muster %s', (_, booted, previousFallback, isAgain, changes) => {
+  const env = new Map(previousFallback === null ? [] : [['muster_stood_in', previousFallback]])
   expect(afterBoot(booted, env)).toEqual({ changes, isAgain })
 })
 

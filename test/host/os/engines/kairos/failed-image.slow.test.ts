@@ -15,32 +15,32 @@ afterEach(async () => {
   for (const machine of machines.splice(0)) await machine.remove()
 })
 
-async function put(machine: KairosTestMachine, image: PreparedImage, attempt: number): Promise<void> {
+async function stageAndArm(machine: KairosTestMachine, image: PreparedImage, attempt: number): Promise<void> {
   await machine.engine().stage(image)
   await machine.engine().arm({ attempt, digest: image.digest })
 }
 
-const giveUp = (machine: KairosTestMachine): Promise<void> =>
+const rollBack = (machine: KairosTestMachine): Promise<void> =>
   machine.engine().rollback(1, 'the till does not answer')
 
-const ways: Readonly<Record<string, (machine: KairosTestMachine) => Promise<void>>> = {
+const scenarios: Readonly<Record<string, (machine: KairosTestMachine) => Promise<void>>> = {
   'during its trial boot': async (machine) => {
     await upgrade(machine, unhealthy, 1)
-    await giveUp(machine)
+    await rollBack(machine)
     await machine.boot()
   },
   'during its trial boot and was still running when the upgrade began': async (machine) => {
     await upgrade(machine, unhealthy, 1)
-    await giveUp(machine)
+    await rollBack(machine)
   },
   'after passing its trial boot and was still running when the upgrade began': async (machine) => {
     await upgrade(machine, unhealthy, 1)
     await machine.engine().confirm(1)
-    await giveUp(machine)
+    await rollBack(machine)
   },
   'before it ever booted': async (machine) => {
-    await put(machine, unhealthy, 1)
-    await giveUp(machine)
+    await stageAndArm(machine, unhealthy, 1)
+    await rollBack(machine)
   },
 }
 
@@ -48,14 +48,14 @@ describe.each<readonly [Grub, string, boolean]>([
   ['muster', 'before', false],
   ['kairos', 'in the middle of', true],
 ])('with %s’s grub.cfg and a power cut %s an arbitrary step of an OS upgrade,', (grub, _, isTorn) => {
-  it.each(Object.entries(ways))(
+  it.each(Object.entries(scenarios))(
     'the machine never boots an earlier bad image that was rolled back %s',
-    async (_way, prepare) => {
+    async (_scenario, prepare) => {
       for (let step = 0; ; step++) {
         const machine = await KairosTestMachine.installed(grub, v1, factory)
         machines.push(machine)
         await prepare(machine)
-        const isCut = await machine.isCut(step, isTorn, () => put(machine, v3, 2))
+        const isCut = await machine.isCut(step, isTorn, () => stageAndArm(machine, v3, 2))
         const where = `cut in step ${step + 1}, after ${machine.steps.join(', ')}`
         const { slot, version } = await machine.boot()
         expect(slot, where).not.toBe('recovery')

@@ -1,4 +1,4 @@
-/** In a recovery system the slots' partition is mounted only on demand. */
+/** Tests access to the partition with the OS slots, which a recovery system mounts only on demand. */
 import { mkdirSync, mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -23,21 +23,21 @@ interface Fixture {
 function setUp(): Fixture {
   const root = mkdtempSync(join(tmpdir(), 'muster-visited-'))
   roots.push(root)
-  const [away, here] = [join(root, 'away'), join(root, 'here')]
-  writeFileSync(away, 'one')
+  const [unmounted, mounted] = [join(root, 'away'), join(root, 'here')]
+  writeFileSync(unmounted, 'one')
   let visits = 0
-  const real = slotDisk({ mountPoint: here, oemPoint: root, recoveryPoint: root })
-  const disk = mountedOnDemand(real, async (act) => {
+  const real = slotDisk({ mountPoint: mounted, oemPoint: root, recoveryPoint: root })
+  const disk = mountedOnDemand(real, async (operation) => {
     visits += 1
     // This rename simulates the mount, and fails if the partition is already mounted.
-    renameSync(away, here)
+    renameSync(unmounted, mounted)
     try {
-      return await act()
+      return await operation()
     } finally {
-      renameSync(here, away)
+      renameSync(mounted, unmounted)
     }
   })
-  return { disk, path: here, visits: () => visits }
+  return { disk, path: mounted, visits: () => visits }
 }
 
 it('muster caches a file from the OS slots’ partition, so a second read does not mount the partition again', async () => {

@@ -53,11 +53,11 @@ export class KairosTestMachine {
   running: Running = { slot: 'recovery', version: 'none' }
   boots = 0
   #afterFailure = false
-  /** Steps before the power cut; null for none. */
+  /** The number of steps that complete before the power cut, or null if the power stays on. */
   #cutAfter: number | null = null
   /** The free space in bytes, or null to use the real value. */
   free: number | null = null
-  /** The interrupted step is half done. */
+  /** Whether the power cut leaves the interrupted step half done. */
   #isTorn = false
   readonly steps: string[] = []
 
@@ -111,12 +111,12 @@ export class KairosTestMachine {
   }
 
   /** Cuts the power at this step, and returns whether the operation reached the step. */
-  async isCut(step: number, isTorn: boolean, act: () => Promise<unknown>): Promise<boolean> {
+  async isCut(step: number, isTorn: boolean, operation: () => Promise<unknown>): Promise<boolean> {
     this.steps.length = 0
     this.#cutAfter = step
     this.#isTorn = isTorn
     try {
-      await act()
+      await operation()
       return false
     } catch (error) {
       if (error instanceof PowerCut) return true
@@ -138,7 +138,7 @@ export class KairosTestMachine {
         }
         if (version.behaviour === 'panics') break
         this.running = { slot, version: version.name }
-        // Kairos' stage boot.before, once userspace runs in the active slot.
+        // Simulate Kairos' boot.before stage, which clears these flags once userspace runs in the active slot.
         if (this.#grub === 'kairos' && slot === 'active') {
           this.#set({ enable_boot_assessment: null, boot_assessment_tentative: null })
         }
@@ -149,7 +149,7 @@ export class KairosTestMachine {
     throw new Error(`the machine does not boot: ${BOOTS_MAX} tries`)
   }
 
-  /** Returns GRUB's choice: the one-time or saved entry, unless the boot assessment failed. */
+  /** Returns GRUB's choice: the saved entry, unless the boot assessment failed. */
   #chosenEntry(): KairosSlot {
     const env = parseEnvBlock(readFileSync(this.layout.grubenv))
     const assessment = parseEnvBlock(readFileSync(this.layout.assessment))
@@ -173,7 +173,7 @@ export class KairosTestMachine {
     return 'passive'
   }
 
-  /** GRUB and initramfs need an intact file with the entry's label. */
+  /** Returns the version in the slot, or null if the image is corrupt or has the wrong file system label. */
   async loads(slot: KairosSlot): Promise<Version | null> {
     if (slot === 'recovery' && existsSync(this.layout.recovery.squashed))
       return { name: 'recovery', behaviour: 'healthy' }
@@ -195,7 +195,11 @@ export class KairosTestMachine {
 
   #cuttable(): SlotDisk {
     const disk = this.#disk
-    const step = async <T>(name: string, act: () => Promise<T>, tear?: () => Promise<void>): Promise<T> => {
+    const step = async <T>(
+      name: string,
+      operation: () => Promise<T>,
+      tear?: () => Promise<void>,
+    ): Promise<T> => {
       if (this.#cutAfter !== null && this.#cutAfter <= 0) {
         if (this.#cutAfter === 0 && this.#isTorn) await tear?.()
         this.#cutAfter = -1
@@ -203,12 +207,12 @@ export class KairosTestMachine {
       }
       if (this.#cutAfter !== null) this.#cutAfter -= 1
       this.steps.push(name)
-      return await act()
+      return await operation()
     }
     return {
       ...disk,
       free: async (path) => this.free ?? (await disk.free(path)),
-      withRecovery: (act) => act(),
+      withRecovery: (operation) => operation(),
       write: (path, content) => step('write', () => disk.write(path, content)),
       remove: (path) => step('remove', () => disk.remove(path)),
       move: (from, to) => step('move', () => disk.move(from, to)),
@@ -227,7 +231,7 @@ export class KairosTestMachine {
           () => disk.seal(path, as),
           async () => {
             await disk.seal(path, as)
-            // One of tune2fs' blocks did not reach the disk.
+            // Simulate that a block that tune2fs wrote did not reach the disk.
             const bytes = readFileSync(path)
             bytes.fill(0, 1_024, 1_536)
             writeFileSync(path, bytes)
@@ -237,7 +241,7 @@ export class KairosTestMachine {
   }
 }
 
-/** A cache by content, because the same few images boot repeatedly after power cuts. */
+/** Caches each image's version by content hash, because the tests boot the same few images repeatedly. */
 const VERSIONS = new Map<string, Version | null>()
 
 async function versionIn(path: string): Promise<Version | null> {
@@ -249,7 +253,7 @@ async function versionIn(path: string): Promise<Version | null> {
   return { name, behaviour: behaviour === 'panics' ? 'panics' : 'healthy' }
 }
 
-/** A cache by path and label. */
+/** Caches the relabelled images by path and label. */
 const LABELLED = new Map<string, Buffer>()
 
 async function labelled(path: string, label: string): Promise<Buffer> {

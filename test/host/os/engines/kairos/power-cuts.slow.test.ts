@@ -24,8 +24,8 @@ describe.each<readonly [Grub, string, PreparedImage, readonly boolean[]]>([
   ['kairos', 'a good image', v2, [false, true]],
   ['kairos', 'an image that panics', panics, [false, true]],
   ['kairos', 'an image that GRUB cannot load', unreadable, [false, true]],
-])('with %s’s grub.cfg, an OS upgrade to %s', (grub, _, image, halves) => {
-  it.each(halves.map(cut))(
+])('with %s’s grub.cfg, an OS upgrade to %s', (grub, _, image, tornModes) => {
+  it.each(tornModes.map(cut))(
     'leaves the machine bootable and upgradable if the power fails %s a step, no matter which step',
     (_, isTorn) => cutInEveryStep(() => machineOn(grub), { image, good: v2, isTorn }),
   )
@@ -33,7 +33,7 @@ describe.each<readonly [Grub, string, PreparedImage, readonly boolean[]]>([
 
 describe('a rollback to the image in the passive slot', () => {
   const former = { digest: '', version: 'v2', path: null, size: null, ref: null }
-  const goBack = async (machine: KairosTestMachine, attempt: number): Promise<Running> => {
+  const rollBack = async (machine: KairosTestMachine, attempt: number): Promise<Running> => {
     await machine.engine().stage({ ...former, digest: v2.digest })
     await machine.engine().arm({ attempt, digest: v2.digest })
     return machine.boot()
@@ -48,7 +48,7 @@ describe('a rollback to the image in the passive slot', () => {
           await upgrade(machine, image, i + 1)
           await machine.engine().confirm(i + 1)
         }
-        if (!(await machine.isCut(step, isTorn, () => goBack(machine, 3)))) {
+        if (!(await machine.isCut(step, isTorn, () => rollBack(machine, 3)))) {
           expect(step).toBeGreaterThan(9)
           return
         }
@@ -57,7 +57,7 @@ describe('a rollback to the image in the passive slot', () => {
         expect(['v1', 'v2'], where).toContain(after.version)
         expect(after.slot, where).not.toBe('recovery')
         // The rollback must still work after the power cut.
-        if (after.version === 'v1') expect((await goBack(machine, 4)).version, where).toBe('v2')
+        if (after.version === 'v1') expect((await rollBack(machine, 4)).version, where).toBe('v2')
         await machine.engine().confirm(after.version === 'v1' ? 4 : 3)
         for (let i = 0; i < 2; i++) expect((await machine.boot()).version, where).toBe('v2')
         await machine.remove()

@@ -42,7 +42,7 @@ export async function systemOf(name: string, isCounted: boolean): Promise<Prepar
 
 interface Installation {
   readonly active: PreparedImage
-  /** Null on a newly installed machine. */
+  /** The image in the passive slot, or null on a newly installed machine. */
   readonly passive: PreparedImage | null
   readonly recovery: PreparedImage
   readonly config?: string
@@ -133,7 +133,7 @@ debugfs -R 'dump /boot_assessment state/boot_assessment' STATE.disk
 ! grep -q ^next_entry=. oem/grubenv || debugfs -R 'dump /grubenv oem/grubenv' OEM.disk
 `
 
-const INSTEAD = `
+const LINUX_STUB = `
 function say_linux {
   echo "<linux $*>"
   if [ -e (loop0)/boot/counted ]; then echo "<counted>"; fi
@@ -141,9 +141,9 @@ function say_linux {
 }
 `
 
-/** grub-emu starts no kernel: it prints the command line, and ends where it would boot. */
+/** Rewrites grub.cfg to print the kernel command line and then halt, because grub-emu cannot boot a kernel. */
 const withoutKernel = (config: string, entry: string | undefined): string =>
-  INSTEAD +
+  LINUX_STUB +
   config
     .replace('if linux ', 'if say_linux ')
     .replace('if initrd ', 'if true ')

@@ -1,4 +1,4 @@
-/** Upgrades of simulated machines, and what must hold wherever the power is cut. */
+/** Helpers that upgrade a simulated Kairos machine, and check that it survives a power cut at each step. */
 import { expect } from 'vitest'
 import type { PreparedImage } from '../../../../../src/host/os/slot-engine.ts'
 import type { KairosTestMachine, Running } from './machines.ts'

@@ -42,7 +42,7 @@ const as = ({ username, password }: typeof ROBOT): Partial<RegistrySettings> => 
 })
 
 /** @param accesses the registry settings for each host */
-function reach(accesses: Readonly<Record<string, Partial<RegistrySettings>>>): ImageBlobs {
+function connect(accesses: Readonly<Record<string, Partial<RegistrySettings>>>): ImageBlobs {
   const reference = parseReference(`${registry.host}/os/test:v1`)
   if (reference === null) throw new Error('no reference')
   const registries = new Map(
@@ -54,8 +54,8 @@ function reach(accesses: Readonly<Record<string, Partial<RegistrySettings>>>): I
   const { signal } = new AbortController()
   return registryBlobs({ reference, registries, work: directory, env: {}, signal, backoffMs: 1 })
 }
-const get = async (accesses: Parameters<typeof reach>[0]): Promise<string> =>
-  Buffer.from(await reach(accesses).root()).toString()
+const get = async (accesses: Parameters<typeof connect>[0]): Promise<string> =>
+  Buffer.from(await connect(accesses).root()).toString()
 
 it.each([
   ['only Bearer', 'Bearer', ['Bearer realm="REALM",service="registry",scope="repository:os/test:pull"']],
@@ -108,7 +108,7 @@ it.each([[['Basic realm="a"']], [['Bearer realm="REALM"']]])(
 )
 
 it('the registry client requests a new access token if its current token has expired', async () => {
-  const blobs = reach({ [registry.host]: as(ROBOT) })
+  const blobs = connect({ [registry.host]: as(ROBOT) })
   await blobs.root()
   registry.token = 'another'
   expect(Buffer.from(await blobs.root()).toString()).toBe('{}')
@@ -144,7 +144,7 @@ it('the registry client does not send the registry’s password to another host 
   for (const logins of [['Bearer realm="REALM"'], ['Basic realm="mine"']]) {
     Object.assign(mirror, { credentials: { username: 'other', password: 'other' }, logins })
     const blob = { mediaType: 'x', digest: `sha256:${'a'.repeat(64)}`, size: 2 }
-    await expect(reach({ [registry.host]: as(ROBOT) }).document(blob)).rejects.toThrow(
+    await expect(connect({ [registry.host]: as(ROBOT) }).document(blob)).rejects.toThrow(
       `os.registries has none for ${mirror.host}`,
     )
   }
