@@ -1,4 +1,4 @@
-/** Three stock machines with identical user data. K3S_BIN and K3S_IMAGES select the real k3s, which also runs pods. */
+/** Boots three stock machines with identical user data. Set K3S_BIN and K3S_IMAGES to run pods on the real k3s. */
 import { copyFileSync, cpSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { expect, it } from 'vitest'
@@ -51,7 +51,7 @@ async function publishK3s(): Promise<string> {
   return variables.map(([name, value]) => `${name}="${value}"\n`).join('')
 }
 
-/** The manual's ufw rules and its rule for the metadata service, for which the lab's web server stands in. */
+/** Builds a cloud-config with the manual's firewall rules. The lab's web server acts as the metadata service. */
 async function cloudConfig(): Promise<string> {
   const { address } = cloud().origin.host
   const manual: Record<'packages' | 'write_files' | 'runcmd', unknown[]> = parse(
@@ -107,7 +107,10 @@ async function expectFirewall(machine: DebianMachine): Promise<void> {
   expect(stderr).toContain('curl: (28)')
 }
 
-/** A pod reaches pods on all machines, and a Service by its name. Only the manual's rule keeps it from the web server. */
+/**
+ * Checks that a pod reaches pods on all machines and a Service by name, and that the manual's firewall rule blocks its
+ * access to the metadata service.
+ */
 async function expectPodNetwork(machine: DebianMachine): Promise<void> {
   const pods = 'get pods -l app=shop --field-selector status.phase=Running'
   const get = (url: string): Promise<string> =>

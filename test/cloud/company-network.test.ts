@@ -1,6 +1,6 @@
 /**
- * Three stock Debian machines without iptables, whose only way out is a proxy, run apps through a k3s upgrade.
- * It needs K3S_IMAGES, and K3S_BIN and K3S_BIN_NEXT in the layout of an official release.
+ * Three stock Debian machines without iptables, behind a mandatory proxy, run apps during a k3s upgrade.
+ * The test needs K3S_IMAGES, and K3S_BIN and K3S_BIN_NEXT in the layout of an official release.
  */
 import { cpSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
@@ -26,7 +26,7 @@ import { expectCloudInitDone, kubectl, readyStatus, shell, useCloud, WAIT } from
 const ADDRESS = '10.77.0.100'
 /** Only the proxy's host can resolve this name. */
 const INTERNET = 'internet.example.test'
-const SLOWLY = { timeoutMs: 1_200_000, everyMs: 5_000 }
+const LONG_WAIT = { timeoutMs: 1_200_000, everyMs: 5_000 }
 
 /** Requests both apps twice a second until the file `stop` exists, and prints each HTTP status. */
 const CLIENT = `until [ -e ${DISK_PATH}/stop ]; do
@@ -44,7 +44,7 @@ describeNeeds(
   () => {
     const cloud = useCloud()
 
-    /** Serves the apps' image from a registry, and closes the registry and the web server to all but the proxy. */
+    /** Serves the apps' image from a registry, and makes the registry and web server reachable only by the proxy. */
     async function startInternet(appImage: string) {
       const { lab, origin } = cloud()
       const registry = { version: '0.1', storage: { inmemory: {} }, http: { addr: '127.0.0.1:5000' } }
@@ -112,19 +112,19 @@ describeNeeds(
         const isChanging = /Terminating|Pending|Creating|0\/\d +Running/.test(listed)
         return !isChanging && (listed.match(/ traefik-/g)?.length ?? 0) >= 2 && (await till()) !== ''
       }
-      await until('the apps and add-ons run', isSettled, { ...SLOWLY, describe: pods })
+      await until('the apps and add-ons run', isSettled, { ...LONG_WAIT, describe: pods })
       const before = { containers: await containers(first), till: await till() }
       expect(before.containers.match(/containerd:/g)).toHaveLength(4)
 
       const next = await k3sVersion(testedK3s.next ?? '')
       await origin.publishK3s(testedK3s.next ?? '', next)
-      const client = origin.host.exec(['sh', '-c', CLIENT], SLOWLY)
+      const client = origin.host.exec(['sh', '-c', CLIENT], LONG_WAIT)
       await shell(first, `muster k3s upgrade ${next} --yes`)
       const isUpgraded = async () =>
         (await readyStatus(first, 3)).rollout?.state === 'done' &&
         (await kubectl(first, 'get nodes')).split(next).length === 4
       await until('the upgrade is done', isUpgraded, {
-        ...SLOWLY,
+        ...LONG_WAIT,
         describe: () => shell(first, 'muster rollout status'),
       })
       await origin.host.exec(['touch', `${DISK_PATH}/stop`])

@@ -1,4 +1,4 @@
-/** `muster doctor` with the real ufw and firewalld. */
+/** Tests `muster doctor` against the real ufw and firewalld. */
 import { expect, it } from 'vitest'
 import { until } from '../../lab/machines/until.ts'
 import type { DebianMachine } from '../../lab/manual/debian-machine.ts'
@@ -56,32 +56,32 @@ it.each([
         userData: await cloud().userData(`#cloud-config\n${keys}${block}  distribution: {kind: none}\n`),
         machineId: '',
       })
-    const guarded = await boot(`packages: [${name}]\nruncmd: ["${start}"]\n`)
-    await expectCloudInitDone(guarded)
-    expect((await problemsOf(guarded, 'firewall'))?.[0]?.message).toMatch(/7946\/tcp.*51871\/udp.*muster0/)
-    await shell(guarded, openPorts)
+    const firewalled = await boot(`packages: [${name}]\nruncmd: ["${start}"]\n`)
+    await expectCloudInitDone(firewalled)
+    expect((await problemsOf(firewalled, 'firewall'))?.[0]?.message).toMatch(/7946\/tcp.*51871\/udp.*muster0/)
+    await shell(firewalled, openPorts)
     const other = await boot('')
     await readyStatus(other, 2)
 
     const pathErrors = async (): Promise<unknown> =>
-      (await problemsOf(other, `way to ${guarded.name}`))?.filter(({ severity }) => severity === 'error')
+      (await problemsOf(other, `way to ${firewalled.name}`))?.filter(({ severity }) => severity === 'error')
     await until(
       'the status reports the blocked mesh',
       async () => (await readyStatus(other, 2)).problems.some(({ code }) => code === 'firewall.mesh'),
       WAIT,
     )
     expect(await pathErrors()).toMatchObject([{ code: 'firewall.mesh' }])
-    await expectFixedByHint(guarded, /blocks the mesh \(muster0\)$/)
+    await expectFixedByHint(firewalled, /blocks the mesh \(muster0\)$/)
     expect(await pathErrors()).toEqual([])
 
     const custom = `${block}  vpn: {port: 9000}\n  distribution: {args: [--cluster-cidr=172.20.0.0/16]}\n`
-    await shell(guarded, `cat >/srv/k3s.yaml; systemctl stop muster; ${forbid}`, custom)
+    await shell(firewalled, `cat >/srv/k3s.yaml; systemctl stop muster; ${forbid}`, custom)
     const doctor = 'muster doctor --config /srv/k3s.yaml'
-    await expectFixedByHint(guarded, /9000\/udp.*pods \(172\.20\.0\.0\/16\)/, doctor)
-    expect(await problemsOf(guarded, 'firewall', `setpriv --reuid anna ${doctor}`)).toMatchObject([
+    await expectFixedByHint(firewalled, /9000\/udp.*pods \(172\.20\.0\.0\/16\)/, doctor)
+    expect(await problemsOf(firewalled, 'firewall', `setpriv --reuid anna ${doctor}`)).toMatchObject([
       { code: 'firewall.unknown' },
     ])
-    await shell(guarded, stop)
-    expect(await problemsOf(guarded, 'firewall')).toBeUndefined()
+    await shell(firewalled, stop)
+    expect(await problemsOf(firewalled, 'firewall')).toBeUndefined()
   },
 )

@@ -10,9 +10,9 @@ import { tokenFor } from '../config/config-files.ts'
 
 export const PAGE = 'docs/virtual-machines.md'
 export const WAIT = { timeoutMs: 600_000, everyMs: 1_000 }
-/** A cluster of one machine without Kubernetes. */
+/** The configuration for a single-machine cluster without Kubernetes. */
 export const MESH_ONLY = `muster:\n  token: ${tokenFor(1)}\n  distribution: {kind: none}\n`
-/** libp2p, its UDP relay, WireGuard and mDNS. */
+/** The ports of libp2p, its UDP relay, WireGuard and mDNS. */
 export const MUSTER_PORTS = ['51871/udp', '5353/udp', '7946/tcp', '7946/udp']
 
 export function useCloud(): () => Cloud {
@@ -48,7 +48,7 @@ export async function expectCloudInitDone(machine: DebianMachine): Promise<void>
 }
 
 export function readyStatus(machine: DebianMachine, size = 1): Promise<StatusDocument> {
-  const look = async (): Promise<StatusDocument | false> => {
+  const poll = async (): Promise<StatusDocument | false> => {
     const status: StatusDocument = JSON.parse(
       await shell(machine, 'curl -fsS --unix-socket /run/muster.sock http://muster/v1/status'),
     )
@@ -56,7 +56,7 @@ export function readyStatus(machine: DebianMachine, size = 1): Promise<StatusDoc
     return status.cluster.state === 'formed' && ready.length === size && status
   }
   const describe = (): Promise<string> => shell(machine, 'muster status 2>&1 || true')
-  return until(`${machine.name} sees ${size} ready machines`, look, { ...WAIT, describe })
+  return until(`${machine.name} sees ${size} ready machines`, poll, { ...WAIT, describe })
 }
 
 /** Returns the listening ports, such as `7946/tcp`, except those on loopback and mesh addresses. */
@@ -66,7 +66,7 @@ export async function listeningPorts(machine: DebianMachine): Promise<string[]> 
   return [...new Set(reachable.map(([, protocol, , port]) => `${port}/${protocol}`))].sort()
 }
 
-/** For example `enabled active`. */
+/** Returns whether a systemd unit is enabled and active, for example `enabled active`. */
 export const unitState = (machine: DebianMachine, unit: string): Promise<string> =>
   shell(machine, `echo $(systemctl is-enabled ${unit}) $(systemctl is-active ${unit})`)
 

@@ -1,4 +1,4 @@
-/** muster starts, whatever the user's own keys do. */
+/** Tests that muster starts regardless of the user's other cloud-config settings. */
 import { expect, it } from 'vitest'
 import { until } from '../../lab/machines/until.ts'
 import type { DebianMachine } from '../../lab/manual/debian-machine.ts'

@@ -10,7 +10,10 @@ import { makeUserData } from '../../src/config/user-data/user-data.ts'
 import { ConfigError } from '../../src/config.ts'
 import { makeFiles, TOKEN } from '../config/config-files.ts'
 
-/** Prints a file's meaning, or null. From generated user data, it first takes muster's additions back out. */
+/**
+ * A Python script that prints the settings that cloud-init parses from a file, or null if parsing fails. For generated
+ * user data, the script first removes muster's additions.
+ */
 const READER = `
 import json, logging, pprint, sys, jinja2
 from cloudinit import handlers, util
@@ -46,7 +49,7 @@ afterAll(async () => {
   await python
 })
 
-async function meaning(text: string, isGenerated: boolean): Promise<string | null> {
+async function parsedSettings(text: string, isGenerated: boolean): Promise<string | null> {
   python.stdin.write(`${JSON.stringify([text, isGenerated])}\n`)
   return JSON.parse((await answers.next()).value ?? '')
 }
@@ -148,9 +151,9 @@ const file = fc
 
 it('`muster user-data` preserves the user’s settings, as parsed by cloud-init, in randomly generated cloud-configs', async () => {
   const property = fc.asyncProperty(file, async (text) => {
-    const before = await meaning(text, false)
+    const before = await parsedSettings(text, false)
     fc.pre(before !== null)
-    expect(await meaning(generate(text), true)).toBe(before)
+    expect(await parsedSettings(generate(text), true)).toBe(before)
   })
   await fc.assert(property, { numRuns: 500, maxSkipsPerRun: 1, endOnFailure: true })
 })
@@ -162,10 +165,10 @@ it('`muster user-data` either rejects a cloud-config with one random stray chara
     fc.constantFrom(...' \n"\'#-:,[]{}|&?'),
     async (valid, position, stray) => {
       const text = [...valid].toSpliced(position % valid.length, 0, stray).join('')
-      const before = await meaning(text, false)
+      const before = await parsedSettings(text, false)
       fc.pre(before !== null)
       try {
-        expect(await meaning(generate(text), true), text).toBe(before)
+        expect(await parsedSettings(generate(text), true), text).toBe(before)
       } catch (error) {
         if (!(error instanceof ConfigError)) throw error
       }

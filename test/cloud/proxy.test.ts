@@ -1,4 +1,4 @@
-/** The installer behind tinyproxy. The URLs point to the proxy's own loopback, so no direct connection can work. */
+/** Tests the installer behind tinyproxy. The URLs use the proxy's loopback address, so direct connections fail. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'

@@ -1,4 +1,4 @@
-/** Images that already have muster's package. */
+/** Tests VM images in which muster is preinstalled. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { gzipSync } from 'node:zlib'

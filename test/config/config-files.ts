@@ -25,7 +25,7 @@ export const TOKEN = tokenFor(3)
 const KEY = 'abcdefghijklmnopqrstuvwxyz0123456789ABCDEFG'
 const LARGEST_INTERVAL = '9223372036854775807'
 
-/** From `kairosctl generate-token`. */
+/** A decoded EdgeVPN token in the format that `kairosctl generate-token` produces. */
 export const EDGEVPN_YAML = `otp:
   dht: {interval: ${LARGEST_INTERVAL}, key: ${KEY}, length: 43}
   crypto: {interval: ${LARGEST_INTERVAL}, key: ${KEY.toUpperCase()}, length: 43}
@@ -48,7 +48,7 @@ export interface Files {
 export const makeFiles = (): Files => filesIn(mkdtempSync(join(tmpdir(), 'muster-config-')))
 
 function filesIn(directory: string): Files {
-  // A private directory would protect world-readable files.
+  // A file counts as world-readable only if other users can also enter its directory.
   chmodSync(directory, 0o755)
   const path = (name: string): string => join(directory, name)
   return {
@@ -60,7 +60,7 @@ function filesIn(directory: string): Files {
   }
 }
 
-/** Files for the running test. */
+/** Returns file helpers for a temporary directory that belongs to the current test. */
 export const testFiles = (): Files => filesIn(testDirectory())
 
 export const read = (files: readonly string[], more: Partial<ConfigInputs> = {}): NodeConfig =>

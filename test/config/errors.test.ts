@@ -110,7 +110,11 @@ describe('configuration validation', () => {
       'expect: three',
       '4 muster.expect: must be a whole number from 1 to 512, not "three"',
     ],
-    ['zero `servers`', 'servers: none', errorAt('4 muster.servers', 'auto, 1, 3, 5 or 7', 'none')],
+    [
+      '"none" as the number of `servers`',
+      'servers: none',
+      errorAt('4 muster.servers', 'auto, 1, 3, 5 or 7', 'none'),
+    ],
     [
       'an unknown `admission` mode',
       'admission: closed',

@@ -7,17 +7,17 @@ it('muster reads the checksum of the etcd download from the SHA256SUMS file name
   const [name, sha256] = ['etcd-v3.5.21-linux-amd64.tar.gz', 'a'.repeat(64)]
   files.write('SHA256SUMS', `${sha256}  ${name}\n${'b'.repeat(64)}  etcd-v3.5.21-linux-arm64.tar.gz\n`)
   const url = `https://files.test/v3.5.21/${name}`
-  const of = (kind: string): string => {
+  const configFor = (kind: string): string => {
     const download = `{amd64: {url: "${url}", checksum: SHA256SUMS}}`
     const text = `muster: {token: ${TOKEN}, distribution: {kind: ${kind}, download: ${download}}}`
     return files.write(`${kind}.yaml`, text)
   }
-  const config = read([of('etcd')])
+  const config = read([configFor('etcd')])
   expect(config.etcd).toEqual([{ arch: 'amd64', url, sha256 }])
   expect(config.settings.cluster.k3s).toBeNull()
   const printed = printableConfig(config).replace(/token: .*/, `token: ${TOKEN}`)
   expect(read([files.write('printed.yaml', printed)]).etcd).toEqual(config.etcd)
-  expect(errorsOf([of('none')]).map(short)).toEqual([
+  expect(errorsOf([configFor('none')]).map(short)).toEqual([
     expect.stringContaining('distribution.download: this key cannot be used when distribution.kind is none'),
   ])
 })

@@ -4,7 +4,7 @@ import { errorsOf, makeFiles, muster, read } from './config-files.ts'
 const files = makeFiles()
 afterAll(() => files.remove())
 const KEY = files.write('key', 'a key of sixteen characters or more')
-const written = (events: string): string => files.write('events.yaml', muster(`events: {${events}}`))
+const writeConfig = (events: string): string => files.write('events.yaml', muster(`events: {${events}}`))
 
 it.each([
   ['"ntfy" for an ntfy.sh URL', 'webhook: "https://ntfy.sh/shop"', 'ntfy'],
@@ -23,14 +23,14 @@ it.each([
   ],
   ['"slack" if `format` is Slack', 'webhook: "https://chat.example.org/hooks/x", format: Slack', 'slack'],
   ['"json" for a generic URL', `webhook: "https://alerts.example.org/muster", key_file: ${KEY}`, 'json'],
-  // With a key, the receiver is a program that reads the released format.
+  // A signing key implies that the receiver is a program that expects the JSON format.
   [
     '"json" for an ntfy.sh URL if `key_file` is set',
     `webhook: "https://ntfy.sh/shop", key_file: ${KEY}`,
     'json',
   ],
 ])('webhook alerts use the payload format %s', (_, events, format) => {
-  expect(read([written(events)]).events?.format).toBe(format)
+  expect(read([writeConfig(events)]).events?.format).toBe(format)
 })
 
 it.each([
@@ -48,12 +48,12 @@ it.each([
     'must be json, ntfy or slack, not "mail"',
   ],
 ])('configuration validation rejects an `events` block with %s', (_, events, message) => {
-  expect(errorsOf([written(events)]).map((error) => error.message)).toEqual([message])
+  expect(errorsOf([writeConfig(events)]).map((error) => error.message)).toEqual([message])
 })
 
 it('a webhook URL that is too long is rejected with an error that names the length limit', () => {
   const withLength = (length: number): string =>
-    written(`webhook: "${'https://ntfy.sh/'.padEnd(length, 'x')}"`)
+    writeConfig(`webhook: "${'https://ntfy.sh/'.padEnd(length, 'x')}"`)
   expect(read([withLength(2_048)]).events?.format).toBe('ntfy')
   expect(errorsOf([withLength(2_049)]).map(({ message }) => message)).toEqual([
     'has more than 2048 characters',

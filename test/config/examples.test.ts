@@ -8,7 +8,7 @@ import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { read } from './config-files.ts'
 
 const DIRECTORY = join(dirname(fileURLToPath(import.meta.url)), '../../config')
-/** cloud-init extracts muster's configuration from it (test/e2e/cloud-init.slow.test.ts). */
+/** This example is user data for cloud-init, so test/e2e/cloud-init.slow.test.ts covers it instead. */
 const USER_DATA = 'cloud-config.yaml'
 const EXAMPLES = ['', 'kairos/']
   .flatMap((folder) =>
@@ -94,13 +94,13 @@ describe('the example configurations', () => {
 })
 
 describe('the example configuration reference.yaml', () => {
-  const usual = (name: string): unknown => {
+  const settingsOf = (name: string): unknown => {
     const { warnings: _warnings, sources: _sources, unsaid: _unsaid, ...config } = read([path(name)])
     return config
   }
 
   it('parses to the same settings as the example minimal.yaml, because it sets only default values', () => {
-    expect(usual('reference.yaml')).toEqual(usual('minimal.yaml'))
+    expect(settingsOf('reference.yaml')).toEqual(settingsOf('minimal.yaml'))
   })
 
   it('lists every configuration key, either set or commented out', () => {

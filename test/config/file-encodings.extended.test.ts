@@ -66,7 +66,7 @@ describe('a configuration file', () => {
 
 describe('a cloud-config', () => {
   const block = `p2p: {network_token: ${EDGEVPN}, minimum_nodes: 3}\n`
-  const inPlaces = (name: string, text: string) => {
+  const machineWithFile = (name: string, text: string) => {
     const machine = testFiles()
     machine.write(name, text)
     return { machine, root: { root: machine.directory } }
@@ -78,12 +78,12 @@ describe('a cloud-config', () => {
     ['follows nine comment lines', `${'# a comment\n'.repeat(9)}#kairos-config  \n`],
     ['ends in CRLF', '#cloud-config\r\n'],
   ])('is recognised even if its header line %s', (_where, header) => {
-    const { root } = inPlaces('oem/90_custom.yaml', `${header}${block}`)
+    const { root } = machineWithFile('oem/90_custom.yaml', `${header}${block}`)
     expect(read([], root).settings.expect).toBe(3)
   })
 
   it('is also read from a subdirectory of /oem, and is merged with the other cloud-configs in path order', () => {
-    const { machine, root } = inPlaces('oem/50/a.yaml', `#cloud-config\n${block}`)
+    const { machine, root } = machineWithFile('oem/50/a.yaml', `#cloud-config\n${block}`)
     machine.write('oem/60.yml', '#cloud-config\np2p: {minimum_nodes: 5}\n')
     machine.write('oem/40/b/c.yaml', '#cloud-config\np2p: {minimum_nodes: 4}\n')
     const config = read([], root)
@@ -109,7 +109,7 @@ describe('a cloud-config', () => {
   )
 
   it('is skipped without an error if the file has no muster settings, even if the file is not valid UTF-8', () => {
-    const { machine, root } = inPlaces('oem/a.yaml', `#cloud-config\n${block}`)
+    const { machine, root } = machineWithFile('oem/a.yaml', `#cloud-config\n${block}`)
     machine.write('oem/._a.yaml', Buffer.from([0, 5, 22, 7, 0xff, 0xfe, 0x80]))
     machine.write('oem/b.yaml', Buffer.from('#cloud-config\nhostname: z\u00fcrich\n', 'latin1'))
     expect(read([], root).settings.expect).toBe(3)
@@ -149,7 +149,7 @@ describe('a cloud-config', () => {
   ])(
     'is listed as unusable in the "no configuration found" error if the file %s',
     (_, name, text, message) => {
-      const { machine, root } = inPlaces(name, text)
+      const { machine, root } = machineWithFile(name, text)
       const [none, why] = errorsOf([], root)
       expect(none?.message).toMatch(/^no configuration/)
       expect(why).toMatchObject({ file: machine.path(name), message })
@@ -180,8 +180,10 @@ describe('the error hint for an invalid configuration file', () => {
   it.each([
     ['a typographic dash', muster('expect: \u20133'), 'a typographic dash (U+2013)'],
     ['typographic quotes', muster('servers: \u201C3\u201D'), 'a typographic quotation mark (U+201C)'],
-  ])('names the Unicode character if a line contains %s', (_what, text, is) => {
-    expect(errorsOf([files.write('look.yaml', text)])[0]?.hint).toContain(`this line contains ${is}`)
+  ])('names the Unicode character if a line contains %s', (_what, text, expectedHint) => {
+    expect(errorsOf([files.write('look.yaml', text)])[0]?.hint).toContain(
+      `this line contains ${expectedHint}`,
+    )
   })
 
   it.each([
@@ -231,8 +233,8 @@ describe('the error hint for an invalid configuration file', () => {
       'MUSTER: {}',
       'did you mean `muster:`?',
     ],
-  ])('%s', (_what, text, is) => {
-    expect(errorsOf([files.write('stray.yaml', text)])[0]?.hint).toContain(is)
+  ])('%s', (_what, text, expectedHint) => {
+    expect(errorsOf([files.write('stray.yaml', text)])[0]?.hint).toContain(expectedHint)
   })
 
   it('is "did you mean muster.token?" if the key `token` is misspelt as `tokn`', () => {
@@ -243,12 +245,12 @@ describe('the error hint for an invalid configuration file', () => {
 
 describe('reading a network token', () => {
   const wrapped = EDGEVPN.replace(/.{76}/g, '$&\n')
-  const kept = (text: string | Uint8Array): string => {
+  const networkOfTokenFile = (text: string | Uint8Array): string => {
     files.write('token', text)
     return networkOf('muster: {token_file: token, expect: 3, distribution: {kind: none}}')
   }
-  const own = kept(TOKEN)
-  const foreign = kept(EDGEVPN)
+  const musterNetwork = networkOfTokenFile(TOKEN)
+  const edgeVpnNetwork = networkOfTokenFile(EDGEVPN)
 
   it.each([
     ['quotes around the token', `"${TOKEN}"\n`],
@@ -270,7 +272,7 @@ describe('reading a network token', () => {
     ['shell line continuations', TOKEN.replace(/.{40}/g, '$&\\\n')],
     ['two tokens, and uses the first token', `${TOKEN}\n${tokenFor(3, 'other')}\n`],
   ])('extracts a muster token from a file that has %s', (_what, text) => {
-    expect(kept(text)).toBe(own)
+    expect(networkOfTokenFile(text)).toBe(musterNetwork)
   })
 
   it.each([
@@ -288,7 +290,7 @@ describe('reading a network token', () => {
     ['quoted-printable line breaks', wrapped.replaceAll('\n', '=\n')],
     ['the token hyphenated across lines', wrapped.replaceAll('\n', '-\n')],
   ])('extracts a Kairos (EdgeVPN) token from a file that has %s', (_what, text) => {
-    expect(kept(text)).toBe(foreign)
+    expect(networkOfTokenFile(text)).toBe(edgeVpnNetwork)
   })
 
   it('succeeds without a configuration file if MUSTER_TOKEN_FILE is set', () => {
@@ -304,11 +306,11 @@ describe('reading a network token', () => {
   it('keeps an existing cluster’s network ID if that ID was derived from only the first line of a line-wrapped Kairos (EdgeVPN) token', () => {
     files.write('token', wrapped)
     const config = read([files.write('member.yaml', 'muster: {token_file: token, expect: 3}\n')])
-    const first = kept(wrapped.split('\n')[0] ?? '')
-    expect(first).not.toBe(foreign)
+    const first = networkOfTokenFile(wrapped.split('\n')[0] ?? '')
+    expect(first).not.toBe(edgeVpnNetwork)
     expect(asBootstrapped(config, first).settings.networkId).toBe(first)
-    expect(asBootstrapped(config, null).settings.networkId).toBe(foreign)
-    expect(asBootstrapped(config, foreign)).toBe(config)
+    expect(asBootstrapped(config, null).settings.networkId).toBe(edgeVpnNetwork)
+    expect(asBootstrapped(config, edgeVpnNetwork)).toBe(config)
   })
 
   it('ignores line breaks inside a Kairos (EdgeVPN) token in a YAML literal block', () => {

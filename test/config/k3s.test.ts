@@ -26,7 +26,7 @@ describe('the k3s configuration', () => {
     expect(k3sOf()).toEqual(plainKubernetes())
   })
 
-  it('is parsed with every value preserved from a `distribution` block that sets all the k3s keys', () => {
+  it('is parsed with every value preserved from a `distribution` block that sets many k3s keys at once', () => {
     const { settings, k3s } = withKeys(
       'version: v1.33.10+k3s1',
       'bin: /opt/k3s',
@@ -221,7 +221,7 @@ describe('validation of the configured k3s arguments', () => {
     expect(errorsIn('args: ["--kubelet-arg", "hostname-override=x"]')).toEqual([
       `4 muster.distribution.args.0: --hostname-override ${why}`,
     ])
-    // Existing clusters may already use this argument.
+    // The check before k3s starts accepts this argument, because existing clusters may already use it.
     expect(reservedFlag('k3s', ['--kubelet-arg=node-ip=10.0.0.1'])).toBeNull()
   })
 

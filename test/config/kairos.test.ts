@@ -67,7 +67,13 @@ function effect(key: string, value: string): Readonly<Record<string, unknown>> {
 
 const PLAIN = plainKubernetes().server
 const IGNORED = { warns: 'config.ignored' }
-const SOME = { enabled: 'true', env: '{A: b}', args: '[--x]', replace_env: 'true', replace_args: 'true' }
+const SAMPLE_VALUES = {
+  enabled: 'true',
+  env: '{A: b}',
+  args: '[--x]',
+  replace_env: 'true',
+  replace_args: 'true',
+}
 
 type Case = readonly [key: string, value: string, effect: Readonly<Record<string, unknown>>, label?: string]
 
@@ -157,7 +163,7 @@ const CASES: readonly Case[] = [
   ['p2p.dns', 'false', { names: false }],
   ['p2p.loglevel', 'debug', IGNORED],
   ...['k0s', 'k0s-worker'].flatMap((block) =>
-    Object.entries(SOME)
+    Object.entries(SAMPLE_VALUES)
       .filter(([key]) => key !== 'enabled')
       .map(
         ([key, value]) =>
@@ -574,7 +580,7 @@ describe('an EdgeVPN token (base64-encoded YAML, as used by Kairos)', () => {
     const weak = Buffer.from(
       '{otp: {dht: {interval: 360, key: a, length: 43}}, room: r, rendezvous: z}',
     ).toString('base64')
-    // People copy it from Kairos' documentation.
+    // Users often copy this key from Kairos' documentation.
     const documented = Buffer.from(
       EDGEVPN_YAML.replace(/key: \w+/, 'key: kdtkhcml0uI3hsUAT1zTcPvh8AnY346Tlrw6IUFe1aJ'),
     ).toString('base64')

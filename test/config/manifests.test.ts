@@ -8,7 +8,7 @@ afterAll(() => files.remove())
 
 const HASH = 'a'.repeat(64)
 const SHOP = 'apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n'
-const sumOf = (text: string): string => createHash('sha256').update(text).digest('hex')
+const sha256Of = (text: string): string => createHash('sha256').update(text).digest('hex')
 
 const write = (list: string, kind = 'k3s'): string =>
   files.write(
@@ -28,8 +28,8 @@ describe('the `distribution.manifests` setting', () => {
     )
     expect(settings.cluster.k3s?.manifests).toEqual([
       { name: 'cert-manager-v1', url: 'https://get.example/v1/cert-manager.v1.yaml', sha256: HASH },
-      { name: 'shop', url: null, sha256: sumOf(SHOP) },
-      { name: 'hello', url: null, sha256: sumOf(hello) },
+      { name: 'shop', url: null, sha256: sha256Of(SHOP) },
+      { name: 'hello', url: null, sha256: sha256Of(hello) },
     ])
     expect(manifests.map(({ name, text }) => [name, text])).toEqual([
       ['shop', SHOP],
@@ -95,7 +95,7 @@ describe('the `distribution.manifests` setting', () => {
 
   it('accepts a plain file name in place of a map with a `file` key', () => {
     files.write('shop.yaml', SHOP)
-    expect(manifestsOf('[shop.yaml]')).toEqual([{ name: 'shop', url: null, sha256: sumOf(SHOP) }])
+    expect(manifestsOf('[shop.yaml]')).toEqual([{ name: 'shop', url: null, sha256: sha256Of(SHOP) }])
     expect(errorsIn('["https://get.example/shop.yaml"]')).toEqual([
       expect.stringContaining('has no checksum'),
     ])
@@ -105,20 +105,20 @@ describe('the `distribution.manifests` setting', () => {
     const saved = SHOP.replaceAll('\n', '\r\n')
     files.write('shop.yaml', saved)
     for (const text of [saved, SHOP])
-      expect(manifestsOf(`[{file: shop.yaml, checksum: ${sumOf(text)}}]`)).toHaveLength(1)
+      expect(manifestsOf(`[{file: shop.yaml, checksum: ${sha256Of(text)}}]`)).toHaveLength(1)
     expect(errorsIn(`[{file: shop.yaml, checksum: ${HASH}}]`)).toEqual([
-      expect.stringContaining(`shop.yaml has the checksum ${sumOf(saved)}`),
+      expect.stringContaining(`shop.yaml has the checksum ${sha256Of(saved)}`),
     ])
   })
 
   it('causes a warning in `muster config check`, but not at daemon startup, if a manifest has a duplicate YAML key', () => {
     files.write('shop.yaml', `${SHOP}kind: Namespace\n`)
-    const told = (mayBeMember: boolean) =>
+    const warningsFor = (mayBeMember: boolean) =>
       read([write('[shop.yaml]')], { mayBeMember }).warnings.filter(({ code }) => code === 'config.manifest')
-    expect(told(false)).toMatchObject([
+    expect(warningsFor(false)).toMatchObject([
       { message: expect.stringContaining('shop.yaml has the key "kind" twice') },
     ])
-    expect(told(true)).toEqual([])
+    expect(warningsFor(true)).toEqual([])
   })
 
   it('rejects a manifest over 8 MiB with a hint to split the file', () => {

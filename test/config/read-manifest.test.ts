@@ -46,7 +46,7 @@ items:
     })
   })
 
-  // kubectl 1.32 reads each of these.
+  // kubectl 1.32 accepts each of these manifests.
   it.for([
     [
       'a YAML list in square brackets whose continuation lines are not indented',

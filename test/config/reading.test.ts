@@ -56,19 +56,21 @@ describe('reading a single configuration file', () => {
   })
 
   it('enables the remote API only if the `remote` key is set', () => {
-    const of = (...more: string[]) => read([testFiles().write('muster.yaml', muster(...more))]).remote
-    expect(of()).toMatchObject({ port: 0 })
-    expect(of('remote: {}')).toEqual({ port: 7948, listen: ['0.0.0.0', '::'], rendezvous: [] })
-    expect(of('remote: {port: 443, listen: [192.0.2.1]}')).toEqual({
+    const remoteOf = (...more: string[]) => read([testFiles().write('muster.yaml', muster(...more))]).remote
+    expect(remoteOf()).toMatchObject({ port: 0 })
+    expect(remoteOf('remote: {}')).toEqual({ port: 7948, listen: ['0.0.0.0', '::'], rendezvous: [] })
+    expect(remoteOf('remote: {port: 443, listen: [192.0.2.1]}')).toEqual({
       port: 443,
       listen: ['192.0.2.1'],
       rendezvous: [],
     })
     const discovery = '/ip4/192.0.2.7/tcp/4001/p2p/12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8'
-    expect(of('remote: {}', `discovery: {rendezvous: [${discovery}]}`).rendezvous).toEqual([])
-    expect(of('remote: {rendezvous: [a.example]}').rendezvous).toEqual([{ host: 'a.example', port: 4002 }])
-    expect(() => of(`remote: {rendezvous: [${discovery}]}`)).toThrow('must be HOST or HOST:PORT')
-    expect(of('remote: {port: 0}')).toMatchObject({ port: 0 })
+    expect(remoteOf('remote: {}', `discovery: {rendezvous: [${discovery}]}`).rendezvous).toEqual([])
+    expect(remoteOf('remote: {rendezvous: [a.example]}').rendezvous).toEqual([
+      { host: 'a.example', port: 4002 },
+    ])
+    expect(() => remoteOf(`remote: {rendezvous: [${discovery}]}`)).toThrow('must be HOST or HOST:PORT')
+    expect(remoteOf('remote: {port: 0}')).toMatchObject({ port: 0 })
   })
 
   it('restricts the machine to one cluster if the network token contains that cluster’s ID', () => {
@@ -135,9 +137,9 @@ describe('the `expect` setting (the expected number of machines)', () => {
     const files = testFiles()
     const token = `muster: {token: ${tokenFor(1)}, distribution: {kind: etcd}}`
     expect(read([files.write('alone.yaml', token)]).settings.settleMs).toBe(30_000)
-    const remotely = `/ip4/192.0.2.7/tcp/4001/p2p/12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8`
-    const met = `${token.slice(0, -1)}, discovery: {rendezvous: [${remotely}]}}`
-    expect(read([files.write('alone.yaml', met)]).settings.settleMs).toBe(180_000)
+    const rendezvousAddress = `/ip4/192.0.2.7/tcp/4001/p2p/12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8`
+    const withRendezvous = `${token.slice(0, -1)}, discovery: {rendezvous: [${rendezvousAddress}]}}`
+    expect(read([files.write('alone.yaml', withRendezvous)]).settings.settleMs).toBe(180_000)
     expect(read([files.write('alone.yaml', `${token.slice(0, -1)}, settle: 2s}`)]).settings.settleMs).toBe(
       2_000,
     )
@@ -213,8 +215,8 @@ describe('reading the network token from a file', () => {
     expect(read([file]).warnings).toEqual([
       expect.objectContaining({ code: 'config.token-readable', hint: `chmod 600 ${token}` }),
     ])
-    const holder = files.write('holder.yaml', muster(), 0o644)
-    expect(read([holder]).warnings.map(({ hint }) => hint)).toEqual([`chmod 600 ${holder}`])
+    const withInlineToken = files.write('holder.yaml', muster(), 0o644)
+    expect(read([withInlineToken]).warnings.map(({ hint }) => hint)).toEqual([`chmod 600 ${withInlineToken}`])
   })
 
   it('does not warn that the token is world-readable if the file has mode 0644 but its directory has mode 0700', () => {

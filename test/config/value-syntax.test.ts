@@ -116,7 +116,7 @@ describe('editing a setting with `muster config`', () => {
     ['distribution.env.X', 'x'.repeat(3_000), 'muster.distribution.env.X: has more than 2048 characters'],
     ['distribution.args', '--disable=traefik', 'muster config add distribution.args'],
   ] as const)(
-    'rejects an invalid value for %s with an error that names the setting and the cause',
+    'rejects an invalid value for %s with an error that gives the cause or the fix',
     ([key, value, message]) => {
       expect(() => edited({ kind: 'set', key, value })).toThrow(message)
     },
@@ -148,13 +148,14 @@ it('preparing the cloud-config for a disk image rewrites relative manifest paths
   files.write('app.yaml', SHOP)
   const list = (...entries: string[]): string =>
     `#cloud-config\n${BLOCK}  distribution:\n    manifests:\n${entries.map((entry) => `      - ${entry}\n`).join('')}  servers: 3\n`
-  const there = (name: string): string => `{ "name": "${name}", "file": "/oem/manifests/${name}.manifest" }`
+  const rewritten = (name: string): string =>
+    `{ "name": "${name}", "file": "/oem/manifests/${name}.manifest" }`
   const path = files.write(
     'disk.yaml',
     list('app.yaml # mine', 'name: Till\n        file: app.yaml', '/usr/share/own.yaml'),
   )
   expect(readDiskConfig(path, false, {})).toMatchObject({
-    text: list(`${there('app')} # mine`, there('till'), '/usr/share/own.yaml'),
+    text: list(`${rewritten('app')} # mine`, rewritten('till'), '/usr/share/own.yaml'),
     files: ['/usr/share/own.yaml'],
     manifests: ['/usr/share/own.yaml'],
   })

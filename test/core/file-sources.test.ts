@@ -15,44 +15,44 @@ import {
 const ARTEFACT = 'ab'.repeat(32)
 const NODES = ['a', 'b', 'c', 'd'].map(nodeId)
 const ORDER = originOrder(ARTEFACT, NODES)
-const at = (place: number): NodeId => ORDER[place] ?? nodeId('none')
+const at = (position: number): NodeId => ORDER[position] ?? nodeId('none')
 const NOW = 100_000
 
-const holder = (place: number, fields: Partial<FilePeer> = {}): FilePeer => ({
-  ...{ id: at(place), bytes: 0, isWhole: false, wants: true, asks: false, follows: false },
+const peer = (position: number, fields: Partial<FilePeer> = {}): FilePeer => ({
+  ...{ id: at(position), bytes: 0, isWhole: false, wants: true, asks: false, follows: false },
   ...{ failed: false, followers: 0, isFar: false, isSlow: false, movedAt: millis(NOW) },
   ...fields,
 })
-const whole = (place: number, fields: Partial<FilePeer> = {}): FilePeer =>
-  holder(place, { bytes: 1_000, isWhole: true, wants: false, ...fields })
+const completePeer = (position: number, fields: Partial<FilePeer> = {}): FilePeer =>
+  peer(position, { bytes: 1_000, isWhole: true, wants: false, ...fields })
 
 /** Chooses a source for the node at this position in the download order, just after it starts searching. */
-const choose = (place: number, others: readonly FilePeer[], more: Partial<SourceView> = {}): FileSource =>
+const choose = (position: number, others: readonly FilePeer[], more: Partial<SourceView> = {}): FileSource =>
   chooseSource({
-    ...{ sha256: ARTEFACT, self: at(place), now: millis(NOW), bytes: 0, size: 1_000, source: null },
+    ...{ sha256: ARTEFACT, self: at(position), now: millis(NOW), bytes: 0, size: 1_000, source: null },
     ...{ idleSince: millis(NOW), isPatient: true, originAt: millis(0), others, isComplete: true },
     ...more,
   })
 const idleFor = (ms: number): Partial<SourceView> => ({ idleSince: millis(NOW - ms) })
-const from = (place: number, others = 0): FileSource => ({ kind: 'member', id: at(place), others })
+const from = (position: number, others = 0): FileSource => ({ kind: 'member', id: at(position), others })
 
 describe('when choosing a peer to download a file from, a node', () => {
   it('prefers an idle peer among the peers that have downloaded more of the file', () => {
-    expect(choose(0, [holder(1, { bytes: 10 }), holder(2)])).toEqual(from(1))
-    expect(choose(0, [holder(1, { bytes: 10, followers: 1 }), holder(2, { bytes: 9 })])).toEqual(from(2))
-    expect(choose(0, [whole(1), holder(2, { bytes: 2_000 })])).toEqual(from(1))
+    expect(choose(0, [peer(1, { bytes: 10 }), peer(2)])).toEqual(from(1))
+    expect(choose(0, [peer(1, { bytes: 10, followers: 1 }), peer(2, { bytes: 9 })])).toEqual(from(2))
+    expect(choose(0, [completePeer(1), peer(2, { bytes: 2_000 })])).toEqual(from(1))
   })
 
   it('picks only a peer that has more of the file than the node has, so that two nodes cannot wait for each other', () => {
-    const behind = [holder(1, { bytes: 50 }), holder(2, { bytes: 49 })]
+    const behind = [peer(1, { bytes: 50 }), peer(2, { bytes: 49 })]
     expect(choose(0, behind, { bytes: 50, originAt: null }).kind).toBe('none')
   })
 
   it('picks a peer that is busy with another upload only if no idle peer is about to have the missing data', () => {
-    const busy = whole(1, { followers: 1 })
+    const busy = completePeer(1, { followers: 1 })
     expect(choose(0, [busy])).toEqual(from(1, 1))
-    expect(choose(0, [whole(1, { followers: FOLLOWERS_MAX })]).kind).toBe('none')
-    const next = holder(2, { bytes: 580, follows: true })
+    expect(choose(0, [completePeer(1, { followers: FOLLOWERS_MAX })]).kind).toBe('none')
+    const next = peer(2, { bytes: 580, follows: true })
     const half = { bytes: 600, source: at(1) }
     expect(choose(0, [busy, next], half).kind).toBe('none')
     expect(choose(0, [busy, { ...next, bytes: 100 }], half), 'long before it would have').toEqual(from(1, 1))
@@ -60,7 +60,7 @@ describe('when choosing a peer to download a file from, a node', () => {
   })
 
   it('keeps its current peer even when both have the same amount of the file, unless the peer’s download has stalled', () => {
-    const source = holder(1, { bytes: 50, asks: true })
+    const source = peer(1, { bytes: 50, asks: true })
     const following = { bytes: 50, source: at(1) }
     expect(choose(0, [source], following)).toEqual(from(1))
     const stalled = { ...source, movedAt: millis(NOW - CONTENT_STALL_MS) }
@@ -68,18 +68,18 @@ describe('when choosing a peer to download a file from, a node', () => {
   })
 
   it('switches from a slow peer to an idle peer, but not to a peer that already uploads to two nodes', () => {
-    const slow = whole(1, { isSlow: true })
-    expect(choose(0, [slow, whole(2)], { source: at(1) })).toEqual(from(2))
-    expect(choose(0, [slow, whole(2, { followers: 2 })], { source: at(1) })).toEqual(from(1))
+    const slow = completePeer(1, { isSlow: true })
+    expect(choose(0, [slow, completePeer(2)], { source: at(1) })).toEqual(from(2))
+    expect(choose(0, [slow, completePeer(2, { followers: 2 })], { source: at(1) })).toEqual(from(1))
   })
 
   it('prefers a peer at the same site, so that only one machine downloads over the WAN link', () => {
-    const far = whole(1, { isFar: true })
-    expect(choose(0, [far, holder(2)])).toEqual(from(1))
-    expect(choose(2, [far, holder(0)]).kind).toBe('none')
-    expect(choose(2, [far, holder(0)], idleFor(DOWNLOAD_STAGGER_MS))).toEqual(from(1))
-    expect(choose(2, [far, holder(0, { bytes: 1 })], { source: at(1) })).toEqual(from(0))
-    const busy = holder(0, { bytes: 1, followers: FOLLOWERS_MAX })
+    const far = completePeer(1, { isFar: true })
+    expect(choose(0, [far, peer(2)])).toEqual(from(1))
+    expect(choose(2, [far, peer(0)]).kind).toBe('none')
+    expect(choose(2, [far, peer(0)], idleFor(DOWNLOAD_STAGGER_MS))).toEqual(from(1))
+    expect(choose(2, [far, peer(0, { bytes: 1 })], { source: at(1) })).toEqual(from(0))
+    const busy = peer(0, { bytes: 1, followers: FOLLOWERS_MAX })
     expect(choose(2, [far, busy], { source: at(1) }), 'no free one near').toEqual(from(1))
   })
 })
@@ -94,10 +94,10 @@ describe('in peer-to-peer file sharing, a node', () => {
     for (const given of [NODES, [...NODES].reverse()]) expect(originOrder(ARTEFACT, given)).toEqual(ORDER)
     const firsts = Array.from({ length: 64 }, (_, i) => originOrder(`${i}`, NODES)[0])
     expect(new Set(firsts).size).toBe(NODES.length)
-    expect(choose(0, [holder(1), holder(2)])).toEqual({ kind: 'origin' })
-    expect(choose(1, [holder(0), holder(2)]).kind).toBe('none')
-    expect(choose(1, [holder(0), holder(2)], idleFor(DOWNLOAD_STAGGER_MS))).toEqual({ kind: 'origin' })
-    expect(choose(2, [holder(0), holder(1)], idleFor(DOWNLOAD_STAGGER_MS)).kind).toBe('none')
+    expect(choose(0, [peer(1), peer(2)])).toEqual({ kind: 'origin' })
+    expect(choose(1, [peer(0), peer(2)]).kind).toBe('none')
+    expect(choose(1, [peer(0), peer(2)], idleFor(DOWNLOAD_STAGGER_MS))).toEqual({ kind: 'origin' })
+    expect(choose(2, [peer(0), peer(1)], idleFor(DOWNLOAD_STAGGER_MS)).kind).toBe('none')
   })
 
   it('waits for its peers to report whether they have a file before it downloads from the origin URL', () => {
@@ -106,27 +106,27 @@ describe('in peer-to-peer file sharing, a node', () => {
   })
 
   it('downloads from the origin URL without waiting for a peer that does not need the file', () => {
-    expect(choose(1, [holder(0, { wants: false })])).toEqual({ kind: 'origin' })
+    expect(choose(1, [peer(0, { wants: false })])).toEqual({ kind: 'origin' })
   })
 
   it('does not download from the origin URL while a peer’s download from that URL makes progress', () => {
-    expect(choose(0, [holder(2, { asks: true })]).kind).toBe('none')
-    const stalled = holder(2, { asks: true, movedAt: millis(NOW - CONTENT_STALL_MS) })
+    expect(choose(0, [peer(2, { asks: true })]).kind).toBe('none')
+    const stalled = peer(2, { asks: true, movedAt: millis(NOW - CONTENT_STALL_MS) })
     expect(choose(0, [stalled])).toEqual({ kind: 'origin' })
   })
 
   it('downloads from the origin URL if a peer’s download from that URL has failed', () => {
-    expect(choose(1, [holder(0, { failed: true })])).toEqual({ kind: 'origin' })
+    expect(choose(1, [peer(0, { failed: true })])).toEqual({ kind: 'origin' })
   })
 
   it('switches from the origin URL to a peer once that peer has more of the file', () => {
     const asking = { source: 'origin', bytes: 10 } as const
-    expect(choose(0, [holder(1, { bytes: 10, asks: true })], asking)).toEqual({ kind: 'origin' })
-    expect(choose(0, [holder(1, { bytes: 11, asks: true, followers: 1 })], asking)).toEqual(from(1, 1))
+    expect(choose(0, [peer(1, { bytes: 10, asks: true })], asking)).toEqual({ kind: 'origin' })
+    expect(choose(0, [peer(1, { bytes: 11, asks: true, followers: 1 })], asking)).toEqual(from(1, 1))
   })
 
   it('falls back to the origin URL if a peer has the whole file but stays too busy to serve it', () => {
-    const useless = whole(1, { followers: FOLLOWERS_MAX })
+    const useless = completePeer(1, { followers: FOLLOWERS_MAX })
     expect(choose(0, [useless]).kind).toBe('none')
     expect(choose(0, [useless], idleFor(CONTENT_STALL_MS))).toEqual({ kind: 'origin' })
   })
@@ -142,14 +142,14 @@ interface Machine {
   bytes: number
   source: FileSource
   idleSince: number
-  /** The step in which the machine started to use its current source. */
+  /** A sequence number that orders machines by when they started to use their current source. */
   begunAt: number
   isUp: boolean
 }
 
 /**
- * Machines choose a source four times a second, from information that is half a second old. Links carry 100 bytes per
- * step.
+ * Simulates file sharing. Machines choose a source four times a second, based on information that is up to half a
+ * second old. Each link carries 100 bytes per step.
  */
 class Model {
   readonly #size: number

@@ -75,7 +75,7 @@ export interface WorldOptions {
   readonly settings?: (index: number) => Partial<Settings>
   readonly claim?: (index: number) => Partial<Claim>
   readonly ephemeral?: (index: number) => string | null
-  /** Called each time a node starts. */
+  /** Reports whether the machine booted its passive slot or recovery system. It is called at every start. */
   readonly standIn?: (index: number) => StandIn | null
   readonly distribution?: (index: number) => DistributionFacts
   /** Returns the boot ID for the n-th power-on. By default, the boot ID is unknown. */
@@ -113,7 +113,7 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
   const keymaker = symbolicKeymaker()
   const queue: { readonly from: Actor; readonly to: NodeId; readonly message: Message }[] = []
   const actors: Actor[] = []
-  const cut = new Set<Actor>()
+  const isolated = new Set<Actor>()
   const boots = new Map<Actor, number>()
   const ephemeral = (index: number): string | null => options.ephemeral?.(index) ?? null
 
@@ -139,17 +139,17 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
     })
     actor.state = first.state
     actor.isOn = true
-    carryOut(actor, first.effects)
+    applyEffects(actor, first.effects)
     for (const other of actors) if (other !== actor) connect(actor, other)
   }
 
   const connect = (a: Actor, b: Actor): void => {
-    if (!a.isOn || !b.isOn || cut.has(a) || cut.has(b)) return
+    if (!a.isOn || !b.isOn || isolated.has(a) || isolated.has(b)) return
     world.tell(a, { kind: 'connected', peer: b.id })
     world.tell(b, { kind: 'connected', peer: a.id })
   }
 
-  const part = (actor: Actor): void => {
+  const disconnect = (actor: Actor): void => {
     for (const other of actors) {
       if (other === actor || !other.state.links.has(actor.id)) continue
       if (other.isOn) world.tell(other, { kind: 'disconnected', peer: actor.id })
@@ -157,7 +157,7 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
     }
   }
 
-  const carryOut = (actor: Actor, effects: readonly Effect[]): void => {
+  const applyEffects = (actor: Actor, effects: readonly Effect[]): void => {
     for (const effect of effects) {
       switch (effect.kind) {
         case 'persist':
@@ -213,7 +213,7 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
     for (let next = queue.shift(); next !== undefined; next = queue.shift()) {
       const { from, to: id, message } = next
       const to = actors.find((actor) => actor.id === id)
-      if (to === undefined || !to.isOn || cut.has(from) || cut.has(to)) continue
+      if (to === undefined || !to.isOn || isolated.has(from) || isolated.has(to)) continue
       if (!from.state.links.has(id) || world.drop(from, to, message)) continue
       if (to.core !== PRESENT && !to.core.messageSchema.safeParse(message).success) continue
       takeStep(to, { kind: 'message', from: from.id, message })
@@ -222,7 +222,7 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
   }
 
   const takeStep = (actor: Actor, event: Event): void =>
-    carryOut(actor, actor.core.step(actor.keys.crypto, actor.state, world.now, event))
+    applyEffects(actor, actor.core.step(actor.keys.crypto, actor.state, world.now, event))
 
   const world: TestWorld = {
     actors,
@@ -261,7 +261,7 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
       }
     },
     switchOff: (actor) => {
-      part(actor)
+      disconnect(actor)
       actor.isOn = false
     },
     switchOn: (actor) => {
@@ -270,11 +270,11 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
     },
     restart: boot,
     isolate: (actor) => {
-      part(actor)
-      cut.add(actor)
+      disconnect(actor)
+      isolated.add(actor)
     },
     rejoin: (actor) => {
-      cut.delete(actor)
+      isolated.delete(actor)
       for (const other of actors) if (other !== actor) connect(actor, other)
     },
   }
@@ -307,7 +307,7 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
       id: keys.id,
       settings,
       claim,
-      state: unborn(keys, settings, claim),
+      state: placeholderState(keys, settings, claim),
       core: options.core?.(i) ?? PRESENT,
       isOn: false,
       disk: null,
@@ -323,7 +323,7 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
   return world
 }
 
-function unborn(keys: Keys, settings: Settings, claim: Claim): NodeState {
+function placeholderState(keys: Keys, settings: Settings, claim: Claim): NodeState {
   return start(keys.crypto, millis(0), { ...FIRST_START, id: keys.id, settings, claim }).state
 }
 

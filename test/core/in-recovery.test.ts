@@ -16,8 +16,8 @@ import {
   type TestWorld,
 } from './harness.ts'
 
-/** A cluster in which one server has just booted another slot. */
-async function withStandIn(code: StandIn['code'], count = 3) {
+/** Returns a cluster in which one server has just booted its passive slot or its recovery system. */
+async function withFallbackBoot(code: StandIn['code'], count = 3) {
   const slots = new Map<number, StandIn>()
   const world = await formed({
     count,
@@ -56,7 +56,7 @@ function eventsOn(world: TestWorld, actor: Actor): string[] {
 }
 
 describe('a machine that has booted its recovery system', async () => {
-  const { world, machine, other } = await withStandIn('boot.recovery')
+  const { world, machine, other } = await withFallbackBoot('boot.recovery')
   const leader = leaderOf(world)
   const heartbeat = sent(leader, 'lead').at(-1) ?? expect.fail('it leads')
 
@@ -89,7 +89,7 @@ describe('a machine that has booted its recovery system', async () => {
 })
 
 test('other members show a machine as "in recovery" from the time it boots its recovery system until it is repaired', async () => {
-  const { world, machine, other, repair } = await withStandIn('boot.recovery')
+  const { world, machine, other, repair } = await withFallbackBoot('boot.recovery')
   expect(eventsOn(world, other)).toEqual([`problem.appeared: ${machine.claim.name} says: it fell`])
   for (const member of [leaderOf(world), other]) {
     expect(codesOn(world, member)).toEqual([`node.recovery.${machine.claim.name}`])
@@ -102,7 +102,7 @@ test('other members show a machine as "in recovery" from the time it boots its r
 })
 
 test('a machine in the recovery system is reported as unreachable once it powers off', async () => {
-  const { world, machine, other } = await withStandIn('boot.recovery')
+  const { world, machine, other } = await withFallbackBoot('boot.recovery')
   world.pass(20_000)
   world.switchOff(machine)
   world.pass(60_000)
@@ -110,7 +110,7 @@ test('a machine in the recovery system is reported as unreachable once it powers
 })
 
 test('a server that has booted its recovery system does not vote, even if no leader can be elected without its vote', async () => {
-  const { world, machine, other } = await withStandIn('boot.recovery')
+  const { world, machine, other } = await withFallbackBoot('boot.recovery')
   world.switchOff(leaderOf(world))
   world.pass(120_000)
   expect(other.state.replication.leader).toBeNull()
@@ -118,14 +118,14 @@ test('a server that has booted its recovery system does not vote, even if no lea
 })
 
 test('the leader replaces a server with an agent if the server stays in its recovery system', async () => {
-  const { world, machine } = await withStandIn('boot.recovery', 4)
+  const { world, machine } = await withFallbackBoot('boot.recovery', 4)
   world.pass(180_000)
   const { voters } = planIn(leaderOf(world)).plan
   expect([voters.length, voters.includes(machine.id)]).toEqual([3, false])
 })
 
 test('a machine that fell back to the OS image in its passive slot stays ready, and both the machine and its peers report a problem', async () => {
-  const { world, machine, other, repair } = await withStandIn('boot.passive')
+  const { world, machine, other, repair } = await withFallbackBoot('boot.passive')
   expect(eventsOn(world, machine)).toEqual([`problem.appeared: ${machine.claim.name}: it fell`])
   expect(statusIn(world, machine).self.stage).toBe('ready')
   expect(codesOn(world, machine)).toEqual(['boot.passive'])

@@ -251,21 +251,21 @@ describe('k3s agents', () => {
 
   test('inherit a replaced machine’s name only after that machine’s Kubernetes Node is deleted', async () => {
     const world = await running({ count: 5 })
-    const [old, heir] = atLeast(2, agentsOf(world))
+    const [old, replacement] = atLeast(2, agentsOf(world))
     const leader = leaderOf(world)
     const nameOf = (of: Actor): string | undefined =>
       planIn(leader).plan.members.find(({ id }) => id === of.id)?.name
-    const [oldName, firstName] = [nameOf(old) ?? '', nameOf(heir) ?? '']
+    const [oldName, firstName] = [nameOf(old) ?? '', nameOf(replacement) ?? '']
     const node = (name: string) => ({ name, ready: true, version: null })
     work(world, (actor) => (actor === leader ? { nodes: [node(oldName), node(firstName)] } : {}))
-    const command = { verb: 'replace', old: old.id, new: heir.id } as const
+    const command = { verb: 'replace', old: old.id, new: replacement.id } as const
     const asked = { request: 'replace', who: 'root', why: null, operator: null }
     world.tell(leader, { kind: 'command', command, ...asked })
     world.pass(5_000)
     expect(orderOf(leader).gone).toContain(oldName)
-    expect(nameOf(heir)).toBe(firstName)
+    expect(nameOf(replacement)).toBe(firstName)
     work(world, (actor) => (actor === leader ? { nodes: [node(firstName)] } : {}))
-    world.until(() => nameOf(heir) === oldName)
+    world.until(() => nameOf(replacement) === oldName)
     world.pass(1_000)
     expect(orderOf(leader).gone).toEqual([firstName])
   })

@@ -44,7 +44,7 @@ describe('in a large cluster,', () => {
     const former = defined(agent.state.formerPlans.find(({ index }) => index === patch.patch.baseIndex))
     world.drop = () => true
     /** Delivers the patch to an agent that has the plan `own`, and returns the agent's reaction. */
-    const hears = (changes: Partial<MessageOf<'plan.patch'>>, own = former) => {
+    const deliverPatch = (changes: Partial<MessageOf<'plan.patch'>>, own = former) => {
       agent.state.durable = { ...agent.state.durable, certified: own }
       const before = sent(agent, 'plan.pull').length
       world.hear(agent, leader.id, { ...patch, ...changes })
@@ -52,19 +52,19 @@ describe('in a large cluster,', () => {
       return { index: planIn(agent).index, asked: asked?.index ?? null }
     }
     const { index } = former
-    const elsewhere = { ...patch.patch, rest: { ...patch.patch.rest, era: former.base } }
-    expect(hears({ patch: elsewhere })).toEqual({ index, asked: null })
+    const otherGeneration = { ...patch.patch, rest: { ...patch.patch.rest, era: former.base } }
+    expect(deliverPatch({ patch: otherGeneration })).toEqual({ index, asked: null })
     expect(logged(agent, 'message.refused')).toEqual([])
     // The agent already has the resulting plan.
     if (certified === null) throw new Error('no plan')
-    expect(hears({}, certified)).toEqual({ index: certified.index, asked: null })
-    expect(hears({}, { ...former, index: index - 1, plan: { ...former.plan, acts: 7 } })).toEqual({
+    expect(deliverPatch({}, certified)).toEqual({ index: certified.index, asked: null })
+    expect(deliverPatch({}, { ...former, index: index - 1, plan: { ...former.plan, acts: 7 } })).toEqual({
       index: index - 1,
       asked: index - 1,
     })
     // With a different plan at the same index, the agent must request the whole plan.
-    expect(hears({}, { ...former, plan: { ...former.plan, acts: 7 } })).toEqual({ index, asked: 0 })
-    expect(hears({})).toEqual({ index: patch.certified.index, asked: null })
+    expect(deliverPatch({}, { ...former, plan: { ...former.plan, acts: 7 } })).toEqual({ index, asked: 0 })
+    expect(deliverPatch({})).toEqual({ index: patch.certified.index, asked: null })
     agent.state.durable = { ...agent.state.durable, certified }
   })
 })

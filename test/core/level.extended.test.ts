@@ -34,10 +34,15 @@ import { slotted, upgrade } from './os-harness.ts'
 
 const OLDEST = coreOf('oldest')
 const RAISE = { verb: 'raise', level: LEVEL } as const
-const HIDDEN = { failoverAfterMs: 20_000, operators: [nodeId('boss')], readers: [nodeId('guest')] }
+const LEVEL_16_SETTINGS = { failoverAfterMs: 20_000, operators: [nodeId('boss')], readers: [nodeId('guest')] }
 const planOf = (world: TestWorld) => planIn(leaderOf(world)).plan
 
-function give(world: TestWorld, command: Command, why: string | null = null, at = leaderOf(world)): string {
+function resultOf(
+  world: TestWorld,
+  command: Command,
+  why: string | null = null,
+  at = leaderOf(world),
+): string {
   const { ok, message } = runCommand(world, at, command, { why })
   return ok ? 'ok' : message
 }
@@ -54,8 +59,8 @@ function install(world: TestWorld, actors: readonly Actor[], core: Core = PRESEN
 
 describe('a new cluster', () => {
   test('starts at the newest format level, although its genesis stays readable by muster 0.2.0', async () => {
-    const world = await running({ count: 3, cluster: HIDDEN })
-    expect(planOf(world)).toMatchObject({ level: LEVEL, settings: HIDDEN })
+    const world = await running({ count: 3, cluster: LEVEL_16_SETTINGS })
+    expect(planOf(world)).toMatchObject({ level: LEVEL, settings: LEVEL_16_SETTINGS })
     expect(sent(leaderOf(world), 'offer')[0]?.causes.map(({ what }) => what.kind)).toEqual(['level', 'lead'])
     const { id: _, ...certified } = genesisIn(world.actor(0))
     expect(OLDEST.messageSchema.safeParse({ kind: 'genesis.share', certified }).success).toBe(true)
@@ -74,7 +79,7 @@ describe('a new cluster', () => {
     expect(genesisIn(old).id).toBe(genesisIn(server).id)
     for (const actor of world.actors)
       expect(JSON.stringify(statusIn(world, actor).problems)).toContain('format level 16')
-    expect(give(world, { verb: 'approve', node: old.id, as: 'agent' })).toContain('its muster is too old')
+    expect(resultOf(world, { verb: 'approve', node: old.id, as: 'agent' })).toContain('its muster is too old')
     install(world, [old])
     expect(planOf(world).members).toHaveLength(2)
     for (const actor of world.actors)
@@ -133,7 +138,7 @@ describe('after a power cut between bootstrap and the first Raft log entry,', ()
     expect(logged(leaderOf(world), 'level.founders-unknown')).toHaveLength(losesLevels ? 1 : 0)
     install(world, world.actors.toReversed())
     expect(levelOf(planOf(world))).toBe(15)
-    expect(give(world, RAISE)).toBe('ok')
+    expect(resultOf(world, RAISE)).toBe('ok')
   })
 })
 
@@ -149,7 +154,7 @@ test.each([
 ])('the hint about an unreachable machine %s', async (_, core, isRaised, isNamed) => {
   const world = await running({ count: 3, core: () => core })
   install(world, world.actors)
-  if (isRaised) expect(give(world, RAISE)).toBe('ok')
+  if (isRaised) expect(resultOf(world, RAISE)).toBe('ok')
   const codesAfterLossOf = (index: number): string[] => {
     world.switchOff(world.actor(index))
     work(world, () => ({ healthy: false }))
@@ -165,22 +170,22 @@ describe('a cluster formed by muster 0.2.0', () => {
   test('refuses to raise its format level until every machine reports a new enough muster release', async () => {
     const world = await formed({ count: 3, core: (i) => (i === 2 ? OLDEST : PRESENT) })
     const [first, old] = [world.actor(0), world.actor(2)]
-    expect(give(world, RAISE, null, first)).toMatch(/on host-2 is too old .* 16$/)
+    expect(resultOf(world, RAISE, null, first)).toMatch(/on host-2 is too old .* 16$/)
     install(world, world.actors)
-    expect(give(world, { verb: 'config', settings: HIDDEN, acceptDowntime: false })).toContain(
+    expect(resultOf(world, { verb: 'config', settings: LEVEL_16_SETTINGS, acceptDowntime: false })).toContain(
       'needs format level 16',
     )
     for (const { disk } of world.actors) expect(OLDEST.durableSchema.safeParse(disk).success).toBe(true)
     world.switchOff(old)
     world.pass(30_000)
-    expect(give(world, RAISE)).toContain('version on host-2 is unknown')
+    expect(resultOf(world, RAISE)).toContain('version on host-2 is unknown')
     install(world, [old])
-    expect(give(world, RAISE)).toBe('ok')
+    expect(resultOf(world, RAISE)).toBe('ok')
     expect(planIn(old).plan).toMatchObject({ level: LEVEL, raisedFrom: 15 })
   })
 
   test('keeps every machine’s k3s configuration unchanged when the format level is raised during a rollout', async () => {
-    const world = await running({ count: 3, cluster: HIDDEN, core: () => OLDEST })
+    const world = await running({ count: 3, cluster: LEVEL_16_SETTINGS, core: () => OLDEST })
     install(world, followersOf(world))
     const { k3s } = planOf(world).settings
     const version = 'v1.30.1+k3s1'
@@ -189,13 +194,13 @@ describe('a cluster formed by muster 0.2.0', () => {
       settings: { k3s: k3s && { ...k3s, version } },
       acceptDowntime: false,
     } as const
-    expect(give(world, command, `changed: distribution.version to ${version}`)).toBe('ok')
-    give(world, { verb: 'rollout', to: 'pause' })
+    expect(resultOf(world, command, `changed: distribution.version to ${version}`)).toBe('ok')
+    resultOf(world, { verb: 'rollout', to: 'pause' })
     install(world, [leaderOf(world)])
     const [orders, settings] = [world.actors.map(orderOf), settingsOf(planOf(world))]
-    expect(give(world, RAISE)).toBe('ok')
+    expect(resultOf(world, RAISE)).toBe('ok')
     const plan = planOf(world)
-    expect(plan.settings).toEqual({ ...settings, ...HIDDEN })
+    expect(plan.settings).toEqual({ ...settings, ...LEVEL_16_SETTINGS })
     expect(plan.history).toContainEqual(expect.objectContaining({ cause: 'configured', version }))
     expect(plan.rollout?.before?.settings.server.env).toEqual({})
     expect(world.actors.map(orderOf)).toEqual(orders)
@@ -207,7 +212,7 @@ describe('a cluster formed by muster 0.2.0', () => {
       const k3s = distribution === 'k3s' ? plainKubernetes() : null
       const world = await createWorld({
         count: 3,
-        cluster: { ...HIDDEN, servers: 3, distribution, k3s },
+        cluster: { ...LEVEL_16_SETTINGS, servers: 3, distribution, k3s },
         core: (i) => (i === 0 ? OLDEST : PRESENT),
       })
       for (const actor of world.actors)
@@ -217,10 +222,12 @@ describe('a cluster formed by muster 0.2.0', () => {
         })
       world.until(() => isFormed(world) && heartbeatIn(settingsOf(planOf(world))) === 1_000)
       const operators = ['reader:guest', 'chief'].map(nodeId)
-      expect(give(world, { verb: 'config', settings: { operators, k3s }, acceptDowntime: true })).toBe('ok')
+      expect(resultOf(world, { verb: 'config', settings: { operators, k3s }, acceptDowntime: true })).toBe(
+        'ok',
+      )
       expect(world.actors.flatMap((actor) => logged(actor, 'message.refused'))).toEqual([])
       install(world, world.actors)
-      expect(give(world, RAISE)).toBe('ok')
+      expect(resultOf(world, RAISE)).toBe('ok')
       expect(planOf(world).settings).toMatchObject({ operators: ['chief'], readers: ['guest'] })
       expect(heartbeatIn(planOf(world).settings)).toBe(1_000)
     },
@@ -243,36 +250,36 @@ describe('a cluster formed by muster 0.2.0', () => {
 test('the cluster refuses to raise its format level during an OS rollout, and refuses an OS rollback to a muster release that is too old for the raised level', async () => {
   const world = await slotted({ count: 3, core: () => OLDEST })
   install(world, world.actors)
-  const tellSlots = (fallback: number): void => {
+  const reportSlots = (fallback: number): void => {
     for (const [actor, slots] of world.slots) {
       slots.facts = { ...slots.facts, levels: { fallback, recovery: null } }
       world.tell(actor, { kind: 'os', facts: slots.facts })
     }
     world.pass(5_000)
   }
-  tellSlots(15)
+  reportSlots(15)
   upgrade(world, leaderOf(world), 'good-1', { canary: 1 })
   world.workUntil(() => planOf(world).act !== null)
-  expect(give(world, RAISE)).toMatch(/a new OS image waits|during an OS upgrade/)
+  expect(resultOf(world, RAISE)).toMatch(/a new OS image waits|during an OS upgrade/)
   world.workUntil(() => planOf(world).os?.state === 'paused')
-  expect(give(world, RAISE)).toMatch(/a new OS image waits/)
-  give(world, { verb: 'rollout', to: 'resume' })
+  expect(resultOf(world, RAISE)).toMatch(/a new OS image waits/)
+  resultOf(world, { verb: 'rollout', to: 'resume' })
   world.workUntil(() => planOf(world).os?.moved.length === 3)
-  tellSlots(15)
+  reportSlots(15)
   for (const actor of world.actors)
     expect(statusIn(world, actor).nodes.map(({ os }) => os.levels?.fallback)).toEqual([15, 15, 15])
-  expect(give(world, RAISE)).toBe('ok')
+  expect(resultOf(world, RAISE)).toBe('ok')
   const back = { verb: 'rollout', to: 'rollback' } as const
-  expect(give(world, back)).toContain('the previous image of host-0, host-1, host-2 is not known')
-  tellSlots(LEVEL)
-  expect(give(world, back)).toBe('ok')
+  expect(resultOf(world, back)).toContain('the previous image of host-0, host-1, host-2 is not known')
+  reportSlots(LEVEL)
+  expect(resultOf(world, back)).toBe('ok')
 })
 
 describe('the record that a machine was removed for a factory reset', () => {
   const MARK = '0123abcd'
-  function outliveHistory(world: TestWorld): void {
+  function overflowHistory(world: TestWorld): void {
     for (let i = 0; i < HISTORY_MAX; i++)
-      expect(give(world, { verb: 'config', settings: { maxNodes: 10 + i }, acceptDowntime: false })).toBe(
+      expect(resultOf(world, { verb: 'config', settings: { maxNodes: 10 + i }, acceptDowntime: false })).toBe(
         'ok',
       )
   }
@@ -284,31 +291,23 @@ describe('the record that a machine was removed for a factory reset', () => {
     const world = await formed({ count: 4 })
     world.pass(10_000)
     const [{ id } = world.actor(0)] = which(world)
-    expect(give(world, { verb: 'remove', node: id, reset: MARK })).toBe('ok')
+    expect(resultOf(world, { verb: 'remove', node: id, reset: MARK })).toBe('ok')
     world.pass(10_000)
-    outliveHistory(world)
+    overflowHistory(world)
     expect(resetMarkOf(planOf(world), id)).toBe(MARK)
   })
 
   test.each([
-    [
-      'kept when the history is pruned in a cluster that has raised its format level since muster 0.2.0',
-      true,
-      MARK,
-    ],
-    [
-      'lost when the history is pruned in a cluster that still has the format level of muster 0.2.0',
-      false,
-      MARK_FORGOTTEN,
-    ],
+    ['kept despite history pruning if the cluster was raised from format level 15', true, MARK],
+    ['lost through history pruning if the cluster stays at format level 15', false, MARK_FORGOTTEN],
   ])('is %s', async (_, isRaised, mark) => {
     const world = await formed({ count: 4, core: () => OLDEST })
     const [{ id } = world.actor(0)] = agentsOf(world)
-    give(world, { verb: 'remove', node: id }, `factory reset ${MARK}: full`)
+    resultOf(world, { verb: 'remove', node: id }, `factory reset ${MARK}: full`)
     install(world, world.actors)
     expect(resetMarkOf(planOf(world), id)).toBe(MARK)
-    if (isRaised) give(world, RAISE)
-    outliveHistory(world)
+    if (isRaised) resultOf(world, RAISE)
+    overflowHistory(world)
     expect(resetMarkOf(planOf(world), id)).toBe(mark)
   })
 })
@@ -356,9 +355,9 @@ test('the simulator and the end-to-end tests check compatibility against the sam
 })
 
 test.each([
-  // These two raise the level, so they are valid below it.
+  // This plan change and this command raise the format level, so they must be valid at the lower level.
   ['oldest', ['cause.level', 'command.raise']],
-  // That release drops unknown keys of unsigned messages, so these keys need no higher level.
+  // muster 0.3.0 drops unknown keys of unsigned messages, so these keys need no higher level.
   [
     '0.3.0',
     [
@@ -395,9 +394,9 @@ test('agents receive the updated list of an app’s container image archives wit
   const world = await running({ count: 4 })
   const add = { sha256: 'a'.repeat(64), size: 1, images: ['shop:1'], architectures: ['amd64'] }
   for (const app of ['shop', 'till', 'shop'])
-    expect(give(world, { verb: 'archives', app, add, drop: [] })).toBe('ok')
+    expect(resultOf(world, { verb: 'archives', app, add, drop: [] })).toBe('ok')
   expect(planOf(world)).toMatchObject({ archives: [{ app: 'till' }, { app: 'shop' }], rollout: null })
-  give(world, { verb: 'archives', app: 'till', add: null, drop: [add.sha256] })
+  resultOf(world, { verb: 'archives', app: 'till', add: null, drop: [add.sha256] })
   configure(world, { version: 'v1.30.4+k3s1' })
   world.pass(10_000)
   expect(agentsOf(world).map((agent) => planIn(agent).plan.archives)).toEqual([[{ ...add, app: 'shop' }]])

@@ -347,10 +347,10 @@ describe('cloud-config settings embedded in an OS upgrade image', () => {
   })
 
   it('fail the trial boot if they change the network configuration and the machine then reaches no other member', () => {
-    const error = (...heard: boolean[]) =>
+    const error = (...peersAlive: boolean[]) =>
       carriedError(
         files.directory,
-        heard.map((alive) => ({ alive })),
+        peersAlive.map((alive) => ({ alive })),
       )
     bootSystem(1, CARL)
     expect([error(false), error(false, true), error()]).toEqual([

@@ -1,4 +1,4 @@
-/** The files of docs/cloud-config.md, filled in. */
+/** The example files from docs/cloud-config.md, with test values in place of the placeholders. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { TOKEN } from '../config-files.ts'

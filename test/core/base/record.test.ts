@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { RECORD_BYTES_MAX, recordSchema, signRecord, verifyRecord } from '../../../src/core/base/record.ts'
 import { createWorld } from '../harness.ts'
 
-async function own() {
+async function setUp() {
   const world = await createWorld({ count: 2, expect: 9 })
   const [a, b] = [world.actor(0), world.actor(1)]
   const signed = a.state.gossip.records.get(a.id)?.signed
@@ -12,13 +12,13 @@ async function own() {
 
 describe('a node’s signed gossip record', () => {
   test('passes verification if the signer is the node that the record describes', async () => {
-    const { a, b, signed } = await own()
+    const { a, b, signed } = await setUp()
     expect(verifyRecord(b.keys.crypto, signed)).toBe(true)
     expect(verifyRecord(b.keys.crypto, signRecord(a.keys.crypto, signed.record))).toBe(true)
   })
 
   test('fails verification if it is signed by another node, modified or unsigned', async () => {
-    const { b, signed } = await own()
+    const { b, signed } = await setUp()
     const { crypto } = b.keys
     expect(verifyRecord(crypto, signRecord(crypto, signed.record))).toBe(false)
     expect(
@@ -31,7 +31,7 @@ describe('a node’s signed gossip record', () => {
   })
 
   test('is rejected if it exceeds the size limit, even with a valid signature', async () => {
-    const { a, signed } = await own()
+    const { a, signed } = await setUp()
     const addresses = Array.from({ length: 32 }, () => '/'.repeat(256))
     const large = signRecord(a.keys.crypto, {
       ...signed.record,
@@ -53,7 +53,7 @@ describe('a node’s signed gossip record', () => {
     ['CPU count (zero)', { cpus: 0 }],
     ['memory size (too large)', { memoryMiB: 2 ** 41 }],
   ])('fails schema validation with an invalid %s', async (_what, changes) => {
-    const { signed } = await own()
+    const { signed } = await setUp()
     const { record } = signed
     expect(recordSchema.safeParse(record).success).toBe(true)
     expect(recordSchema.safeParse({ ...record, claim: { ...record.claim, ...changes } }).success).toBe(false)

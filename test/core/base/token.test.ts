@@ -181,7 +181,7 @@ describe('a network token that is pinned to one cluster ID', () => {
 })
 
 test('the rendezvous key for peer discovery changes if the day, the network name or the token’s secret changes', () => {
-  const placeOf = (made: ReturnType<typeof token>, day: number): string =>
+  const keyOf = (made: ReturnType<typeof token>, day: number): string =>
     Buffer.from(rendezvousKey(made, day)).toString('hex')
   const other = makeToken(
     SECRET.map((byte) => byte ^ 1),
@@ -190,14 +190,14 @@ test('the rendezvous key for peer discovery changes if the day, the network name
     null,
   )
   const all = [
-    placeOf(token(), 20_000),
-    placeOf(token(), 20_001),
-    placeOf(other, 20_000),
-    placeOf(makeToken(SECRET, 3, 'shop-13', null), 20_000),
+    keyOf(token(), 20_000),
+    keyOf(token(), 20_001),
+    keyOf(other, 20_000),
+    keyOf(makeToken(SECRET, 3, 'shop-13', null), 20_000),
     Buffer.from(deriveKeys(token()).psk.reveal()).toString('hex'),
   ]
   expect(new Set(all).size).toBe(all.length)
-  expect(placeOf(pinToken(token(), PIN), 20_000)).toBe(all[0])
+  expect(keyOf(pinToken(token(), PIN), 20_000)).toBe(all[0])
   expect(all[0]).toHaveLength(64)
 })
 

@@ -9,11 +9,11 @@ import type { Message, MessageOf } from '../../../src/core/protocol.ts'
 import { atLeast, defined } from '../../defined.ts'
 import { type Actor, createWorld, genesisIn, logged, sent, statusIn, type TestWorld } from '../harness.ts'
 
-const geneses = ({ actors }: TestWorld): Set<string> =>
+const genesisIds = ({ actors }: TestWorld): Set<string> =>
   new Set(actors.flatMap(({ state }) => (state.genesisId === null ? [] : [state.genesisId])))
 
-/** Too few machines are present for any to become a candidate. The test sends the candidates' messages. */
-const quiet = (count = 3): Promise<TestWorld> => createWorld({ count, expect: 9 })
+/** Starts too few machines for any of them to begin bootstrap, so that the test can send the Paxos messages. */
+const belowQuorum = (count = 3): Promise<TestWorld> => createWorld({ count, expect: 9 })
 
 const prepare = (inTerm: number): Message => ({ kind: 'prepare', term: term(inTerm), expect: 9 })
 const lastOf = <K extends Message['kind']>(actor: Actor, kind: K): MessageOf<K> => {
@@ -50,7 +50,7 @@ describe('bootstrap', () => {
     async (count) => {
       const world = await createWorld({ count })
       world.until(() => world.actors.every(({ state }) => state.genesisId !== null))
-      expect(geneses(world).size).toBe(1)
+      expect(genesisIds(world).size).toBe(1)
       expect(genesisIn(world.actor(0)).genesis.members).toHaveLength(count)
     },
   )
@@ -58,7 +58,7 @@ describe('bootstrap', () => {
   test('does not start if only three of five expected machines are present', async () => {
     const world = await createWorld({ count: 3, expect: 5 })
     world.pass(3_600_000)
-    expect(geneses(world).size).toBe(0)
+    expect(genesisIds(world).size).toBe(0)
     expect(world.actors.flatMap((actor) => sent(actor, 'prepare'))).toEqual([])
     expect(statusIn(world, world.actor(0)).waitingFor[0]).toContain('2 more machines: 3 of 5 are here')
   })
@@ -66,9 +66,9 @@ describe('bootstrap', () => {
   test('forms the cluster only after a waiting period if four of five expected machines are present', async () => {
     const world = await createWorld({ count: 4, expect: 5 })
     world.pass(2_900)
-    expect(geneses(world).size).toBe(0)
+    expect(genesisIds(world).size).toBe(0)
     world.pass(3_000)
-    expect(geneses(world).size).toBe(1)
+    expect(genesisIds(world).size).toBe(1)
     expect(genesisIn(world.actor(0)).genesis.members).toHaveLength(4)
   })
 
@@ -77,17 +77,17 @@ describe('bootstrap', () => {
     world.pass(2_500)
     world.switchOn(world.actor(4))
     world.pass(2_500)
-    expect(geneses(world).size).toBe(0)
+    expect(genesisIds(world).size).toBe(0)
     world.pass(3_000)
-    expect(geneses(world).size).toBe(1)
+    expect(genesisIds(world).size).toBe(1)
   })
 
   test('forms the cluster only after a waiting period for peer discovery if a single machine is expected', async () => {
     const world = await createWorld({ count: 1 })
     world.pass(2_900)
-    expect(geneses(world).size).toBe(0)
+    expect(genesisIds(world).size).toBe(0)
     world.pass(200)
-    expect(geneses(world).size).toBe(1)
+    expect(genesisIds(world).size).toBe(1)
   })
 
   test('records a machine’s new name in the genesis if the machine was renamed while waiting for peers', async () => {
@@ -106,13 +106,13 @@ describe('bootstrap', () => {
   })
 
   test('forms a cluster with one server if two of the three machines are configured never to be servers', async () => {
-    for (let able = 0; able < 3; able++) {
+    for (let serverIndex = 0; serverIndex < 3; serverIndex++) {
       const world = await createWorld({
         count: 3,
-        claim: (i) => (i === able ? {} : { serverPreference: 'never' }),
+        claim: (i) => (i === serverIndex ? {} : { serverPreference: 'never' }),
       })
       world.until(() => world.actors.every(({ state }) => state.genesisId !== null))
-      expect(genesisIn(world.actor(0)).genesis.voters).toEqual([world.actor(able).id])
+      expect(genesisIn(world.actor(0)).genesis.voters).toEqual([world.actor(serverIndex).id])
     }
   })
 
@@ -131,13 +131,13 @@ describe('bootstrap', () => {
     expect(world.actors.flatMap((actor) => sent(actor, 'prepare'))).toEqual([])
     world.rejoin(world.actor(2))
     world.pass(20_000)
-    expect(geneses(world).size).toBe(1)
+    expect(genesisIds(world).size).toBe(1)
   })
 
   test('does not count a machine that expects a different cluster size, and reports both sizes', async () => {
     const world = await createWorld({ count: 3, expect: 3, settings: (i) => (i === 2 ? { expect: 4 } : {}) })
     world.pass(60_000)
-    expect(geneses(world).size).toBe(0)
+    expect(genesisIds(world).size).toBe(0)
     const codes = statusIn(world, world.actor(0)).problems.filter((p) => p.code === 'founding.expect-differs')
     expect(codes[0]?.message).toMatch(/this node expects 3 machines, but host-2 expects 4$/)
   })
@@ -165,7 +165,7 @@ describe('bootstrap', () => {
     const pin = (await createWorld({ count: 1 })).actor(0).settings.networkId
     const world = await createWorld({ count: 3, settings: (i) => (i === 2 ? { pin } : {}) })
     world.pass(60_000)
-    expect(geneses(world).size).toBe(0)
+    expect(genesisIds(world).size).toBe(0)
     expect(bootstrapRefusal(world.actor(2).state, world.now)).toBe('pinned')
   })
 
@@ -177,14 +177,14 @@ describe('bootstrap', () => {
       distribution: (i) => (i === 3 ? data : NO_DATASTORE),
     })
     world.pass(120_000)
-    expect(geneses(world).size).toBe(0)
+    expect(genesisIds(world).size).toBe(0)
     expect(bootstrapRefusal(world.actor(0).state, world.now)).toBe('datastore')
   })
 })
 
 describe('a node that receives a Paxos prepare request for bootstrap', () => {
   test('saves its promise to disk, and refuses a second candidate in the same term even after a restart', async () => {
-    const world = await quiet()
+    const world = await belowQuorum()
     const [a, b, c] = [world.actor(0), world.actor(1), world.actor(2)]
     world.hear(a, b.id, prepare(1))
     expect(lastOf(a, 'promise').promise.candidate).toBe(b.id)
@@ -199,7 +199,7 @@ describe('a node that receives a Paxos prepare request for bootstrap', () => {
   })
 
   test('resends its Paxos promise if the same candidate repeats the request', async () => {
-    const world = await quiet()
+    const world = await belowQuorum()
     const [a, b] = [world.actor(0), world.actor(1)]
     world.hear(a, b.id, prepare(1))
     world.hear(a, b.id, prepare(1))
@@ -207,7 +207,7 @@ describe('a node that receives a Paxos prepare request for bootstrap', () => {
   })
 
   test('sends no promise if the node has already promised a higher term', async () => {
-    const world = await quiet()
+    const world = await belowQuorum()
     const [a, b, c] = [world.actor(0), world.actor(1), world.actor(2)]
     world.hear(a, b.id, prepare(5))
     world.hear(a, c.id, prepare(4))
@@ -216,7 +216,7 @@ describe('a node that receives a Paxos prepare request for bootstrap', () => {
   })
 
   test('refuses the request if the candidate expects a different cluster size', async () => {
-    const world = await quiet()
+    const world = await belowQuorum()
     const [a, b] = [world.actor(0), world.actor(1)]
     world.hear(a, b.id, { kind: 'prepare', term: term(1), expect: 3 })
     expect(sent(a, 'promise')).toEqual([])
@@ -224,7 +224,7 @@ describe('a node that receives a Paxos prepare request for bootstrap', () => {
   })
 
   test('refuses the request if the candidate’s term exceeds the node’s term by more than the maximum allowed jump', async () => {
-    const world = await quiet()
+    const world = await belowQuorum()
     const [a, b] = [world.actor(0), world.actor(1)]
     world.hear(a, b.id, prepare(TERM_JUMP_MAX + 1))
     expect(sent(a, 'promise')).toEqual([])
@@ -242,7 +242,7 @@ describe('a node that receives a Paxos prepare request for bootstrap', () => {
     }
     for (const actor of [a, b, c]) world.switchOn(actor)
     world.pass(60_000)
-    expect(geneses(world).size).toBe(1)
+    expect(genesisIds(world).size).toBe(1)
     expect(c.state.durable.founding.term).toBeGreaterThan(3_500)
   })
 
@@ -253,7 +253,7 @@ describe('a node that receives a Paxos prepare request for bootstrap', () => {
     world.switchOn(late)
     world.hear(world.actor(0), late.id, { kind: 'prepare', term: term(7), expect: 3 })
     expect(lastOf(world.actor(0), 'founding.refused').reason).toBe('formed')
-    expect(geneses(world).size).toBe(1)
+    expect(genesisIds(world).size).toBe(1)
     expect(late.state.genesisId).toBe(world.actor(0).state.genesisId)
   })
 })
@@ -280,7 +280,7 @@ describe('in the Paxos round of bootstrap,', () => {
 
   test('a new proposer reuses an earlier genesis proposal if a node reports having accepted that proposal', async () => {
     const { world, candidate, first } = await halfAccepted(1)
-    world.until(() => geneses(world).size > 0)
+    world.until(() => genesisIds(world).size > 0)
     const others = world.actors.filter((actor) => actor !== candidate)
     expect(others.some((actor) => logged(actor, 'founding.adopt').length > 0)).toBe(true)
     const founder = others.find(({ state }) => state.genesisId !== null) ?? candidate
@@ -288,21 +288,21 @@ describe('in the Paxos round of bootstrap,', () => {
     expect(genesisIn(founder).certificate.term).toBeGreaterThan(1)
     world.switchOn(candidate)
     world.until(() => candidate.state.genesisId !== null)
-    expect(geneses(world).size).toBe(1)
+    expect(genesisIds(world).size).toBe(1)
   })
 
   test('the nodes agree on a new genesis if the first proposer crashes before any other node accepts its proposal', async () => {
     const { world, candidate } = await halfAccepted(0)
-    world.until(() => geneses(world).size > 0)
+    world.until(() => genesisIds(world).size > 0)
     expect(world.actors.flatMap((actor) => logged(actor, 'founding.adopt'))).toEqual([])
     world.switchOn(candidate)
     world.until(() => candidate.state.genesisId !== null)
-    expect(geneses(world).size).toBe(1)
+    expect(genesisIds(world).size).toBe(1)
   })
 
   test('a genesis proposal that a second proposer takes over records the terms of both proposers', async () => {
     const { world } = await halfAccepted(1)
-    world.until(() => geneses(world).size > 0)
+    world.until(() => genesisIds(world).size > 0)
     const adopter = defined(world.actors.find((actor) => logged(actor, 'founding.adopt').length > 0))
     const terms = lastOf(adopter, 'propose').proposal.layers.map((layer) => layer.term)
     expect(terms).toHaveLength(2)
@@ -310,7 +310,7 @@ describe('in the Paxos round of bootstrap,', () => {
   })
 
   test('the proposer picks the genesis with the highest term if the nodes have already accepted different ones', async () => {
-    const world = await quiet()
+    const world = await belowQuorum()
     const [a, b] = [world.actor(0), world.actor(1)]
     world.hear(a, b.id, prepare(9))
     const { promise } = lastOf(a, 'promise')
@@ -324,7 +324,7 @@ describe('in the Paxos round of bootstrap,', () => {
 })
 
 describe('during bootstrap, a signed vote for a proposed genesis', () => {
-  test('is not counted if the sender is unknown or the signature does not match the proposal', async () => {
+  test('is not counted if the sender forwards another node’s vote or copies another node’s signature', async () => {
     const world = await createWorld({ count: 3, off: () => true })
     world.drop = (_from, _to, message) => message.kind === 'accepted'
     for (const actor of world.actors) world.switchOn(actor)

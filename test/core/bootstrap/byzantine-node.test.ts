@@ -9,7 +9,7 @@ interface Attacker {
   readonly id: NodeId
   readonly say: (to: Actor, message: Message) => void
   /** Publishes a fresh record of the malicious node. */
-  readonly show: (says: Partial<NodeRecord>) => void
+  readonly show: (changes: Partial<NodeRecord>) => void
 }
 
 /** Starts the honest nodes and one extra, malicious node that has the token. */
@@ -21,12 +21,12 @@ async function withAttacker(
   const { id, keys, claim } = world.actor(honest)
   const say = (to: Actor, message: Message): void => world.hear(to, id, message)
   let seq = 0
-  const show = (says: Partial<NodeRecord>): void => {
+  const show = (changes: Partial<NodeRecord>): void => {
     seq += 1
     for (const founder of founders) {
       const own = founder.state.gossip.records.get(founder.id)?.signed.record
       if (own === undefined) throw new Error('a founder has no record')
-      const record = { ...own, id, claim, seq, session: 'lie', addresses: [], endpoints: [], ...says }
+      const record = { ...own, id, claim, seq, session: 'lie', addresses: [], endpoints: [], ...changes }
       say(founder, { kind: 'records', records: [signRecord(keys.crypto, record)] })
     }
   }
@@ -78,7 +78,7 @@ describe('bootstrap', () => {
   test.each([3, 4, 5])(
     'completes within a minute with %i machines even if a malicious node keeps starting new Paxos rounds',
     async (count) => {
-      for (const leap of [1, 1_000]) {
+      for (const termJump of [1, 1_000]) {
         for (const reach of [1, 2, count]) {
           const { world, founders, attacker } = await withAttacker(count)
           world.drop = () => true
@@ -87,18 +87,18 @@ describe('bootstrap', () => {
           const ms = delayMs(world, founders, (round) => {
             if (round % 50 === 0) attacker.show({ founding: true })
             for (const founder of founders.slice(0, reach)) {
-              const next = term(founder.state.durable.founding.term + leap)
+              const next = term(founder.state.durable.founding.term + termJump)
               attacker.say(founder, { kind: 'prepare', term: next, expect: count })
             }
           })
-          expect(ms, `${reach} are asked, ${leap} terms ahead`).toBeLessThan(60_000)
+          expect(ms, `${reach} are asked, ${termJump} terms ahead`).toBeLessThan(60_000)
         }
       }
     },
   )
 
   test('completes within a minute even if a malicious node refuses the Paxos requests of all honest nodes', async () => {
-    for (const stands of [false, true]) {
+    for (const alsoProposes of [false, true]) {
       const { world, founders, attacker } = await withAttacker(3)
       world.drop = (_from, _to, message) => message.kind === 'propose'
       for (const founder of founders) world.switchOn(founder)
@@ -115,10 +115,10 @@ describe('bootstrap', () => {
             promised,
             expect: 3,
           })
-          if (stands) attacker.say(founder, { kind: 'prepare', term: promised, expect: 3 })
+          if (alsoProposes) attacker.say(founder, { kind: 'prepare', term: promised, expect: 3 })
         }
       })
-      expect(ms, stands ? 'it stands besides' : 'it refuses').toBeLessThan(60_000)
+      expect(ms, alsoProposes ? 'it stands besides' : 'it refuses').toBeLessThan(60_000)
     }
   })
 

@@ -13,7 +13,7 @@ import {
 } from '../harness.ts'
 
 /** Returns a formed cluster, and the genesis of a second cluster on the same network. */
-async function two(
+async function twoClusters(
   pin: 'none' | 'own' | 'other' = 'none',
 ): Promise<{ world: TestWorld; other: ReturnType<typeof genesisIn> }> {
   const later = await createWorld({ count: 3, off: () => true })
@@ -34,42 +34,42 @@ async function two(
   return { world, other }
 }
 
-/** Makes a live non-member advertise this genesis. */
-function show(world: TestWorld, to: Actor, genesis: Actor['state']['genesisId']): void {
-  const stranger = world.actor(1)
-  const known = to.state.gossip.records.get(stranger.id)?.signed.record
-  const template = known ?? stranger.state.gossip.records.get(stranger.id)?.signed.record
+/** Delivers a gossip record in which node 1 advertises this genesis. */
+function advertise(world: TestWorld, to: Actor, genesis: Actor['state']['genesisId']): void {
+  const advertiser = world.actor(1)
+  const known = to.state.gossip.records.get(advertiser.id)?.signed.record
+  const template = known ?? advertiser.state.gossip.records.get(advertiser.id)?.signed.record
   if (template === undefined) throw new Error('no record')
-  const signed = signRecord(stranger.keys.crypto, { ...template, seq: template.seq + 500, genesis })
-  world.hear(to, stranger.id, { kind: 'records', records: [signed] })
+  const signed = signRecord(advertiser.keys.crypto, { ...template, seq: template.seq + 500, genesis })
+  world.hear(to, advertiser.id, { kind: 'records', records: [signed] })
 }
 
 describe('a node that has not joined a cluster', () => {
   test('adopts a genesis that a quorum of machines has validly signed', async () => {
-    const { world } = await two()
+    const { world } = await twoClusters()
     world.switchOn(world.actor(3))
     world.pass(3_000)
     expect(world.actor(3).state.genesisId).toBe(world.actor(0).state.genesisId)
   })
 
   test('requests the genesis from only one peer', async () => {
-    const { world } = await two()
+    const { world } = await twoClusters()
     world.switchOn(world.actor(3))
     world.pass(3_000)
     expect(sent(world.actor(3), 'genesis.pull')).toHaveLength(1)
   })
 
   test('rejects a genesis without a quorum of signatures', async () => {
-    const { world } = await two()
-    const [holder, newcomer] = [world.actor(0), world.actor(3)]
+    const { world } = await twoClusters()
+    const [sender, newcomer] = [world.actor(0), world.actor(3)]
     world.drop = () => true
     world.switchOn(newcomer)
-    const { genesis, certificate } = genesisIn(holder)
+    const { genesis, certificate } = genesisIn(sender)
     const half = { ...certificate, acceptances: certificate.acceptances.slice(0, 2) }
-    world.hear(newcomer, holder.id, { kind: 'genesis.share', certified: { genesis, certificate: half } })
+    world.hear(newcomer, sender.id, { kind: 'genesis.share', certified: { genesis, certificate: half } })
     expect(newcomer.state.genesisId).toBeNull()
     expect(logged(newcomer, 'message.refused').at(-1)?.fields.what).toBe('genesis')
-    world.hear(newcomer, holder.id, { kind: 'genesis.share', certified: { genesis, certificate } })
+    world.hear(newcomer, sender.id, { kind: 'genesis.share', certified: { genesis, certificate } })
     expect(newcomer.state.genesisId).not.toBeNull()
   })
 
@@ -90,11 +90,11 @@ describe('a node that has not joined a cluster', () => {
   })
 
   test('joins neither of two visible clusters, and reports genesis.conflict', async () => {
-    const { world, other } = await two()
+    const { world, other } = await twoClusters()
     const newcomer = world.actor(3)
     world.drop = (_from, to, message) => to === newcomer && message.kind !== 'records'
     world.switchOn(newcomer)
-    show(world, newcomer, other.id)
+    advertise(world, newcomer, other.id)
     world.drop = () => false
     world.pass(5_000)
     expect(newcomer.state.genesisId).toBeNull()
@@ -105,18 +105,18 @@ describe('a node that has not joined a cluster', () => {
   })
 
   test('picks the cluster that its pinned token names if two clusters are visible', async () => {
-    const { world, other } = await two('own')
+    const { world, other } = await twoClusters('own')
     const newcomer = world.actor(3)
     world.drop = (_from, to, message) => to === newcomer && message.kind !== 'records'
     world.switchOn(newcomer)
-    show(world, newcomer, other.id)
+    advertise(world, newcomer, other.id)
     world.drop = () => false
     world.pass(5_000)
     expect(newcomer.state.genesisId).toBe(genesisIn(world.actor(0)).id)
   })
 
   test('waits if its token is pinned to another cluster, and shows that cluster’s ID', async () => {
-    const { world, other } = await two('other')
+    const { world, other } = await twoClusters('other')
     const newcomer = world.actor(3)
     world.switchOn(newcomer)
     world.pass(30_000)
@@ -129,14 +129,14 @@ describe('a node that has not joined a cluster', () => {
 
 describe('a cluster member', () => {
   test('stays in its own cluster and reports a conflict after discovering a second cluster', async () => {
-    const { world, other } = await two()
+    const { world, other } = await twoClusters()
     const member = world.actor(0)
     const before = genesisIn(member).id
     const share = { genesis: other.genesis, certificate: other.certificate }
     // The member does not verify a genesis that no node has advertised.
     world.hear(member, world.actor(1).id, { kind: 'genesis.share', certified: share })
     expect(member.state.joining.proven.size).toBe(0)
-    show(world, member, other.id)
+    advertise(world, member, other.id)
     world.pass(1_500)
     // An advertisement alone proves nothing.
     expect(statusIn(world, member).cluster.state).toBe('formed')

@@ -12,12 +12,12 @@ import type { BootstrapPromise, MessageOf, Proposal, ProposalLayer } from '../..
 import { atLeast, defined } from '../../defined.ts'
 import { type Actor, createWorld, logged, sent, stepOf, type TestWorld } from '../harness.ts'
 
-const ELSEWHERE = digest('e'.repeat(64))
+const OTHER_ID = digest('e'.repeat(64))
 
 const proposeOf = (actor: Actor): MessageOf<'propose'> => defined(sent(actor, 'propose').at(-1))
 
 /** Intercepts a valid proposal that only its candidate has accepted. */
-async function caught(): Promise<{
+async function interceptProposal(): Promise<{
   world: TestWorld
   candidate: Actor
   acceptor: Actor
@@ -36,7 +36,7 @@ const refused = (actor: Actor): string[] =>
   logged(actor, 'message.refused').map(({ fields }) => String(fields.why))
 
 /** Signs modified messages again, so that only the modification is invalid. */
-function signedAnew({ world, candidate }: { world: TestWorld; candidate: Actor }) {
+function signers({ world, candidate }: { world: TestWorld; candidate: Actor }) {
   const { networkId, expect: expected } = candidate.settings
   const keysOf = (id: Actor['id']) => (world.actors.find((actor) => actor.id === id) ?? candidate).keys
   const promise = (
@@ -65,14 +65,14 @@ function signedAnew({ world, candidate }: { world: TestWorld; candidate: Actor }
 
 describe('in the Paxos round of bootstrap, a node', () => {
   test('accepts a valid genesis proposal and saves the proposal to disk', async () => {
-    const { world, candidate, acceptor, message } = await caught()
+    const { world, candidate, acceptor, message } = await interceptProposal()
     world.hear(acceptor, candidate.id, message)
     expect(sent(acceptor, 'accepted')).toHaveLength(1)
     expect(acceptor.disk?.founding.accepted?.layers.at(-1)?.term).toBe(message.term)
   })
 
   test('rejects a genesis proposal that lacks a quorum of promises', async () => {
-    const { world, candidate, acceptor, message } = await caught()
+    const { world, candidate, acceptor, message } = await interceptProposal()
     const layer = defined(message.proposal.layers[0])
     const layers = [{ ...layer, promises: layer.promises.slice(0, 2) }]
     world.hear(acceptor, candidate.id, { ...message, proposal: { ...message.proposal, layers } })
@@ -81,7 +81,7 @@ describe('in the Paxos round of bootstrap, a node', () => {
   })
 
   test('rejects a genesis proposal that repeats one promise to reach the quorum', async () => {
-    const { world, candidate, acceptor, message } = await caught()
+    const { world, candidate, acceptor, message } = await interceptProposal()
     const [layer] = atLeast(1, message.proposal.layers)
     const one = defined(layer?.promises[0])
     const layers = [{ ...layer, promises: [one, one, one] }]
@@ -90,7 +90,7 @@ describe('in the Paxos round of bootstrap, a node', () => {
   })
 
   test('rejects a genesis proposal that includes a promise with an invalid signature', async () => {
-    const { world, candidate, acceptor, message } = await caught()
+    const { world, candidate, acceptor, message } = await interceptProposal()
     const layer = defined(message.proposal.layers[0])
     const promises = layer.promises.map((promise) => ({ ...promise, claim: { ...promise.claim, cpus: 64 } }))
     const layers = [{ ...layer, promises }]
@@ -99,7 +99,7 @@ describe('in the Paxos round of bootstrap, a node', () => {
   })
 
   test('rejects a proposed genesis that was modified after the proposer signed it', async () => {
-    const { world, candidate, acceptor, message } = await caught()
+    const { world, candidate, acceptor, message } = await interceptProposal()
     const { genesis, layers } = message.proposal
     const altered = { ...genesis, nextAddress: genesis.nextAddress + 1 }
     world.hear(acceptor, candidate.id, { ...message, proposal: { genesis: altered, layers } })
@@ -109,7 +109,7 @@ describe('in the Paxos round of bootstrap, a node', () => {
   })
 
   test('rejects a genesis proposal after making a promise for a higher term', async () => {
-    const { world, candidate, acceptor, message } = await caught()
+    const { world, candidate, acceptor, message } = await interceptProposal()
     world.hear(acceptor, 'nobody' as Actor['id'], {
       kind: 'prepare',
       term: term(message.term + 1),
@@ -124,7 +124,7 @@ describe('in the Paxos round of bootstrap, a node', () => {
   })
 
   test('sends no more promises for a term in which it has already accepted a proposal', async () => {
-    const { world, candidate, acceptor, message } = await caught()
+    const { world, candidate, acceptor, message } = await interceptProposal()
     world.hear(acceptor, candidate.id, message)
     expect(sent(acceptor, 'accepted')).toHaveLength(1)
     const before = sent(acceptor, 'promise').length
@@ -133,7 +133,7 @@ describe('in the Paxos round of bootstrap, a node', () => {
   })
 
   test('rejects a second, different genesis proposal in the same term, even after a restart', async () => {
-    const { world, candidate, acceptor, message } = await caught()
+    const { world, candidate, acceptor, message } = await interceptProposal()
     world.hear(acceptor, candidate.id, message)
     world.switchOff(acceptor)
     world.switchOn(acceptor)
@@ -149,10 +149,10 @@ describe('in the Paxos round of bootstrap, a node', () => {
   })
 
   test('rejects a genesis proposal that includes a promise for another term, proposer or cluster size', async () => {
-    const { world, candidate, acceptor, message } = await caught()
+    const { world, candidate, acceptor, message } = await interceptProposal()
     const { genesis, layers } = message.proposal
     const first = defined(layers[0])
-    const { layer } = signedAnew({ world, candidate })
+    const { layer } = signers({ world, candidate })
     const step = stepOf(world, acceptor)
     const error = (changes: Partial<BootstrapPromise>): string | null =>
       proposalError(step, { genesis, layers: [layer(genesis, first, first.term, changes)] })
@@ -172,10 +172,10 @@ describe('in the Paxos round of bootstrap, a node', () => {
   })
 
   test('rejects a genesis proposal if the attached promises show that a different genesis was already accepted', async () => {
-    const { world, candidate, acceptor, message } = await caught()
+    const { world, candidate, acceptor, message } = await interceptProposal()
     const { genesis, layers } = message.proposal
     const first = defined(layers[0])
-    const { layer } = signedAnew({ world, candidate })
+    const { layer } = signers({ world, candidate })
     const id = genesisIdOf(candidate.keys.crypto, genesis)
     const again = (accepted: BootstrapPromise['accepted']): string | null => {
       const next = layer(genesis, first, 9, { accepted })
@@ -185,17 +185,17 @@ describe('in the Paxos round of bootstrap, a node', () => {
     for (const accepted of [
       null,
       { term: term(first.term + 1), genesis: id },
-      { term: first.term, genesis: ELSEWHERE },
+      { term: first.term, genesis: OTHER_ID },
     ])
       expect(again(accepted)).toMatch(/highest accepted/)
-    const alone = layer(genesis, first, 9, { accepted: { term: first.term, genesis: ELSEWHERE } })
+    const alone = layer(genesis, first, 9, { accepted: { term: first.term, genesis: OTHER_ID } })
     expect(proposalError(stepOf(world, acceptor), { genesis, layers: [alone] })).toContain('proposes another')
   })
 
   test('rejects a proposed genesis that contradicts the attached promises or lacks a server’s encrypted secrets', async () => {
-    const { world, candidate, acceptor, message } = await caught()
+    const { world, candidate, acceptor, message } = await interceptProposal()
     const first = defined(message.proposal.layers[0])
-    const { layer } = signedAnew({ world, candidate })
+    const { layer } = signers({ world, candidate })
     const error = (changes: Partial<Genesis>): string | null => {
       const genesis = { ...message.proposal.genesis, ...changes }
       return proposalError(stepOf(world, acceptor), {
@@ -205,13 +205,13 @@ describe('in the Paxos round of bootstrap, a node', () => {
     }
     const { nextAddress, secrets } = message.proposal.genesis
     expect(error({})).toBeNull()
-    for (const changes of [{ nextAddress: nextAddress + 1 }, { networkId: ELSEWHERE }, { expect: 4 }])
+    for (const changes of [{ nextAddress: nextAddress + 1 }, { networkId: OTHER_ID }, { expect: 4 }])
       expect(error(changes)).toMatch(/genesis.*promises/)
     expect(error({ secrets: secrets.slice(1) })).toMatch(/secrets.*servers/)
   })
 
   test('rejects a genesis proposal whose message has the wrong term or does not come from the proposer', async () => {
-    const { world, candidate, acceptor, message } = await caught()
+    const { world, candidate, acceptor, message } = await interceptProposal()
     const later = { ...message, term: term(message.term + 1) }
     world.hear(acceptor, candidate.id, later)
     expect(refused(acceptor)).toEqual([expect.stringMatching(/candidate.*term/)])
@@ -231,7 +231,7 @@ describe('in the Paxos round of bootstrap, a node', () => {
 })
 
 describe('a Paxos promise during bootstrap', () => {
-  test('is counted by the proposer only if the sender signed the promise for the current term', async () => {
+  test('is counted by the proposer only if the promise comes from its signer and names the right proposer and cluster size', async () => {
     const world = await createWorld({ count: 3, off: () => true })
     world.drop = (_from, _to, { kind }) => kind === 'promise'
     for (const actor of world.actors) world.switchOn(actor)
@@ -240,13 +240,13 @@ describe('a Paxos promise during bootstrap', () => {
     const [promised] = atLeast(1, node === undefined ? [] : sent(node, 'promise'))
     const candidate = defined(world.actors.find(({ id }) => id === promised?.promise.candidate))
     const other = defined(world.actors.find((actor) => actor !== node && actor !== candidate))
-    const { promise } = signedAnew({ world, candidate })
+    const { promise } = signers({ world, candidate })
     const counts = (from: Actor, message: MessageOf<'promise'>): boolean => {
       world.hear(candidate, from.id, message)
       return candidate.state.founding.candidacy?.promises.has(node.id) === true
     }
     expect(counts(other, promised)).toBe(false)
-    const accepted = { term: term(0), genesis: ELSEWHERE }
+    const accepted = { term: term(0), genesis: OTHER_ID }
     for (const changes of [{ expect: 4 }, { candidate: other.id }, { accepted }])
       expect(counts(node, { ...promised, promise: promise(promised.promise, changes) })).toBe(false)
     expect(logged(candidate, 'message.refused')).toHaveLength(4)
@@ -254,7 +254,7 @@ describe('a Paxos promise during bootstrap', () => {
   })
 
   test('must include the matching proposal as proof if the sender claims to have already accepted a genesis', async () => {
-    const { world, acceptor, message } = await caught()
+    const { world, acceptor, message } = await interceptProposal()
     const { proposal } = message
     const step = stepOf(world, acceptor)
     const accepted = { term: message.term, genesis: genesisIdOf(step.crypto, proposal.genesis) }
@@ -262,7 +262,7 @@ describe('a Paxos promise during bootstrap', () => {
     expect(isProven()).toBe(true)
     expect(isProven(accepted, null)).toBe(false)
     expect(isProven({ ...accepted, term: term(message.term + 1) })).toBe(false)
-    expect(isProven({ ...accepted, genesis: ELSEWHERE })).toBe(false)
+    expect(isProven({ ...accepted, genesis: OTHER_ID })).toBe(false)
     const layers = proposal.layers.map((layer) => ({ ...layer, promises: layer.promises.slice(1) }))
     expect(isProven(accepted, { ...proposal, layers })).toBe(false)
   })

@@ -50,7 +50,7 @@ const answers = (actor: Actor): MessageOf<'poll.answer'>[] => sent(actor, 'poll.
 const isGranted = (actor: Actor): boolean => answers(actor).at(-1)?.granted === true
 
 /** Returns a cluster whose leader is down, before any follower has noticed. */
-async function orphans(): Promise<{ world: TestWorld; voter: Actor; other: Actor; former: Actor }> {
+async function withLeaderDown(): Promise<{ world: TestWorld; voter: Actor; other: Actor; former: Actor }> {
   const world = await formed({ count: 3 })
   const former = leaderOf(world)
   const [voter, other] = atLeast(2, followersOf(world))
@@ -61,7 +61,7 @@ async function orphans(): Promise<{ world: TestWorld; voter: Actor; other: Actor
 
 describe('in Raft leader elections, a node', () => {
   test('grants only one vote per term, and saves the vote to disk at once', async () => {
-    const { world, voter, other, former } = await orphans()
+    const { world, voter, other, former } = await withLeaderDown()
     world.hear(voter, other.id, poll(voter))
     expect(isGranted(voter)).toBe(true)
     expect(voter.disk?.voting).toMatchObject({ term: voter.state.durable.voting.term, vote: other.id })
@@ -71,7 +71,7 @@ describe('in Raft leader elections, a node', () => {
   })
 
   test('does not vote for a second candidate in the same term after a restart', async () => {
-    const { world, voter, other, former } = await orphans()
+    const { world, voter, other, former } = await withLeaderDown()
     world.hear(voter, other.id, poll(voter))
     const inTerm = voter.state.durable.voting.term
     world.switchOff(voter)
@@ -86,7 +86,7 @@ describe('in Raft leader elections, a node', () => {
   })
 
   test('does not vote for a candidate whose log is behind its own', async () => {
-    const { world, voter, other } = await orphans()
+    const { world, voter, other } = await withLeaderDown()
     const { index, term: inTerm } = planIn(voter)
     world.hear(voter, other.id, poll(voter, { lastIndex: index - 1 }))
     expect(isGranted(voter)).toBe(false)
@@ -95,7 +95,7 @@ describe('in Raft leader elections, a node', () => {
   })
 
   test('does not vote in a term below its own', async () => {
-    const { world, voter, other, former } = await orphans()
+    const { world, voter, other, former } = await withLeaderDown()
     world.hear(voter, other.id, poll(voter, { term: term(9) }))
     world.hear(voter, former.id, poll(voter, { term: term(8) }))
     expect(isGranted(voter)).toBe(false)
@@ -126,7 +126,7 @@ describe('in Raft leader elections, a node', () => {
   })
 
   test('raises its term by only a bounded amount, and does not vote, if a vote request has a term that is far ahead', async () => {
-    const { world, voter, other } = await orphans()
+    const { world, voter, other } = await withLeaderDown()
     const { term: inTerm } = voter.state.durable.voting
     const before = answers(voter).length
     world.hear(voter, other.id, poll(voter, { term: term(inTerm + TERM_JUMP_MAX + 1) }))
@@ -136,26 +136,26 @@ describe('in Raft leader elections, a node', () => {
 
   test('catches up after a network partition even if the other servers are thousands of terms ahead', async () => {
     const world = await formed({ count: 3 })
-    const sleeper = defined(followersOf(world)[0])
-    const { term: before } = sleeper.state.durable.voting
-    const others = world.actors.filter((actor) => actor !== sleeper)
-    world.isolate(sleeper)
-    const far: Message = pollAnswer(sleeper, before + 5 * TERM_JUMP_MAX)
+    const partitioned = defined(followersOf(world)[0])
+    const { term: before } = partitioned.state.durable.voting
+    const others = world.actors.filter((actor) => actor !== partitioned)
+    world.isolate(partitioned)
+    const far: Message = pollAnswer(partitioned, before + 5 * TERM_JUMP_MAX)
     for (const actor of others) {
-      world.hear(actor, sleeper.id, far)
+      world.hear(actor, partitioned.id, far)
       expect(actor.state.durable.voting.term).toBe(before + TERM_JUMP_MAX)
-      for (let i = 0; i < 4; i++) world.hear(actor, sleeper.id, far)
+      for (let i = 0; i < 4; i++) world.hear(actor, partitioned.id, far)
     }
     world.until(() => others.every(({ state }) => state.replication.leader !== null))
     const [one, lost] = atLeast(2, others)
     world.switchOff(lost)
-    world.rejoin(sleeper)
-    world.until(() => sleeper.state.replication.leader !== null && one.state.replication.leader !== null)
-    expect(sleeper.state.replication.leaderTerm).toBeGreaterThan(before + 5 * TERM_JUMP_MAX)
+    world.rejoin(partitioned)
+    world.until(() => partitioned.state.replication.leader !== null && one.state.replication.leader !== null)
+    expect(partitioned.state.replication.leaderTerm).toBeGreaterThan(before + 5 * TERM_JUMP_MAX)
   })
 
   test('grants a pre-vote without changing its durable state', async () => {
-    const { world, voter, other } = await orphans()
+    const { world, voter, other } = await withLeaderDown()
     const before = voter.state.durable.voting
     world.hear(voter, other.id, poll(voter, { pre: true }))
     expect(isGranted(voter)).toBe(true)
@@ -163,7 +163,7 @@ describe('in Raft leader elections, a node', () => {
   })
 
   test('refuses a pre-vote for a term that it has already reached', async () => {
-    const { world, voter, other } = await orphans()
+    const { world, voter, other } = await withLeaderDown()
     world.hear(voter, other.id, poll(voter, { pre: true, term: voter.state.durable.voting.term }))
     expect(isGranted(voter)).toBe(false)
   })
@@ -189,7 +189,7 @@ describe('in Raft leader elections, a node', () => {
 
   test('does not become a candidate while it is being demoted from server to agent', async () => {
     for (const isLeaving of [true, false]) {
-      const { world, voter } = await orphans()
+      const { world, voter } = await withLeaderDown()
       const act = { kind: 'remove', node: voter.id, attempt: 1, why: 'demoted', successor: null } as const
       if (isLeaving) amend(voter, { act })
       const before = sent(voter, 'poll').length
@@ -220,8 +220,8 @@ describe('in Raft leader elections, a node', () => {
     expect(logged(voter, 'message.refused').at(-1)?.fields.why).toBe('a second leader in one term')
   })
 
-  test('rejects a leader from an earlier term than the one that it followed while starting', async () => {
-    const { world, voter, other, former } = await orphans()
+  test('rejects a leader of an older term after following a newer leader during startup', async () => {
+    const { world, voter, other, former } = await withLeaderDown()
     const { term: before } = voter.state.durable.voting
     world.switchOff(voter)
     world.switchOn(voter)
@@ -245,13 +245,13 @@ describe('in Raft leader elections, a node', () => {
   })
 
   test('raises its term by at most a fixed limit per heartbeat from a leader with a higher term', async () => {
-    const { world, voter, other } = await orphans()
+    const { world, voter, other } = await withLeaderDown()
     const { term: before } = voter.state.durable.voting
     world.hear(voter, other.id, lead(voter, before + 1))
     expect(voter.state.replication.leader).toBe(other.id)
     expect(voter.disk?.voting).toMatchObject({ term: before + 1, vote: null })
     world.hear(voter, other.id, lead(voter, before + 5 * TERM_JUMP_MAX))
-    // The intermediate term has no leader.
+    // The node stops at an intermediate term, for which it knows no leader.
     expect(voter.state.replication).toMatchObject({ leader: null, leaderTerm: before + 1 })
     expect(voter.disk?.voting.term).toBe(before + 1 + TERM_JUMP_MAX)
   })
@@ -293,7 +293,7 @@ describe('in Raft leader elections, a node', () => {
     )
     const certified = next?.state.durable.certified
     if (next === undefined || certified == null) throw new Error('no other leader')
-    // This is the agent's state just after the election.
+    // Restore the agent's state from just after the election, when it still followed the old leader.
     Object.assign(agent.state.replication, { leader: former.id })
     agent.state.replication.heardLeader = world.now
     world.hear(agent, next.id, { kind: 'plan.share', certified })
@@ -310,7 +310,7 @@ describe('in Raft leader elections, a node', () => {
   })
 
   test('replies to a deposed leader with the newer term', async () => {
-    const { world, voter, other, former } = await orphans()
+    const { world, voter, other, former } = await withLeaderDown()
     world.hear(voter, other.id, poll(voter, { term: term(7) }))
     world.hear(voter, former.id, lead(voter, 1))
     expect(voter.outbox.at(-1)).toMatchObject({
@@ -329,26 +329,28 @@ describe('in a Raft election,', () => {
     world.switchOff(former)
     world.drop = (_from, _to, message) => message.kind === 'poll.answer' && !message.pre
     world.until(() => world.actors.some((actor) => sent(actor, 'poll').some((p) => !p.pre && p.term > 1)))
-    const stands = defined([candidate, voter].find((actor) => actor.state.replication.role === 'candidate'))
-    const votes = defined([candidate, voter].find((actor) => actor !== stands))
-    const answer = defined(answers(votes).findLast((given) => given.granted && !given.pre))
-    world.hear(stands, former.id, answer)
-    expect(stands.state.replication.role).toBe('candidate')
-    world.hear(stands, votes.id, { ...answer, term: term(answer.term - 1) })
-    expect(stands.state.replication.role).toBe('candidate')
-    world.hear(stands, votes.id, answer)
-    expect(stands.state.replication.role).toBe('leader')
+    const actualCandidate = defined(
+      [candidate, voter].find((actor) => actor.state.replication.role === 'candidate'),
+    )
+    const actualVoter = defined([candidate, voter].find((actor) => actor !== actualCandidate))
+    const answer = defined(answers(actualVoter).findLast((given) => given.granted && !given.pre))
+    world.hear(actualCandidate, former.id, answer)
+    expect(actualCandidate.state.replication.role).toBe('candidate')
+    world.hear(actualCandidate, actualVoter.id, { ...answer, term: term(answer.term - 1) })
+    expect(actualCandidate.state.replication.role).toBe('candidate')
+    world.hear(actualCandidate, actualVoter.id, answer)
+    expect(actualCandidate.state.replication.role).toBe('leader')
   })
 
   test('a candidate does not count a pre-vote for an earlier term', async () => {
-    const { world, voter, other } = await orphans()
+    const { world, voter, other } = await withLeaderDown()
     world.drop = () => true
     world.until(() => voter.state.replication.role === 'pre-candidate')
     const { term: before } = voter.state.durable.voting
-    const would = (inTerm: number): Message => ({ ...pollAnswer(voter, inTerm), pre: true, granted: true })
-    world.hear(voter, other.id, would(before))
+    const preVote = (inTerm: number): Message => ({ ...pollAnswer(voter, inTerm), pre: true, granted: true })
+    world.hear(voter, other.id, preVote(before))
     expect(voter.state.replication.role).toBe('pre-candidate')
-    world.hear(voter, other.id, would(before + 1))
+    world.hear(voter, other.id, preVote(before + 1))
     expect(voter.state.replication.role).toBe('candidate')
   })
 

@@ -13,10 +13,10 @@ import { livingVoters } from '../../../src/core/consensus/election.ts'
 import { atLeast, defined } from '../../defined.ts'
 import { amend, followersOf, formed, leaderOf, planIn, sent, statusIn } from '../harness.ts'
 
-const TIMES = 8
+const INTERVAL_FACTOR = 8
 
 /** Returns a cluster whose plan lists `members` members, of which only four are running. */
-async function large(members = TIMES * FULL_RATE_HEARTBEATS_MAX) {
+async function largeCluster(members = INTERVAL_FACTOR * FULL_RATE_HEARTBEATS_MAX) {
   const world = await formed({ count: 4, cluster: { servers: 3 } })
   world.pass(30_000)
   const leader = leaderOf(world)
@@ -42,7 +42,7 @@ async function large(members = TIMES * FULL_RATE_HEARTBEATS_MAX) {
 
 test('the leader tolerates a longer gap in an agent’s heartbeats in a large cluster than in a small one', async () => {
   const aliveAfter = async (members: number): Promise<boolean> => {
-    const { world, agent, isAlive } = await large(members)
+    const { world, agent, isAlive } = await largeCluster(members)
     world.drop = (from) => from === agent
     world.pass(LARGE_CLUSTER_TIMEOUT_MS - MEMBER_HEARTBEAT_MS - 1_000)
     return isAlive()
@@ -84,11 +84,11 @@ describe('the cluster leader', () => {
 
 describe('an agent of a large cluster', () => {
   test('sends heartbeats less often while idle, without being marked unreachable', async () => {
-    const { leader, agent, beatsIn, isAlive } = await large()
-    beatsIn(TIMES * MEMBER_HEARTBEAT_MS)
+    const { leader, agent, beatsIn, isAlive } = await largeCluster()
+    beatsIn(INTERVAL_FACTOR * MEMBER_HEARTBEAT_MS)
     let [beats, alive] = [0, 0]
     for (let i = 0; i < 10; i++) {
-      beats += beatsIn(TIMES * MEMBER_HEARTBEAT_MS - 100)
+      beats += beatsIn(INTERVAL_FACTOR * MEMBER_HEARTBEAT_MS - 100)
       if (isAlive() && agent.state.replication.leader === leader.id) alive += 1
     }
     expect(beats).toBeGreaterThan(8)
@@ -97,19 +97,19 @@ describe('an agent of a large cluster', () => {
   })
 
   test('reports a state change immediately', async () => {
-    const { world, leader, agent, beatsIn } = await large()
-    beatsIn(TIMES * MEMBER_HEARTBEAT_MS)
+    const { world, leader, agent, beatsIn } = await largeCluster()
+    beatsIn(INTERVAL_FACTOR * MEMBER_HEARTBEAT_MS)
     world.tell(agent, { kind: 'mesh', facts: { up: false, peers: [], problems: [] } })
     expect(leader.state.heartbeats.facts.get(agent.id)?.mesh).toBe(false)
   })
 
   test('is marked unreachable within seconds of powering off, but only after two missed heartbeats if the connection stays open', async () => {
-    const { world, agent, beatsIn, isAlive } = await large()
-    beatsIn(TIMES * MEMBER_HEARTBEAT_MS)
+    const { world, agent, beatsIn, isAlive } = await largeCluster()
+    beatsIn(INTERVAL_FACTOR * MEMBER_HEARTBEAT_MS)
     world.drop = (from) => from === agent
-    world.pass(TIMES * MEMBER_HEARTBEAT_MS)
+    world.pass(INTERVAL_FACTOR * MEMBER_HEARTBEAT_MS)
     expect(isAlive()).toBe(true)
-    world.pass(TIMES * MEMBER_HEARTBEAT_MS + UNREACHABLE_AFTER_MS)
+    world.pass(INTERVAL_FACTOR * MEMBER_HEARTBEAT_MS + UNREACHABLE_AFTER_MS)
     expect(isAlive()).toBe(false)
     world.drop = () => false
     world.until(isAlive)
@@ -119,8 +119,8 @@ describe('an agent of a large cluster', () => {
   })
 
   test('stops following the leader if their connection breaks and is not restored within the reconnect timeout', async () => {
-    const { world, leader, agent, beatsIn } = await large()
-    beatsIn(TIMES * MEMBER_HEARTBEAT_MS)
+    const { world, leader, agent, beatsIn } = await largeCluster()
+    beatsIn(INTERVAL_FACTOR * MEMBER_HEARTBEAT_MS)
     world.drop = () => true
     world.tell(agent, { kind: 'disconnected', peer: leader.id })
     expect(agent.state.replication.leader).toBe(leader.id)
@@ -131,7 +131,7 @@ describe('an agent of a large cluster', () => {
 })
 
 test('an agent does not count repeated disconnects as contact with the leader, and stops following it', async () => {
-  const { world, leader, agent } = await large(4)
+  const { world, leader, agent } = await largeCluster(4)
   const { heardLeader } = agent.state.replication
   world.drop = () => true
   for (let ms = 0; ms <= LEADER_RECONNECT_MS; ms += 200) {

@@ -7,8 +7,8 @@ import type { MessageOf } from '../../../src/core/protocol.ts'
 import { atLeast, defined } from '../../defined.ts'
 import { type Actor, followersOf, formed, leaderOf, planIn, sent, statusIn } from '../harness.ts'
 
-/** The agent gets only the test's messages. */
-async function beside() {
+/** Returns a cluster with one agent. All traffic is dropped, so nodes receive only the test's messages. */
+async function withAgent() {
   const world = await formed({ count: 4, cluster: { servers: 3 } })
   world.pass(5_000)
   const leader = leaderOf(world)
@@ -50,11 +50,11 @@ test('the leader’s heartbeats carry the health of only those nodes whose healt
     1,
     world.actors.filter((actor) => actor !== leaderOf(world)),
   )
-  const told = leaderOf(world).outbox.length
+  const sentBefore = leaderOf(world).outbox.length
   world.switchOff(gone)
   world.pass(10_000)
   const views = leaderOf(world)
-    .outbox.slice(told)
+    .outbox.slice(sentBefore)
     .flatMap(({ message }) => ('view' in message && message.view !== null ? [message.view.nodes] : []))
   expect(views.length).toBeGreaterThanOrEqual(others.length)
   for (const nodes of views) expect(nodes.map(({ id }) => id)).toEqual([gone.id])
@@ -85,21 +85,21 @@ test('a delayed leader heartbeat does not overwrite newer information about the 
   const agent = defined(world.actors.find(({ id }) => !voters.includes(id)))
   const gone = defined(followersOf(world).find((actor) => actor !== agent))
   const isSeen = (): boolean => statusIn(world, agent).nodes.some(({ id, alive }) => id === gone.id && alive)
-  const told = leader.outbox.length
+  const sentBefore = leader.outbox.length
   world.switchOff(gone)
   world.until(() => !isSeen())
-  const isGone = leader.outbox
-    .slice(told)
+  const staleHeartbeat = leader.outbox
+    .slice(sentBefore)
     .find(({ to, message }) => to === agent.id && 'view' in message && message.view !== null)
   world.switchOn(gone)
   world.until(isSeen)
-  if (isGone === undefined) throw new Error('the agent was told nothing')
-  world.hear(agent, leader.id, isGone.message)
+  if (staleHeartbeat === undefined) throw new Error('the agent was told nothing')
+  world.hear(agent, leader.id, staleHeartbeat.message)
   expect(isSeen()).toBe(true)
 })
 
 test('the leader ignores heartbeats from non-members', async () => {
-  const { world, leader, agent, leaderTerm } = await beside()
+  const { world, leader, agent, leaderTerm } = await withAgent()
   const isAnswered = (from: Actor['id']): boolean => {
     const before = leader.outbox.length
     const era = generationTag(planIn(leader).plan.era)
@@ -111,26 +111,26 @@ test('the leader ignores heartbeats from non-members', async () => {
 })
 
 test('an agent without a leader ignores a redirect that names an unknown node as the leader or has an old Raft term', async () => {
-  const { world, server, other, agent, leaderTerm, answer } = await beside()
-  const turnsTo = (of: Actor, named: Actor['id'], inTerm = leaderTerm): boolean => {
+  const { world, server, other, agent, leaderTerm, answer } = await withAgent()
+  const followsRedirect = (of: Actor, named: Actor['id'], inTerm = leaderTerm): boolean => {
     const before = of.outbox.length
     world.hear(of, server.id, answer({ leader: named, term: inTerm }))
     return of.outbox.slice(before).some(({ to, message }) => to === named && message.kind === 'beat')
   }
-  expect(turnsTo(agent, other.id)).toBe(false)
+  expect(followsRedirect(agent, other.id)).toBe(false)
   Object.assign(agent.state.replication, { leader: null })
-  expect(turnsTo(agent, nodeId('stranger'))).toBe(false)
-  expect(turnsTo(agent, other.id, term(leaderTerm - 1))).toBe(false)
-  expect(turnsTo(agent, other.id)).toBe(true)
-  // A voter waits for the leader's own message.
+  expect(followsRedirect(agent, nodeId('stranger'))).toBe(false)
+  expect(followsRedirect(agent, other.id, term(leaderTerm - 1))).toBe(false)
+  expect(followsRedirect(agent, other.id)).toBe(true)
+  // A voter follows no redirect. It waits for a message from the leader itself.
   Object.assign(other.state.replication, { leader: null })
-  expect(turnsTo(other, agent.id)).toBe(false)
-  expect(turnsTo(other, leaderOf(world).id)).toBe(false)
+  expect(followsRedirect(other, agent.id)).toBe(false)
+  expect(followsRedirect(other, leaderOf(world).id)).toBe(false)
 })
 
 test('an agent reports its state immediately to the leader of a new term, and ignores the leader of an old term', async () => {
-  const { world, leader, agent, leaderTerm, answer } = await beside()
-  const tells = (inTerm: number): boolean => {
+  const { world, leader, agent, leaderTerm, answer } = await withAgent()
+  const reportsState = (inTerm: number): boolean => {
     const before = sent(agent, 'beat').length
     const view = { version: 99, whole: true, nodes: [], datastore: null }
     world.hear(agent, leader.id, answer({ term: term(inTerm), view }))
@@ -139,13 +139,13 @@ test('an agent reports its state immediately to the leader of a new term, and ig
       .some(({ facts }) => facts !== null)
   }
   const { nodes } = agent.state.heartbeats.view
-  expect(tells(leaderTerm - 1)).toBe(false)
+  expect(reportsState(leaderTerm - 1)).toBe(false)
   expect(agent.state.heartbeats.view.nodes).toBe(nodes)
-  expect(tells(leaderTerm)).toBe(false)
-  expect(tells(leaderTerm + 1)).toBe(true)
+  expect(reportsState(leaderTerm)).toBe(false)
+  expect(reportsState(leaderTerm + 1)).toBe(true)
 })
 
-async function calm() {
+async function idleCluster() {
   const world = await formed({ count: 4, cluster: { servers: 3 } })
   world.pass(60_000)
   const leader = leaderOf(world)
@@ -155,7 +155,7 @@ async function calm() {
 }
 
 test('an idle agent sends a heartbeat every four seconds, and the leader marks the agent unreachable if the heartbeats stop', async () => {
-  const { world, agent, isAlive } = await calm()
+  const { world, agent, isAlive } = await idleCluster()
   const before = sent(agent, 'beat').length
   world.pass(40_000)
   expect(sent(agent, 'beat')).toHaveLength(before + 10)
@@ -170,11 +170,11 @@ test('a newly elected leader sends the members’ health in its first heartbeats
   const world = await formed({ count: 3 })
   const leader = leaderOf(world)
   const { keys, state } = leader
-  const told = { ...state.heartbeats.view, term: term(state.replication.leaderTerm - 1), version: 57 }
+  const oldView = { ...state.heartbeats.view, term: term(state.replication.leaderTerm - 1), version: 57 }
   const { leadership } = state.replication
   if (leadership === null) throw new Error('nobody leads')
   Object.assign(leadership, { heartbeatAt: world.now })
-  Object.assign(state.heartbeats, { view: told })
+  Object.assign(state.heartbeats, { view: oldView })
   const effects = step(keys.crypto, state, world.now, { kind: 'timer' }, true)
   const views = effects.flatMap((effect) =>
     effect.kind === 'send' && effect.message.kind === 'lead' ? [effect.message.view?.version] : [],
@@ -184,7 +184,7 @@ test('a newly elected leader sends the members’ health in its first heartbeats
 })
 
 test('the leader waits for a short grace period before marking a disconnected agent as unreachable', async () => {
-  const { world, leader, agent, isAlive } = await calm()
+  const { world, leader, agent, isAlive } = await idleCluster()
   world.drop = (from) => from === agent
   world.pass(3_900)
   expect(isAlive()).toBe(true)
@@ -202,7 +202,7 @@ test('the status keeps showing a powered-off agent as unreachable after the agen
   const { voters } = planIn(leader).plan
   const agent = defined(world.actors.find(({ id }) => !voters.includes(id)))
   const shown = () => statusIn(world, leader).nodes.find(({ id }) => id === agent.id)
-  // The kernel sends nothing either, so the connection stays open for a while.
+  // A powered-off machine sends no TCP reset, so the connection stays open for a while.
   world.drop = (from, to) => from === agent || to === agent
   world.until(() => shown()?.alive === false)
   world.pass(10_000)

@@ -19,33 +19,33 @@ async function published() {
   const leader = leaderOf(world)
   const record = defined(leader.effects.filter((effect) => effect.kind === 'publish').at(-1)?.record)
   const { genesis, id } = genesisIn(leader)
-  const holds = (found: LeaderRecord): boolean =>
+  const isValid = (found: LeaderRecord): boolean =>
     verifyLeaderRecord(leader.keys.crypto, genesisRoot(leader.keys.crypto, genesis, id), found)
-  return { world, leader, record, genesis, id, holds }
+  return { world, leader, record, genesis, id, holds: isValid }
 }
 
 describe('the DHT record that announces the elected leader', () => {
   test('is valid with the votes of a majority', async () => {
-    const { record, holds } = await published()
-    expect(holds(record)).toBe(true)
+    const { record, holds: isValid } = await published()
+    expect(isValid(record)).toBe(true)
     expect(record.votes.length).toBeGreaterThanOrEqual(2)
   })
 
   test('is invalid if its leader, term or cluster is changed', async () => {
-    const { record, holds, world, leader, genesis } = await published()
+    const { record, holds: isValid, world, leader, genesis } = await published()
     const other = world.actors.find((actor) => actor !== leader)
-    expect(holds({ ...record, leader: other?.id ?? nodeId('x') })).toBe(false)
-    expect(holds({ ...record, term: term(record.term + 1) })).toBe(false)
-    expect(holds({ ...record, era: genesis.networkId })).toBe(false)
+    expect(isValid({ ...record, leader: other?.id ?? nodeId('x') })).toBe(false)
+    expect(isValid({ ...record, term: term(record.term + 1) })).toBe(false)
+    expect(isValid({ ...record, era: genesis.networkId })).toBe(false)
   })
 
   test('is invalid with votes from a minority, duplicate votes or votes from non-members', async () => {
-    const { record, holds } = await published()
+    const { record, holds: isValid } = await published()
     const vote = defined(record.votes[0])
-    expect(holds({ ...record, votes: [vote] })).toBe(false)
-    expect(holds({ ...record, votes: [vote, vote, vote] })).toBe(false)
+    expect(isValid({ ...record, votes: [vote] })).toBe(false)
+    expect(isValid({ ...record, votes: [vote, vote, vote] })).toBe(false)
     expect(
-      holds({ ...record, votes: record.votes.map((each) => ({ ...each, node: nodeId('stranger') })) }),
+      isValid({ ...record, votes: record.votes.map((each) => ({ ...each, node: nodeId('stranger') })) }),
     ).toBe(false)
     const invented = {
       term: term(1),
@@ -55,7 +55,7 @@ describe('the DHT record that announces the elected leader', () => {
       voters: [vote.node],
       signatures: [vote],
     }
-    expect(holds({ ...record, votes: [vote], chain: [invented] })).toBe(false)
+    expect(isValid({ ...record, votes: [vote], chain: [invented] })).toBe(false)
   })
 
   test('prompts a disconnected node to connect to the leader, unless the record is forged', async () => {
@@ -118,8 +118,8 @@ describe('the DHT record that announces the elected leader', () => {
     expect(error(true, leaderRecordKey(id), forged)).toBe('votes do not prove the leader')
     expect(error(false, leaderRecordKey(id), forged)).toBeNull()
     // A node of another cluster generation cannot verify the record, but stores it for other nodes.
-    const elsewhere = { ...genesisRoot(crypto, genesis, id), id: genesis.networkId }
-    expect(leaderRecordError(crypto, elsewhere, leaderRecordKey(id), forged)).toBeNull()
+    const otherGeneration = { ...genesisRoot(crypto, genesis, id), id: genesis.networkId }
+    expect(leaderRecordError(crypto, otherGeneration, leaderRecordKey(id), forged)).toBeNull()
     expect(error(true, leaderRecordKey(genesis.networkId), value)).toBe(
       'key and record name different clusters',
     )

@@ -26,7 +26,7 @@ function certify(world: TestWorld, base: CertifiedPlan, changes: Partial<Certifi
   return { ...next, signatures }
 }
 
-async function agentBeside(): Promise<{ world: TestWorld; agent: Actor; server: Actor }> {
+async function withAgent(): Promise<{ world: TestWorld; agent: Actor; server: Actor }> {
   const world = await formed({ count: 4 })
   world.pass(3_000)
   const { voters } = planIn(world.actor(0)).plan
@@ -38,7 +38,7 @@ async function agentBeside(): Promise<{ world: TestWorld; agent: Actor; server: 
 
 describe('synchronising the plan:', () => {
   test('a node adopts and saves a newer majority-signed plan, even if the sender is unknown', async () => {
-    const { world, agent } = await agentBeside()
+    const { world, agent } = await withAgent()
     const base = planIn(agent)
     const next = certify(world, base, { index: base.index + 5, plan: { ...base.plan, acts: 1 } })
     world.hear(agent, 'stranger' as Actor['id'], { kind: 'plan.share', certified: next })
@@ -47,7 +47,7 @@ describe('synchronising the plan:', () => {
   })
 
   test('a node ignores a plan that is older than its own, even after a restart', async () => {
-    const { world, agent, server } = await agentBeside()
+    const { world, agent, server } = await withAgent()
     const base = planIn(agent)
     const older = certify(world, base, { index: base.index, plan: { ...base.plan, acts: 1 } })
     const next = certify(world, base, { index: base.index + 5, plan: { ...base.plan, acts: 2 } })
@@ -63,7 +63,7 @@ describe('synchronising the plan:', () => {
   })
 
   test('a node rejects a forged plan', async () => {
-    const { world, agent, server } = await agentBeside()
+    const { world, agent, server } = await withAgent()
     const base = planIn(agent)
     const forged = { ...base, index: base.index + 5, plan: { ...base.plan, acts: 9 } }
     world.hear(agent, server.id, { kind: 'plan.share', certified: forged })
@@ -72,7 +72,7 @@ describe('synchronising the plan:', () => {
   })
 
   test('an agent that learns of its promotion to server checks that its disk is not an old copy before voting', async () => {
-    const { world, agent, server } = await agentBeside()
+    const { world, agent, server } = await withAgent()
     world.drop = () => true
     const base = planIn(agent)
     const voters = [...base.plan.voters, agent.id].sort()
@@ -88,17 +88,17 @@ describe('synchronising the plan:', () => {
   })
 
   test('a node is blocked with plan.conflict after receiving a second, different majority-signed plan for the same Raft log index', async () => {
-    const { world, agent, server } = await agentBeside()
+    const { world, agent, server } = await withAgent()
     const base = planIn(agent)
-    const twin = certify(world, base, { plan: { ...base.plan, acts: 7 } })
-    world.hear(agent, server.id, { kind: 'plan.share', certified: twin })
+    const conflicting = certify(world, base, { plan: { ...base.plan, acts: 7 } })
+    world.hear(agent, server.id, { kind: 'plan.share', certified: conflicting })
     expect(planIn(agent)).toBe(base)
     expect(agent.state.blocked?.code).toBe('plan.conflict')
     expect(statusIn(world, agent).cluster.state).toBe('conflict')
   })
 
   test('a server raises its Raft term after receiving a plan with a higher term', async () => {
-    const { world, agent, server } = await agentBeside()
+    const { world, agent, server } = await withAgent()
     const base = planIn(server)
     const next = certify(world, base, {
       index: base.index + 1,
@@ -114,7 +114,7 @@ describe('synchronising the plan:', () => {
   })
 
   test('a server answers a request for the plan only if the requester’s plan is older', async () => {
-    const { world, agent, server } = await agentBeside()
+    const { world, agent, server } = await withAgent()
     const { index, plan } = planIn(server)
     const before = sent(server, 'plan.share').length
     world.hear(server, agent.id, { kind: 'plan.pull', era: plan.era, index })
@@ -126,21 +126,21 @@ describe('synchronising the plan:', () => {
 
   test('an isolated node receives the newest plan once the network partition heals', async () => {
     const world = await formed({ count: 5, expect: 4, off: (i) => i === 4 })
-    const sleeper = world.actor(0)
-    world.isolate(sleeper)
+    const partitioned = world.actor(0)
+    world.isolate(partitioned)
     world.switchOn(world.actor(4))
     world.pass(10_000)
     const newest = Math.max(...world.actors.map((actor) => actor.state.durable.certified?.index ?? 0))
-    expect(planIn(sleeper).index).toBeLessThan(newest)
-    world.rejoin(sleeper)
+    expect(planIn(partitioned).index).toBeLessThan(newest)
+    world.rejoin(partitioned)
     world.pass(3_000)
-    expect(planIn(sleeper).index).toBeGreaterThanOrEqual(newest)
+    expect(planIn(partitioned).index).toBeGreaterThanOrEqual(newest)
   })
 })
 
 describe('a server that has signed a Raft log entry', () => {
   test('is blocked with the problem plan.conflict if it receives a majority-signed plan that contradicts that entry', async () => {
-    const { world, agent, server } = await agentBeside()
+    const { world, agent, server } = await withAgent()
     const base = planIn(server)
     const cause: Cause = { what: { kind: 'lead' }, by: server.id, term: base.term, index: 1, at: 0 }
     server.state.durable = {

@@ -176,7 +176,7 @@ describe('while checking at startup that its disk is not an old copy, a server',
     world.switchOn(voter)
     const signed = sent(voter, 'signed').length
     world.hear(voter, former.id, offer)
-    // Together with the old leader's signature, a signature would commit an entry that the new leader lacks.
+    // If the voter signed, the old leader would have a majority for an entry that the new leader lacks.
     expect(sent(voter, 'signed')).toHaveLength(signed)
   })
 
@@ -308,7 +308,7 @@ describe('a server with an up-to-date disk', () => {
     const certified = planIn(other)
     const { plan, base } = certified
     const { era, voters } = plan
-    // The other voters' signatures make both valid without the forged signature.
+    // The other voters' signatures make the plan and the leader record valid, even without the forged signature.
     const signedBy = (statement: Statement) =>
       world.actors
         .filter(({ id }) => voters.includes(id))

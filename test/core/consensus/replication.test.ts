@@ -21,15 +21,15 @@ import {
   type TestWorld,
 } from '../harness.ts'
 
-/** Proposes a change that is easy to see. */
+/** Proposes a datastore initialisation, which the tests detect by the disruption lock in the plan. */
 const proposeInitialise = (world: TestWorld, leader: Actor, node: Actor): void =>
-  ask(world, leader, { kind: 'initialise', node: node.id })
+  proposeChange(world, leader, { kind: 'initialise', node: node.id })
 
-function ask(world: TestWorld, leader: Actor, what: Cause['what']): void {
-  const turn = stepOf(world, leader)
-  propose(turn, what)
+function proposeChange(world: TestWorld, leader: Actor, what: Cause['what']): void {
+  const step = stepOf(world, leader)
+  propose(step, what)
   leader.disk = leader.state.durable
-  for (const effect of turn.effects) {
+  for (const effect of step.effects) {
     if (effect.kind === 'send') leader.outbox.push({ to: effect.to, message: effect.message })
   }
 }
@@ -57,7 +57,7 @@ function offerWith(leader: Actor, descriptions: readonly Cause['what'][], ahead 
   }
 }
 
-/** All steps of a server's removal. */
+/** Returns the plan changes that start and complete a server's removal. */
 const removal = ({ id: node }: Actor, attempt: number): Cause['what'][] => [
   { kind: 'remove', node, why: 'dead' },
   { kind: 'left', node, attempt },
@@ -66,7 +66,7 @@ const removal = ({ id: node }: Actor, attempt: number): Cause['what'][] => [
 const third = (world: TestWorld, ...others: readonly Actor[]): Actor =>
   defined(world.actors.find((actor) => !others.includes(actor)))
 
-async function three(): Promise<{ world: TestWorld; leader: Actor; voter: Actor; other: Actor }> {
+async function threeServers(): Promise<{ world: TestWorld; leader: Actor; voter: Actor; other: Actor }> {
   const world = await formed({ count: 3, cluster: { distribution: 'none' } })
   world.pass(2_000)
   const leader = leaderOf(world)
@@ -74,9 +74,9 @@ async function three(): Promise<{ world: TestWorld; leader: Actor; voter: Actor;
   return { world, leader, voter, other }
 }
 
-/** Proposes an entry whose offers and signatures only the test delivers. */
+/** Proposes an entry, and drops its `offer` and `signed` messages so that the test can deliver them. */
 async function intercepted() {
-  const { world, leader, voter, other } = await three()
+  const { world, leader, voter, other } = await threeServers()
   world.drop = (_from, _to, { kind }) => kind === 'offer' || kind === 'signed'
   proposeInitialise(world, leader, voter)
   return { world, leader, voter, other, offer: offerOf(leader) }
@@ -84,7 +84,7 @@ async function intercepted() {
 
 describe('in Raft log replication,', () => {
   test('an entry is committed and reaches every node once a majority of the servers has signed it', async () => {
-    const { world, leader, voter } = await three()
+    const { world, leader, voter } = await threeServers()
     const before = planIn(leader).index
     proposeInitialise(world, leader, voter)
     world.pass(2_000)
@@ -95,7 +95,7 @@ describe('in Raft log replication,', () => {
   })
 
   test('an entry stays uncommitted if only the leader has signed it', async () => {
-    const { world, leader, voter } = await three()
+    const { world, leader, voter } = await threeServers()
     world.drop = (from, to) => from === leader || to === leader
     const before = planIn(leader).index
     proposeInitialise(world, leader, voter)
@@ -115,11 +115,11 @@ describe('in Raft log replication,', () => {
     const { world, leader, voter, other, offer } = await intercepted()
     const count = sent(voter, 'signed').length
     world.hear(voter, leader.id, { ...offer, causes: [] })
-    const lie = offer.causes.map((cause) => ({
+    const forgedCauses = offer.causes.map((cause) => ({
       ...cause,
       what: { kind: 'initialise' as const, node: other.id },
     }))
-    world.hear(voter, leader.id, { ...offer, causes: lie })
+    world.hear(voter, leader.id, { ...offer, causes: forgedCauses })
     expect(sent(voter, 'signed')).toHaveLength(count)
     expect(logged(voter, 'message.refused').at(-1)?.fields.why).toContain('plan does not follow')
     world.hear(voter, leader.id, offer)
@@ -159,7 +159,7 @@ describe('in Raft log replication,', () => {
   })
 
   test('a server refuses to sign an entry whose index is already committed', async () => {
-    const { world, leader, voter, other } = await three()
+    const { world, leader, voter, other } = await threeServers()
     const count = sent(voter, 'signed').length
     const what = { kind: 'initialise', node: other.id } as const
     world.drop = (_from, _to, message) => message.kind === 'signed'
@@ -194,7 +194,7 @@ describe('in Raft log replication,', () => {
   })
 
   test('a server refuses to sign an entry after signing one with a higher index', async () => {
-    const { world, leader, voter, other } = await three()
+    const { world, leader, voter, other } = await threeServers()
     const count = sent(voter, 'signed').length
     world.drop = (_from, _to, message) => message.kind === 'signed'
     const offer = offerWith(leader, [{ kind: 'initialise', node: other.id }])
@@ -205,7 +205,7 @@ describe('in Raft log replication,', () => {
   })
 
   test('a follower commits an entry only after seeing a majority’s signatures on that exact entry', async () => {
-    const { world, leader, voter } = await three()
+    const { world, leader, voter } = await threeServers()
     world.drop = (_from, _to, message) => message.kind !== 'offer'
     proposeInitialise(world, leader, voter)
     const offer = offerOf(leader)
@@ -223,17 +223,17 @@ describe('in Raft log replication,', () => {
     world.hear(voter, leader.id, certify)
     expect(logged(voter, 'message.refused').at(-1)?.fields.what).toBe('certify')
     // If the certificate is for an entry that the voter did not sign, the voter requests the whole plan.
-    const asked = (): number => sent(voter, 'plan.pull').length
+    const pullCount = (): number => sent(voter, 'plan.pull').length
     for (const [i, other] of [
       { index: offer.index + 1 },
       { term: term(inTerm + 1) },
       { plan: era },
     ].entries()) {
       world.hear(voter, leader.id, { ...certify, ...other })
-      expect(asked()).toBe(i + 1)
+      expect(pullCount()).toBe(i + 1)
     }
     world.hear(voter, leader.id, { ...certify, index })
-    expect(asked()).toBe(3)
+    expect(pullCount()).toBe(3)
     expect(planIn(voter).index).toBe(index)
   })
 
@@ -249,7 +249,7 @@ describe('in Raft log replication,', () => {
   })
 
   test('a server requests a newer plan if a proposed entry builds on a plan that the server lacks', async () => {
-    const { world, leader, voter } = await three()
+    const { world, leader, voter } = await threeServers()
     world.isolate(voter)
     proposeInitialise(world, leader, voter)
     world.pass(1_500)
@@ -287,7 +287,7 @@ describe('in Raft log replication,', () => {
 })
 
 describe('changing the set of Raft voters', () => {
-  const five = async () => {
+  const fiveServers = async () => {
     const world = await formed({ count: 5, cluster: { distribution: 'none', servers: 5 } })
     world.pass(2_000)
     const leader = leaderOf(world)
@@ -297,7 +297,7 @@ describe('changing the set of Raft voters', () => {
   }
 
   test('is rejected if a single log entry would change the set twice', async () => {
-    const { world, leader, voter, changes } = await five()
+    const { world, leader, voter, changes } = await fiveServers()
     world.drop = (_from, _to, message) => message.kind === 'signed'
     const count = sent(voter, 'signed').length
     world.hear(voter, leader.id, offerWith(leader, changes.flat()))
@@ -308,8 +308,8 @@ describe('changing the set of Raft voters', () => {
   })
 
   test('removes both servers if two removals are requested at the same time', async () => {
-    const { world, leader, changes } = await five()
-    for (const what of changes.flat()) ask(world, leader, what)
+    const { world, leader, changes } = await fiveServers()
+    for (const what of changes.flat()) proposeChange(world, leader, what)
     world.pass(5_000)
     expect(planIn(leader).plan.history.filter(({ cause }) => cause === 'left')).toHaveLength(2)
   })
@@ -317,10 +317,10 @@ describe('changing the set of Raft voters', () => {
 
 describe('when processing queued plan changes, the leader', () => {
   test('discards obsolete changes, and discards a server removal that would break the quorum', async () => {
-    const { world, leader, voter, other } = await three()
+    const { world, leader, voter, other } = await threeServers()
     const proposed = (what: Cause['what']): boolean => {
       const before = sent(leader, 'offer').length
-      ask(world, leader, what)
+      proposeChange(world, leader, what)
       expect(leader.state.replication.leadership?.queue).toEqual([])
       return sent(leader, 'offer').length > before
     }
@@ -328,15 +328,15 @@ describe('when processing queued plan changes, the leader', () => {
     expect(proposed({ kind: 'stay', node: voter.id, attempt: acts })).toBe(false)
     // With the other follower unresponsive, the removal would leave the leader alone.
     const { acked } = leader.state.replication
-    const heard = acked.get(other.id) ?? world.now
+    const lastAck = acked.get(other.id) ?? world.now
     acked.delete(other.id)
     expect(proposed({ kind: 'remove', node: voter.id, why: 'dead' })).toBe(false)
-    acked.set(other.id, heard)
+    acked.set(other.id, lastAck)
     expect(proposed({ kind: 'remove', node: voter.id, why: 'dead' })).toBe(true)
   })
 
   test('uses several Raft log entries if the changes do not fit into one', async () => {
-    const { world, leader } = await three()
+    const { world, leader } = await threeServers()
     const { leadership } = leader.state.replication
     const before = sent(leader, 'offer').length
     for (let i = 0; i <= CAUSES_MAX; i++) leadership?.queue.push({ kind: 'lead' })
@@ -352,7 +352,7 @@ describe('when processing queued plan changes, the leader', () => {
 
 describe('a new Raft leader', () => {
   test('commits an uncommitted entry of the previous leader by proposing that entry again in the new term', async () => {
-    const { world, leader, voter, other } = await three()
+    const { world, leader, voter, other } = await threeServers()
     // The entry reaches one voter, and the leader crashes before any other node learns of it.
     world.drop = (_from, to, message) => message.kind === 'offer' && to === other
     proposeInitialise(world, leader, voter)
@@ -381,7 +381,7 @@ describe('a new Raft leader', () => {
   })
 
   test('makes the previous leader discard an uncommitted log entry that no other server received', async () => {
-    const { world, leader, voter, other } = await three()
+    const { world, leader, voter, other } = await threeServers()
     world.isolate(leader)
     proposeInitialise(world, leader, voter)
     expect(leader.state.durable.voting.accepted?.plan.act?.node).toBe(voter.id)
@@ -395,7 +395,7 @@ describe('a new Raft leader', () => {
   })
 
   test('catches up and commits an entry within a second, even if it missed the previous leader’s last commit', async () => {
-    const { world, leader, voter, other } = await three()
+    const { world, leader, voter, other } = await threeServers()
     // `voter` signed the entry, and becomes leader without knowing that it is certified.
     world.drop = (_from, to, message) =>
       to === voter && (message.kind === 'certify' || message.kind === 'plan.share' || message.kind === 'lead')

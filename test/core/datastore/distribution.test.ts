@@ -15,7 +15,7 @@ const holderOf = ({ actors }: TestWorld): Actor | undefined => {
 const action = (actor: Actor): string => (actor.order?.kind === 'etcd' ? actor.order.action : 'none')
 
 /** Reports from the driver that this node's datastore member is healthy. */
-function works(
+function reportHealthy(
   world: TestWorld,
   actor: Actor,
   clusterId = 'ds-1',
@@ -40,7 +40,7 @@ function works(
   })
 }
 
-async function begun(count = 3): Promise<{ world: TestWorld; first: Actor }> {
+async function initialising(count = 3): Promise<{ world: TestWorld; first: Actor }> {
   const world = await formed({ count, cluster: { distribution: 'etcd' } })
   world.until(() => world.actors.some((actor) => action(actor) === 'initialise'))
   const first = defined(holderOf(world))
@@ -59,7 +59,7 @@ function completeAll(world: TestWorld): Actor[] {
       !order.includes(holder)
     ) {
       order.push(holder)
-      works(world, holder)
+      reportHealthy(world, holder)
     }
     const { plan } = planIn(world.actor(0))
     return plan.act === null && plan.datastore.members.length === plan.voters.length
@@ -69,7 +69,7 @@ function completeAll(world: TestWorld): Actor[] {
 
 describe('the datastore', () => {
   test('is initialised by one server, and the other servers then join it one at a time', async () => {
-    const { world, first } = await begun(5)
+    const { world, first } = await initialising(5)
     for (const actor of world.actors) if (actor !== first) expect(action(actor)).not.toBe('initialise')
     const order = completeAll(world)
     const { plan } = planIn(world.actor(0))
@@ -83,7 +83,7 @@ describe('the datastore', () => {
   })
 
   test('has a secret that every server receives and no agent receives', async () => {
-    const { world } = await begun(5)
+    const { world } = await initialising(5)
     completeAll(world)
     for (const actor of world.actors) {
       const length = actor.order?.kind === 'etcd' ? actor.order.secret.length : -1
@@ -101,7 +101,7 @@ describe('the datastore', () => {
 
 describe('during datastore initialisation,', () => {
   test('another server starts over with a new datastore if the initialising server crashes', async () => {
-    const { world, first } = await begun()
+    const { world, first } = await initialising()
     world.switchOff(first)
     world.pass(2 * INITIALISE_DEADLINE_MS)
     const next = holderOf(world)
@@ -111,9 +111,9 @@ describe('during datastore initialisation,', () => {
   })
 
   test('a server that returns from a network partition stops its own datastore if another server has taken over', async () => {
-    const { world, first } = await begun()
+    const { world, first } = await initialising()
     world.isolate(first)
-    works(world, first, 'ds-late')
+    reportHealthy(world, first, 'ds-late')
     expect(first.state.acts.result).toMatchObject({ outcome: { clusterId: 'ds-late' } })
     world.pass(2 * INITIALISE_DEADLINE_MS)
     const next = defined(world.actors.find((actor) => actor !== first && action(actor) === 'initialise'))
@@ -121,13 +121,13 @@ describe('during datastore initialisation,', () => {
     world.pass(5_000)
     expect(planIn(first).plan.datastore.clusterId).toBeNull()
     expect(action(first)).toBe('stop')
-    works(world, next, 'ds-2')
+    reportHealthy(world, next, 'ds-2')
     world.until(() => planIn(first).plan.datastore.clusterId !== null)
     expect(planIn(first).plan.datastore.clusterId).toBe('ds-2')
   })
 
   test('the initialising server keeps the disruption lock for twice the normal timeout if the server stays reachable', async () => {
-    const { world, first } = await begun()
+    const { world, first } = await initialising()
     world.pass(INITIALISE_DEADLINE_MS + 5_000)
     expect(holderOf(world)).toBe(first)
     world.pass(INITIALISE_DEADLINE_MS)
@@ -135,7 +135,7 @@ describe('during datastore initialisation,', () => {
   })
 
   test('the initialising server gets no extension of its timeout if the server is reachable but blocked', async () => {
-    const { world, first } = await begun()
+    const { world, first } = await initialising()
     // Simulate a stale disk: the node stops voting, but still requests plans.
     first.state.blocked = { code: 'state.restored', message: 'an old copy', hint: 'reset it' }
     const began = world.now
@@ -155,7 +155,7 @@ describe('during datastore initialisation,', () => {
   })
 
   test('the initialising server resumes with the same datastore after a restart', async () => {
-    const { world, first } = await begun()
+    const { world, first } = await initialising()
     world.switchOff(first)
     world.pass(1_000)
     first.order = null
@@ -167,10 +167,10 @@ describe('during datastore initialisation,', () => {
 
 describe('the etcd configuration that muster computes for a server', () => {
   test('omits an etcd member that is being removed from the cluster', async () => {
-    const { world } = await begun()
+    const { world } = await initialising()
     completeAll(world)
     const [server, other, third] = atLeast(3, world.actors)
-    const told = (act: DisruptionLock | null, isMember = true) => {
+    const orderUnder = (act: DisruptionLock | null, isMember = true) => {
       const { datastore } = planIn(server).plan
       const members = [other.id, third.id, ...(isMember ? [server.id] : [])]
       amend(server, { act, datastore: { ...datastore, members } })
@@ -181,20 +181,20 @@ describe('the etcd configuration that muster computes for a server', () => {
       return order?.kind === 'etcd' ? [order.action, order.members.map(({ id }) => id)] : []
     }
     const both = [other.id, third.id].sort()
-    expect(told(null)).toEqual(['run', expect.arrayContaining(both)])
+    expect(orderUnder(null)).toEqual(['run', expect.arrayContaining(both)])
     const act = { kind: 'remove', node: other.id, attempt: 90, why: 'demoted', successor: null } as const
-    expect(told(act)).toEqual(['run', [third.id]])
+    expect(orderUnder(act)).toEqual(['run', [third.id]])
     const own = { node: server.id, attempt: 91 }
-    expect(told({ kind: 'run', acceptDowntime: false, ...own }, false)[0]).toBe('stop')
-    expect(told({ kind: 'reboot', ...own }, false)[0]).toBe('stop')
-    expect(told({ kind: 'upgrade', ...own }, false)[0]).toBe('run')
-    expect(told({ kind: 'join', ...own }, false)[0]).toBe('join')
+    expect(orderUnder({ kind: 'run', acceptDowntime: false, ...own }, false)[0]).toBe('stop')
+    expect(orderUnder({ kind: 'reboot', ...own }, false)[0]).toBe('stop')
+    expect(orderUnder({ kind: 'upgrade', ...own }, false)[0]).toBe('run')
+    expect(orderUnder({ kind: 'join', ...own }, false)[0]).toBe('join')
   })
 })
 
 describe('a server with existing datastore data', () => {
   test('never initialises a new datastore after all servers restart', async () => {
-    const { world } = await begun()
+    const { world } = await initialising()
     completeAll(world)
     for (const actor of world.actors) {
       world.switchOff(actor)
@@ -207,7 +207,7 @@ describe('a server with existing datastore data', () => {
   })
 
   test('starts its datastore after a short wait for peers, even if all other servers stay powered off', async () => {
-    const { world } = await begun()
+    const { world } = await initialising()
     completeAll(world)
     for (const actor of world.actors) world.switchOff(actor)
     const [a] = atLeast(1, world.actors)
@@ -221,8 +221,8 @@ describe('a server with existing datastore data', () => {
 
 describe('adding a server to the datastore:', () => {
   async function joining(): Promise<{ world: TestWorld; first: Actor; joiner: Actor }> {
-    const { world, first } = await begun()
-    works(world, first)
+    const { world, first } = await initialising()
+    reportHealthy(world, first)
     world.until(() => world.actors.some((actor) => action(actor) === 'join'))
     const joiner = defined(holderOf(world))
     return { world, first, joiner }
@@ -238,15 +238,15 @@ describe('adding a server to the datastore:', () => {
     const { world, joiner } = await joining()
     world.drop = () => true
     const doneCount = (): number => logged(joiner, 'act.done').length
-    works(world, joiner, 'ds-2')
+    reportHealthy(world, joiner, 'ds-2')
     expect(doneCount()).toBe(0)
-    works(world, joiner)
-    works(world, joiner)
+    reportHealthy(world, joiner)
+    reportHealthy(world, joiner)
     expect(doneCount()).toBe(1)
     const none = { reason: null, before: null, left: [], moved: [], under: [], snapshot: null }
     const limits = { rotates: false, acceptDowntime: false, maxUnavailable: 1 }
     amend(joiner, { rollout: { kind: 'distribution', number: 1, state: 'done', ...none, ...limits } })
-    works(world, joiner)
+    reportHealthy(world, joiner)
     expect(doneCount()).toBe(2)
   })
 
@@ -267,7 +267,7 @@ describe('adding a server to the datastore:', () => {
     expect(plan.datastore.aborted).toEqual([joiner.id])
     expect(plan.act?.node).not.toBe(joiner.id)
     const next = defined(holderOf(world))
-    works(world, next)
+    reportHealthy(world, next)
     world.switchOn(joiner)
     world.until(() => action(joiner) === 'join')
   })
@@ -299,8 +299,8 @@ describe('adding a server to the datastore:', () => {
       ...actor.state,
       durable: { ...actor.state.durable, certified: { ...certified, plan } },
     }
-    const turn = { now: world.now, crypto: actor.keys.crypto, state, effects: [], dirty: false }
-    const order = distributionOrder(turn)
+    const nodeStep = { now: world.now, crypto: actor.keys.crypto, state, effects: [], dirty: false }
+    const order = distributionOrder(nodeStep)
     return order?.kind === 'etcd' ? order.evict : []
   }
 
@@ -309,17 +309,17 @@ describe('adding a server to the datastore:', () => {
     world.until(() => planIn(first).plan.datastore.aborted.includes(joiner.id))
     const { plan } = planIn(first)
     const left = defined(plan.members.find(({ id }) => id === joiner.id))
-    const heir = defined(plan.members.find(({ id }) => id !== joiner.id && id !== first.id))
-    const evicted = (heirName: string): readonly string[] => {
+    const replacement = defined(plan.members.find(({ id }) => id !== joiner.id && id !== first.id))
+    const evicted = (replacementName: string): readonly string[] => {
       const members = plan.members
         .filter(({ id }) => id !== left.id)
-        .map((member) => (member.id === heir.id ? { ...member, name: heirName } : member))
+        .map((member) => (member.id === replacement.id ? { ...member, name: replacementName } : member))
       const departed = [
         { ...plan.departed[0], id: left.id, name: left.name, address: left.address, why: 'removed' as const },
       ]
       return evictedBy(world, first, { act: null, members, departed: departed as never })
     }
-    expect(evicted(heir.name)).toEqual([left.name])
+    expect(evicted(replacement.name)).toEqual([left.name])
     expect(evicted(left.name)).toEqual([])
   })
 
@@ -338,7 +338,7 @@ describe('adding a server to the datastore:', () => {
     const { world, first, joiner } = await joining()
     const name = planIn(first).plan.members.find(({ id }) => id === joiner.id)?.name ?? ''
     const self = planIn(first).plan.members.find(({ id }) => id === first.id)?.name ?? ''
-    works(world, first, 'ds-1', {
+    reportHealthy(world, first, 'ds-1', {
       members: [
         { name: self, voter: true, healthy: true },
         { name, voter: true, healthy: false },

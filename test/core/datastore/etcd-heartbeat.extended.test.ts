@@ -17,7 +17,7 @@ import {
 import { agentsOf, configure, orderOf, running, serversOf, work, workUntil } from '../k3s-harness.ts'
 
 /** Reports this latency between `far` and every other machine. */
-function apart(world: TestWorld, far: Actor, ms: number | null): void {
+function setLatency(world: TestWorld, far: Actor, ms: number | null): void {
   for (const actor of world.actors) {
     const others = actor === far ? world.actors.filter((other) => other !== far) : [far]
     const peers = ms === null ? [] : others.map(({ id }) => ({ id, ms }))
@@ -31,7 +31,7 @@ const K0S = { distribution: 'k0s', k3s: plainKubernetes() } as const
 describe('the etcd heartbeat interval', () => {
   test('is raised before the datastore is initialised if the latency between servers is high', async () => {
     const world = await formed({ count: 3, cluster: K0S })
-    apart(world, world.actor(2), 180)
+    setLatency(world, world.actor(2), 180)
     workUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 3)
     expect(heartbeat(world)).toBe(250)
     expect(world.actors.map((actor) => orderOf(actor).settings.etcdHeartbeatMs)).toEqual([250, 250, 250])
@@ -41,20 +41,20 @@ describe('the etcd heartbeat interval', () => {
   test('is raised by a rollout in a running cluster only if the latency between servers stays high', async () => {
     const world = await running({ count: 3, cluster: K0S }, {})
     const [far = world.actor(0)] = serversOf(world)
-    const past = (ms: number): void => {
+    const runFor = (ms: number): void => {
       for (let passed = 0; passed < ms; passed += 60_000) {
         world.pass(60_000)
         work(world)
       }
     }
-    apart(world, far, 180)
-    past(HEARTBEAT_SLOWER_AFTER_MS / 2)
-    apart(world, far, null)
-    past(60_000)
-    apart(world, far, 180)
-    past(HEARTBEAT_SLOWER_AFTER_MS / 2)
+    setLatency(world, far, 180)
+    runFor(HEARTBEAT_SLOWER_AFTER_MS / 2)
+    setLatency(world, far, null)
+    runFor(60_000)
+    setLatency(world, far, 180)
+    runFor(HEARTBEAT_SLOWER_AFTER_MS / 2)
     expect(heartbeat(world)).toBe(100)
-    past(HEARTBEAT_SLOWER_AFTER_MS / 2)
+    runFor(HEARTBEAT_SLOWER_AFTER_MS / 2)
     workUntil(world, () => planIn(world.actor(0)).plan.rollout?.state === 'done')
     expect(heartbeat(world)).toBe(250)
     const { history } = planIn(world.actor(0)).plan
@@ -65,7 +65,7 @@ describe('the etcd heartbeat interval', () => {
     configure(world, { version: null, rules: [], server: plainKubernetes().server, flannel: 'none' })
     expect(heartbeat(world)).toBe(250)
     workUntil(world, () => planIn(world.actor(0)).plan.rollout?.state === 'done')
-    // An explicit interval in the settings overrides it.
+    // An explicit interval in the settings overrides the tuned interval.
     const env = { ETCD_HEARTBEAT_INTERVAL: '120' }
     configure(world, { server: { ...plainKubernetes().server, env } })
     expect(planIn(world.actor(0)).plan.settings.k3s?.server.env).toEqual(env)
@@ -73,7 +73,7 @@ describe('the etcd heartbeat interval', () => {
 
   test('stays at the k3s default if the latency between k3s servers is 400 ms', async () => {
     const world = await formed({ count: 3, cluster: { distribution: 'k3s', k3s: plainKubernetes() } })
-    apart(world, world.actor(2), 400)
+    setLatency(world, world.actor(2), 400)
     workUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 3)
     expect(planIn(world.actor(0)).plan.rollout).toBeNull()
   })
@@ -81,7 +81,7 @@ describe('the etcd heartbeat interval', () => {
 
 test('muster does not add a tuned etcd heartbeat interval to Kubernetes settings that are already at their size limit', async () => {
   const world = await formed({ count: 3, cluster: K0S })
-  apart(world, world.actor(2), 180)
+  setLatency(world, world.actor(2), 180)
   workUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 3)
   const { server, ...others } = plainKubernetes()
   const filled = (count: number) => {
@@ -97,10 +97,10 @@ test('muster does not add a tuned etcd heartbeat interval to Kubernetes settings
 test('the status reports the problem founding.far if machines that wait to form a cluster have high latency between them', async () => {
   const world = await createWorld({ count: 3, expect: 5, cluster: K0S })
   world.pass(3_000)
-  apart(world, world.actor(2), 180)
+  setLatency(world, world.actor(2), 180)
   const problem = statusIn(world, world.actor(0)).problems.find(({ code }) => code === 'founding.far')
   expect(problem?.message).toMatch(/: \S+ \(180 ms\)$/)
-  apart(world, world.actor(2), null)
+  setLatency(world, world.actor(2), null)
   expect(statusIn(world, world.actor(0)).problems.map(({ code }) => code)).not.toContain('founding.far')
 })
 
@@ -114,7 +114,7 @@ test('during bootstrap, a machine that measures high latency to its peers asks n
   const others = world.actors.filter((actor) => actor !== far)
   world.tell(far, { kind: 'latencies', peers: others.map(({ id }) => ({ id, ms: null })) })
   expect(promises()).toEqual([])
-  apart(world, far, 180)
+  setLatency(world, far, 180)
   expect(promises()).toMatchObject([{ claim: { serverPreference: 'avoid' } }])
 })
 
@@ -144,9 +144,9 @@ test('the status warns about an agent’s high latency to the servers, but an op
   const world = await running({ count: 4, cluster: { servers: 3 } })
   const [agent] = agentsOf(world)
   if (agent === undefined) throw new Error('no agent')
-  apart(world, agent, 180)
+  setLatency(world, agent, 180)
   world.pass(5_000)
-  // Every release picks machines with this preference last.
+  // All muster releases choose machines with the preference `avoid` last when they select servers.
   expect(agent.state.claim.serverPreference).toBe('avoid')
   const name = planIn(agent).plan.members.find(({ id }) => id === agent.id)?.name
   const leader = leaderOf(world)
@@ -164,7 +164,7 @@ test('the status warns about an agent’s high latency to the servers, but an op
   )
   const codes = statusIn(world, leader).problems.map(({ code }) => code)
   expect(codes).toContain('servers.far')
-  apart(world, agent, null)
+  setLatency(world, agent, null)
   world.pass(15_000)
   expect(agent.state.claim.serverPreference).toBe('neutral')
 })

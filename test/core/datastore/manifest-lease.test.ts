@@ -24,7 +24,7 @@ const ordersOf = ({ effects }: Actor) =>
   effects.flatMap((each) => (each.kind === 'manifests' ? each.order : []))
 
 /** Returns the manifest version that this machine's k3s currently sees, or null. */
-function placed(world: TestWorld, actor: Actor): string | null {
+function visibleVersion(world: TestWorld, actor: Actor): string | null {
   const order = ordersOf(actor).at(-1)
   if (!actor.isOn || order?.until == null || world.now >= order.until) return null
   return order.planned.find(({ name }) => order.due.includes(name))?.sha256[0] ?? null
@@ -42,9 +42,9 @@ async function withShop(count: number): Promise<TestWorld> {
 /** Waits until the servers have this version, and checks that two versions are never exposed at once. */
 function untilAllHave(world: TestWorld, version: string, servers = serversOf(world)): void {
   world.until(() => {
-    const versions = world.actors.flatMap((actor) => placed(world, actor) ?? [])
+    const versions = world.actors.flatMap((actor) => visibleVersion(world, actor) ?? [])
     expect(new Set(versions).size).toBeLessThanOrEqual(1)
-    return servers.every((server) => placed(world, server) === version)
+    return servers.every((server) => visibleVersion(world, server) === version)
   })
 }
 
@@ -84,13 +84,13 @@ describe('a server’s lease to apply Kubernetes manifests', async () => {
   }
 
   test('is renewed every second while the cluster has manifests, and is not renewed if it has none', () => {
-    const own = server()
-    own.pass(1_000)
-    const orders = own.pass(5_000)
+    const node = server()
+    node.pass(1_000)
+    const orders = node.pass(5_000)
     expect(orders.map(({ due }) => due)).toEqual(Array(5).fill(['shop']))
-    expect(manifestDeadlines(own.state)).toMatchObject([{ at: world.now + 6_000 + MANIFEST_LEASE_MS }])
-    own.plan([])
-    expect([own.pass(5_000).length, manifestDeadlines(own.state)]).toEqual([1, []])
+    expect(manifestDeadlines(node.state)).toMatchObject([{ at: world.now + 6_000 + MANIFEST_LEASE_MS }])
+    node.plan([])
+    expect([node.pass(5_000).length, manifestDeadlines(node.state)]).toEqual([1, []])
   })
 
   test.each([
@@ -99,21 +99,21 @@ describe('a server’s lease to apply Kubernetes manifests', async () => {
   ])(
     'is not renewed while the server is %s in a new Raft term that has no committed entry yet',
     (_, actor) => {
-      const own = server(actor)
-      own.pass(100, { term })
+      const node = server(actor)
+      node.pass(100, { term })
       const next = { term: (term + 1) as Term }
-      Object.assign(own.state.replication, { leaderTerm: next.term })
-      expect(own.pass(MANIFEST_LEASE_MS - 100, next)).toEqual([])
-      expect(own.pass(10_000, next)).toMatchObject([{ due: [], until: null }])
+      Object.assign(node.state.replication, { leaderTerm: next.term })
+      expect(node.pass(MANIFEST_LEASE_MS - 100, next)).toEqual([])
+      expect(node.pass(10_000, next)).toMatchObject([{ due: [], until: null }])
     },
   )
 
   test('allows the server to apply a newly added manifest only after a delay', () => {
-    const own = server()
-    own.plan([shop('1'), { ...shop('1'), name: 'till' }])
-    own.state.heartbeats.indexes.clear()
-    expect(own.pass(100)).toMatchObject([{ due: ['shop'] }])
-    expect(own.pass(MANIFEST_HANDOVER_MS).at(-1)?.due).toEqual(['shop', 'till'])
+    const node = server()
+    node.plan([shop('1'), { ...shop('1'), name: 'till' }])
+    node.state.heartbeats.indexes.clear()
+    expect(node.pass(100)).toMatchObject([{ due: ['shop'] }])
+    expect(node.pass(MANIFEST_HANDOVER_MS).at(-1)?.due).toEqual(['shop', 'till'])
   })
 
   test.each<[string, (actor: Actor) => unknown]>([
@@ -137,15 +137,15 @@ describe('a server’s lease to apply Kubernetes manifests', async () => {
         }),
     ],
   ])('ends at once if the server %s', (_, change) => {
-    const own = server()
-    change(own.actor)
-    expect(own.pass(100)).toMatchObject([{ due: [], until: null }])
+    const node = server()
+    change(node.actor)
+    expect(node.pass(100)).toMatchObject([{ due: [], until: null }])
   })
 
   test('is not granted in a cluster that runs no Kubernetes', () => {
-    const own = server()
-    amend(own.actor, { settings: { ...plan.settings, distribution: 'etcd', k3s: null } })
-    expect(own.pass(5_000)).toEqual([])
+    const node = server()
+    amend(node.actor, { settings: { ...plan.settings, distribution: 'etcd', k3s: null } })
+    expect(node.pass(5_000)).toEqual([])
   })
 })
 
@@ -154,13 +154,13 @@ describe('a new version of a Kubernetes manifest', () => {
     'is applied on every server within six seconds if the number of servers is %i',
     async (count) => {
       const world = await withShop(count)
-      const begun = world.now
+      const startedAt = world.now
       update(world)
       untilAllHave(world, '2')
-      expect(world.now - begun).toBeLessThanOrEqual(6_000)
+      expect(world.now - startedAt).toBeLessThanOrEqual(6_000)
       for (let seconds = 0; seconds < 30; seconds++) {
         world.pass(1_000)
-        for (const server of world.actors) expect(placed(world, server)).toBe('2')
+        for (const server of world.actors) expect(visibleVersion(world, server)).toBe('2')
       }
     },
   )
@@ -199,7 +199,7 @@ describe('a new version of a Kubernetes manifest', () => {
     for (const actor of majority) world.tell(actor, { kind: 'disconnected', peer: deposed.id })
     const successor = () => majority.find(({ state }) => state.replication.role === 'leader')
     world.until(() => successor() !== undefined)
-    expect(minority.map((actor) => placed(world, actor))).toEqual(['1', '1'])
+    expect(minority.map((actor) => visibleVersion(world, actor))).toEqual(['1', '1'])
     update(world, successor())
     untilAllHave(world, '2', majority)
   })
@@ -239,7 +239,7 @@ describe('a server that missed a manifest update', () => {
     untilAllHave(world, '2', [leader])
     for (const heartbeat of old) world.hear(late, leader.id, heartbeat)
     for (let ms = 0; ms <= MANIFEST_LEASE_MS; ms += 500) {
-      expect(placed(world, late)).toBeNull()
+      expect(visibleVersion(world, late)).toBeNull()
       world.pass(500)
     }
   })
@@ -259,18 +259,18 @@ describe('an agent', () => {
     const world = await withShop(4)
     const agent = defined(agentsOf(world)[0])
     const leader = leaderOf(world)
-    const isServed = (): boolean => isServer(planIn(leader).plan, agent.id)
-    return { world, agent, leader, isServed }
+    const isPromoted = (): boolean => isServer(planIn(leader).plan, agent.id)
+    return { world, agent, leader, isServed: isPromoted }
   }
 
   test('neither requests nor receives Kubernetes manifests until it is promoted to server', async () => {
-    const { world, agent, leader, isServed } = await withAgent()
+    const { world, agent, leader, isServed: isPromoted } = await withAgent()
     expect(ordersOf(agent).filter(({ isWanted }) => isWanted)).toEqual([])
     expect(orderOf(agent).settings.manifests).toBeUndefined()
-    expect(isServed()).toBe(false)
+    expect(isPromoted()).toBe(false)
     const command = { verb: 'promote', node: agent.id } as const
     world.tell(leader, { kind: 'command', request: 'p', command, who: 'root', why: null, operator: null })
-    world.until(isServed)
+    world.until(isPromoted)
     expect(ordersOf(agent).at(-1)).toMatchObject({ isWanted: true, planned: [shop('1')] })
   })
 })

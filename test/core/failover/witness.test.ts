@@ -9,36 +9,36 @@ const loseMesh = (state: NodeState): void => {
   state.mesh = { ...state.mesh, up: false }
 }
 
-function asked({
+function requestProbe({
   who = second,
   from = leader.id,
   nodes = [agent.id],
   before = (_: NodeState): void => undefined,
 }) {
-  const own = alone(who)
-  before(own.state)
-  const { now: at } = own.step(1)
-  handleProbe(own.step(), from, { kind: 'probe', run: leader.state.session, asked: at, nodes })
+  const node = alone(who)
+  before(node.state)
+  const { now: at } = node.step(1)
+  handleProbe(node.step(), from, { kind: 'probe', run: leader.state.session, asked: at, nodes })
   return {
-    ...own,
+    ...node,
     at,
     knocked: (tookMs = PROBE_MS, begunAt = at) =>
-      takeProbed(own.step(tookMs), { kind: 'probed', at: begunAt, unanswered: nodes }),
+      takeProbed(node.step(tookMs), { kind: 'probed', at: begunAt, unanswered: nodes }),
     answers: () =>
-      own.sentTo(from).flatMap((each) => (each.kind === 'probe.answer' ? [each.unreachable] : [])),
+      node.sentTo(from).flatMap((each) => (each.kind === 'probe.answer' ? [each.unreachable] : [])),
   }
 }
 
 test('a server that is asked to probe a machine reports it as unreachable only if neither its muster daemon nor its kubelet responds', () => {
   const nodes = [agent.id, agents[1].id]
-  const own = asked({ nodes })
-  expect(own.effects).toMatchObject([
+  const node = requestProbe({ nodes })
+  expect(node.effects).toMatchObject([
     ...nodes.map((to) => ({ to })),
     { machines: nodes.map((id) => ({ id })) },
   ])
-  own.state.heard.set(agents[1].id, own.step(10).now)
-  own.knocked()
-  expect(own.answers()).toEqual([[agent.id]])
+  node.state.heard.set(agents[1].id, node.step(10).now)
+  node.knocked()
+  expect(node.answers()).toEqual([[agent.id]])
 })
 
 test.each([
@@ -47,9 +47,9 @@ test.each([
   ['the machine is an agent', { who: agents[1] }],
   ['the machine’s own mesh interface is down', { before: loseMesh }],
 ])('a machine declines to probe a possibly failed node if %s', (_, how) => {
-  const own = asked(how)
-  own.knocked()
-  expect(own.answers()).toEqual([null])
+  const node = requestProbe(how)
+  node.knocked()
+  expect(node.answers()).toEqual([null])
 })
 
 describe('a request to probe an unreachable peer', () => {
@@ -57,15 +57,18 @@ describe('a request to probe an unreachable peer', () => {
     const before = (state: NodeState): void => {
       state.durable = { ...state.durable, certified: null }
     }
-    expect([...asked({ from: 'stranger' as NodeId }).effects, ...asked({ before }).effects]).toEqual([])
+    expect([
+      ...requestProbe({ from: 'stranger' as NodeId }).effects,
+      ...requestProbe({ before }).effects,
+    ]).toEqual([])
   })
 
   test('gets no reply if, during the probe, the receiver’s mesh goes down, its process freezes or a newer request arrives', () => {
-    const [meshless, frozen, overtaken] = [asked({}), asked({}), asked({})]
+    const [meshless, frozen, superseded] = [requestProbe({}), requestProbe({}), requestProbe({})]
     loseMesh(meshless.state)
     meshless.knocked()
     frozen.knocked(PROBE_ROUND_MS)
-    overtaken.knocked(1, millis(overtaken.at - PROBE_ROUND_MS))
-    expect([meshless, frozen, overtaken].flatMap(({ answers }) => answers())).toEqual([])
+    superseded.knocked(1, millis(superseded.at - PROBE_ROUND_MS))
+    expect([meshless, frozen, superseded].flatMap(({ answers }) => answers())).toEqual([])
   })
 })

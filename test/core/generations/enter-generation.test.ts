@@ -20,10 +20,10 @@ import {
   survey,
 } from './lost-quorum.ts'
 
-const ELSEWHERE = digest('e'.repeat(64))
+const OTHER_ID = digest('e'.repeat(64))
 
 /** Makes a node advertise a cluster generation. Null means the first generation. */
-function show(world: TestWorld, to: Actor, from: NodeId, era: Digest | null): void {
+function advertise(world: TestWorld, to: Actor, from: NodeId, era: Digest | null): void {
   const { genesisId: genesis } = to.state
   world.hear(to, from, { kind: 'digest', records: '0'.repeat(16), genesis, plan: null, era, pull: false })
 }
@@ -34,19 +34,19 @@ describe('when a peer advertises a different cluster generation, a node', () => 
   test('reports the problem era.conflict until shortly after that peer disconnects', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
-    const isTold = (): boolean => problemsIn(world, left).includes('era.conflict')
+    const reportsConflict = (): boolean => problemsIn(world, left).includes('era.conflict')
     world.tell(left, { kind: 'connected', peer: other.id })
-    show(world, left, other.id, ELSEWHERE)
-    expect(isTold()).toBe(true)
+    advertise(world, left, other.id, OTHER_ID)
+    expect(reportsConflict()).toBe(true)
     wait(world, GENERATION_SHOWN_MS)
-    expect(isTold()).toBe(true)
-    show(world, left, other.id, planIn(left).plan.era)
-    expect(isTold()).toBe(false)
-    show(world, left, other.id, ELSEWHERE)
+    expect(reportsConflict()).toBe(true)
+    advertise(world, left, other.id, planIn(left).plan.era)
+    expect(reportsConflict()).toBe(false)
+    advertise(world, left, other.id, OTHER_ID)
     world.tell(left, { kind: 'disconnected', peer: other.id })
-    expect(isTold()).toBe(true)
+    expect(reportsConflict()).toBe(true)
     wait(world, GENERATION_SHOWN_MS)
-    expect(isTold()).toBe(false)
+    expect(reportsConflict()).toBe(false)
   })
 
   test('keeps requesting that generation’s signatures from the peer until they arrive', async () => {
@@ -54,16 +54,16 @@ describe('when a peer advertises a different cluster generation, a node', () => 
     const [other] = gone
     const start = startOf(left, { survivors: [left.id, other.id].sort() })
     const { id } = begun(left, start)
-    const asked = (): number => sent(left, 'era.pull').length
+    const pullCount = (): number => sent(left, 'era.pull').length
     for (const times of [1, 2]) {
-      show(world, left, other.id, id)
-      show(world, left, other.id, id)
-      expect(asked()).toBe(times)
+      advertise(world, left, other.id, id)
+      advertise(world, left, other.id, id)
+      expect(pullCount()).toBe(times)
       wait(world, GENERATION_RETRY_MS)
     }
     world.hear(left, other.id, { kind: 'era.share', era: confirmedBy(id, start, other) })
-    show(world, left, other.id, id)
-    expect(asked()).toBe(2)
+    advertise(world, left, other.id, id)
+    expect(pullCount()).toBe(2)
   })
 
   test('waits for a grace period before reporting era.conflict if the peer is just one generation behind', async () => {
@@ -71,7 +71,7 @@ describe('when a peer advertises a different cluster generation, a node', () => 
     const [other] = gone
     expect(recover(world, left, proposed(survey(world, left)).id)).toBe(true)
     world.tell(left, { kind: 'connected', peer: other.id })
-    show(world, left, other.id, null)
+    advertise(world, left, other.id, null)
     expect(problemsIn(world, left)).not.toContain('era.conflict')
     wait(world, GENERATION_BEHIND_MS)
     expect(problemsIn(world, left)).toContain('era.conflict')
@@ -86,13 +86,13 @@ describe('the signed record that authorises a new cluster generation', () => {
     const [era] = left.state.durable.eras
     if (era === undefined || before === null) throw new Error('no generation began')
     const newcomer = nodeId('newcomer')
-    const toldAfter = (known: Digest): number => {
-      const told = sent(left, 'era.share').length
+    const sharesSentFor = (known: Digest): number => {
+      const shares = sent(left, 'era.share').length
       world.hear(left, newcomer, { kind: 'era.pull', era: known })
-      return sent(left, 'era.share').length - told
+      return sent(left, 'era.share').length - shares
     }
-    expect(toldAfter(before)).toBe(1)
-    expect(toldAfter(ELSEWHERE)).toBe(0)
+    expect(sharesSentFor(before)).toBe(1)
+    expect(sharesSentFor(OTHER_ID)).toBe(0)
     world.hear(left, newcomer, { kind: 'era.share', era })
     expect(logged(left, 'message.refused')).toEqual([])
   })
@@ -118,7 +118,7 @@ describe('a quorum recovery proposal from another server', () => {
       world.hear(left, other.id, { kind: 'era.share', era: confirmedBy(id, start, other) })
       return id
     })
-    const [first = ELSEWHERE, second = ELSEWHERE] = ids
+    const [first = OTHER_ID, second = OTHER_ID] = ids
     expect(answerTo(world, left, first).message).toContain('not know the recovery proposal')
     expect(answerTo(world, left, second)).toMatchObject({ ok: true })
     expect(generationIn(left)).toBe(second)
@@ -126,11 +126,11 @@ describe('a quorum recovery proposal from another server', () => {
 })
 
 /** The first of three surviving servers has confirmed the recovery. The other two have not yet. */
-async function leaving() {
+async function confirmedByOne() {
   const { world, left, gone } = await lostQuorum()
   // Servers with stale disks cannot vote, but may continue in a new generation.
-  const words = gone.map((actor) => [actor, { blocked: 'state.restored' }] as const)
-  const { id } = proposed(survey(world, left, null, words))
+  const replies = gone.map((actor) => [actor, { blocked: 'state.restored' }] as const)
+  const { id } = proposed(survey(world, left, null, replies))
   expect(recover(world, left, id)).toBe(true)
   const { consent } = left.state.durable
   if (consent === null) throw new Error('it has not left')
@@ -141,7 +141,7 @@ async function leaving() {
 
 describe('a server that has confirmed a quorum recovery', () => {
   test('enters the new cluster generation only when all other surviving servers have also confirmed', async () => {
-    const { world, left, gone, id, confirm } = await leaving()
+    const { world, left, gone, id, confirm } = await confirmedByOne()
     const [other, third] = gone
     const waits = (): string | undefined =>
       statusIn(world, left).problems.find(({ code }) => code === 'era.leaving')?.message
@@ -157,20 +157,20 @@ describe('a server that has confirmed a quorum recovery', () => {
   })
 
   test('periodically resends its confirmation to connected peers', async () => {
-    const { world, left, gone } = await leaving()
+    const { world, left, gone } = await confirmedByOne()
     const [other] = gone
     world.tell(left, { kind: 'connected', peer: other.id })
     wait(world, GENERATION_RETRY_MS)
-    const told = (): NodeId[] =>
+    const shares = (): NodeId[] =>
       left.outbox.flatMap(({ to, message }) => (message.kind === 'era.share' ? [to] : []))
-    const before = told()
+    const before = shares()
     expect(new Set(before)).toEqual(new Set([other.id]))
     world.tell(left, { kind: 'timer' })
-    expect(told()).toEqual(before)
+    expect(shares()).toEqual(before)
   })
 
   test('stays blocked with state.other-machine after the recovery if the server’s disk was moved to different hardware', async () => {
-    const { world, left, gone, id, confirm } = await leaving()
+    const { world, left, gone, id, confirm } = await confirmedByOne()
     const [other, third] = gone
     world.switchOff(left)
     if (left.disk !== null) left.disk = { ...left.disk, fingerprint: digest('f'.repeat(64)) }

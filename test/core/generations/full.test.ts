@@ -9,19 +9,19 @@ import { type Actor, createWorld, leaderOf, planIn, type TestWorld } from '../ha
 import { answerTo, generationIn, problemsIn, proposed, settled, survey } from './lost-quorum.ts'
 
 /** Returns four machines, one of which replaced a server, with a validly signed history of these voter sets. */
-async function after(
+async function withVoterHistory(
   between: (voters: NodeId[]) => NodeId[][],
   operators: readonly NodeId[] = [],
 ): Promise<TestWorld> {
   const cluster = { servers: 3, replaceAfterMs: 10_000, promote: 'any', operators } as const
   const world = await settled({ count: 4, cluster })
   const { voters: first, members } = planIn(leaderOf(world)).plan
-  give(world, { verb: 'promote', node: members.find(({ role }) => role === 'agent')?.id })
+  runCommand(world, { verb: 'promote', node: members.find(({ role }) => role === 'agent')?.id })
   const demoted = serversIn(world).find((actor) => actor !== leaderOf(world) && first.includes(actor.id))
-  give(world, { verb: 'demote', node: demoted?.id })
+  runCommand(world, { verb: 'demote', node: demoted?.id })
   world.until(() => serversIn(world).length === 3)
   // This command changes no voters. The test fabricates the chain of voter changes.
-  give(world, { verb: 'config', settings: { replaceAfterMs: 9_000 }, acceptDowntime: false })
+  runCommand(world, { verb: 'config', settings: { replaceAfterMs: 9_000 }, acceptDowntime: false })
   const { plan, base, term } = planIn(leaderOf(world))
   const chain: VoterChange[] = []
   for (const voters of [...between([...first]), plan.voters]) {
@@ -45,13 +45,13 @@ async function after(
 }
 
 /** Reaches the limit of voter changes, without repeating a voter set. */
-const full = (operators: readonly NodeId[] = []): Promise<TestWorld> =>
-  after(
+const withFullHistory = (operators: readonly NodeId[] = []): Promise<TestWorld> =>
+  withVoterHistory(
     (voters) => Array.from({ length: VOTER_CHANGES_MAX - 1 }, (_, i) => [...voters, nodeId(`another-${i}`)]),
     operators,
   )
 
-const give = (world: TestWorld, command: object) => {
+const runCommand = (world: TestWorld, command: object) => {
   const given = { request: `at ${world.now}`, who: 'ann', why: null, operator: null }
   world.tell(leaderOf(world), { kind: 'command', command: command as never, ...given })
   world.pass(5_000)
@@ -61,13 +61,13 @@ const serversIn = (world: TestWorld): Actor[] =>
   world.actors.filter(({ id }) => planIn(leaderOf(world)).plan.voters.includes(id))
 
 test('a cluster stops replacing servers, but still accepts settings changes, once its history of server changes is full (era.full)', async () => {
-  const world = await full()
+  const world = await withFullHistory()
   const { voters, members } = planIn(leaderOf(world)).plan
   const agent = defined(members.find(({ role }) => role === 'agent'))
   const dead = defined(serversIn(world).find((actor) => actor !== leaderOf(world)))
   expect(problemsIn(world, leaderOf(world))).toContain('era.full')
-  give(world, { verb: 'promote', node: agent.name })
-  give(world, { verb: 'demote', node: dead.id })
+  runCommand(world, { verb: 'promote', node: agent.name })
+  runCommand(world, { verb: 'demote', node: dead.id })
   world.switchOff(dead)
   world.pass(60_000)
   const leader = leaderOf(world)
@@ -75,27 +75,27 @@ test('a cluster stops replacing servers, but still accepts settings changes, onc
   expect(plan).toMatchObject({ voters, act: null })
   const step = { now: world.now, state: leader.state, crypto: leader.keys.crypto, effects: [], dirty: false }
   expect(serversChange(step, plan)).toBeNull()
-  give(world, { verb: 'config', settings: { admission: 'approve' }, acceptDowntime: false })
+  runCommand(world, { verb: 'config', settings: { admission: 'approve' }, acceptDowntime: false })
   expect(planIn(leader).plan.settings.admission).toBe('approve')
 })
 
 test('repeatedly removing and adding the same server does not fill the cluster’s limited history of server changes (era.full)', async () => {
-  const world = await after((voters) =>
+  const world = await withVoterHistory((voters) =>
     Array.from({ length: VOTER_CHANGES_MAX - 1 }, (_, i) => (i % 2 === 0 ? voters.slice(1) : voters)),
   )
-  const sleeper = defined(world.actors.find(({ id }) => !planIn(leaderOf(world)).plan.voters.includes(id)))
-  world.switchOff(sleeper)
-  give(world, { verb: 'config', settings: { admission: 'approve' }, acceptDowntime: false })
+  const offline = defined(world.actors.find(({ id }) => !planIn(leaderOf(world)).plan.voters.includes(id)))
+  world.switchOff(offline)
+  runCommand(world, { verb: 'config', settings: { admission: 'approve' }, acceptDowntime: false })
   expect(planIn(leaderOf(world)).chain).toHaveLength(2)
   expect(problemsIn(world, leaderOf(world))).not.toContain('era.full')
   // The shortened chain proves the plan to a node that knows only the initial voters.
-  world.switchOn(sleeper)
-  world.until(() => planIn(sleeper).plan.settings.admission === 'approve')
-  expect(planIn(sleeper).chain).toHaveLength(2)
+  world.switchOn(offline)
+  world.until(() => planIn(offline).plan.settings.admission === 'approve')
+  expect(planIn(offline).chain).toHaveLength(2)
 })
 
 test('confirming `muster recover` on every server starts a new cluster generation, which clears a full history of server changes (era.full)', async () => {
-  const world = await full()
+  const world = await withFullHistory()
   const servers = serversIn(world)
   const before = generationIn(leaderOf(world))
   for (const server of servers) {
@@ -109,13 +109,13 @@ test('confirming `muster recover` on every server starts a new cluster generatio
   expect(planIn(leaderOf(world)).chain).toEqual([])
   expect(problemsIn(world, leaderOf(world))).not.toContain('era.full')
   const demoted = servers.find((server) => server !== leaderOf(world))
-  give(world, { verb: 'demote', node: demoted?.id })
+  runCommand(world, { verb: 'demote', node: demoted?.id })
   world.until(() => planIn(leaderOf(world)).chain.length > 0)
 })
 
 test('`muster recover` with an operator key moves all machines to a new cluster generation if the history of server changes is full (era.full)', async () => {
   const operator = (await createWorld({ count: 1, off: () => true })).actor(0)
-  const world = await full([operator.id])
+  const world = await withFullHistory([operator.id])
   const leader = leaderOf(world)
   const { id } = proposed(survey(world, leader))
   const signature = operator.keys.crypto.sign(generationStatement(id))

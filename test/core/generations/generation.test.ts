@@ -89,28 +89,28 @@ describe('the first plan after a quorum recovery', () => {
   test('cannot be created if the list of surviving servers is unsorted, has duplicates or names an unknown machine', async () => {
     const { world, left } = await lostQuorum()
     const all = world.actors.map(({ id }) => id).sort()
-    const holds = (survivors: NodeId[]): boolean =>
+    const isValid = (survivors: NodeId[]): boolean =>
       rootOf(left.keys.crypto, startOf(left, { survivors })) !== null
-    expect(holds(all)).toBe(true)
-    expect(holds([...all].reverse())).toBe(false)
-    expect(holds([left.id, left.id])).toBe(false)
-    expect(holds(['stranger' as NodeId])).toBe(false)
+    expect(isValid(all)).toBe(true)
+    expect(isValid([...all].reverse())).toBe(false)
+    expect(isValid([left.id, left.id])).toBe(false)
+    expect(isValid(['stranger' as NodeId])).toBe(false)
   })
 
   test('cannot be created if a server listed as surviving was revoked or is being removed', async () => {
     const { left, gone } = await lostQuorum()
     const [{ id: other }] = gone
     const base = planIn(left)
-    const goesOnWith = (changes: Partial<Plan>): boolean => {
+    const isValidWith = (changes: Partial<Plan>): boolean => {
       const changed = { ...base, plan: { ...base.plan, ...changes } }
       const start = startOf(left, { survivors: [left.id, other].sort(), base: changed })
       return rootOf(left.keys.crypto, start) !== null
     }
-    expect(goesOnWith({})).toBe(true)
+    expect(isValidWith({})).toBe(true)
     // A revoked server loses its membership immediately, but stays a voter until it is removed from the datastore.
-    expect(goesOnWith({ members: base.plan.members.filter(({ id }) => id !== other) })).toBe(false)
+    expect(isValidWith({ members: base.plan.members.filter(({ id }) => id !== other) })).toBe(false)
     const act = { kind: 'remove', node: other, attempt: 1, why: 'demoted', successor: null } as const
-    expect(goesOnWith({ act })).toBe(false)
+    expect(isValidWith({ act })).toBe(false)
   })
 
   test('continues an unfinished datastore initialisation only if the initialising server survived', async () => {
@@ -184,8 +184,8 @@ describe('validation of a new cluster generation', () => {
     expect(proofOf(crypto, id, confirmedBy(id, start, left, left, left))).toBe('proposed')
     expect(proofOf(crypto, id, confirmedBy(id, start))).toBeNull()
     const alone = startOf(left)
-    const its = begun(left, alone).id
-    expect(proofOf(crypto, its, confirmedBy(its, alone, ...gone))).toBeNull()
+    const aloneId = begun(left, alone).id
+    expect(proofOf(crypto, aloneId, confirmedBy(aloneId, alone, ...gone))).toBeNull()
     expect(proofOf(crypto, id, confirmedBy(digest('0'.repeat(64)), start, left, ...gone))).toBeNull()
   })
 
@@ -325,9 +325,9 @@ describe('in a quorum recovery,', () => {
     for (const actor of gone) world.switchOn(actor)
     world.pass(20_000)
     for (const { message } of a.outbox) expect(decodeMessage(encodeMessage(message))).toEqual(message)
-    const words = a.outbox.slice(sentBefore).map(({ message }) => message.kind)
-    expect(words).not.toContain('signed')
-    expect(words).not.toContain('poll')
+    const messageKinds = a.outbox.slice(sentBefore).map(({ message }) => message.kind)
+    expect(messageKinds).not.toContain('signed')
+    expect(messageKinds).not.toContain('poll')
     expect(sent(a, 'poll.answer').filter(({ granted, era }) => granted && era === old).length).toBe(
       a.outbox.slice(0, sentBefore).filter(({ message }) => message.kind === 'poll.answer' && message.granted)
         .length,
@@ -362,7 +362,7 @@ describe('in a quorum recovery,', () => {
     world.switchOn(back)
     world.pass(5_000)
     expect(back.state.durable.eras).toEqual([])
-    // The new generation excludes this server, so `muster recover` would lead to the same advice.
+    // The new generation excludes this server, so the hint skips `muster recover` and suggests a reset directly.
     const conflict = statusIn(world, back).problems.find(({ code }) => code === 'era.conflict')
     expect(conflict?.hint).toContain('`muster reset` here')
     expect(conflict?.hint).not.toContain('muster recover')

@@ -46,14 +46,14 @@ export function survey(
   world: TestWorld,
   actor: Actor,
   from: string | null = null,
-  words: readonly (readonly [Pick<Actor, 'id'>, Partial<Reply>])[] = [],
+  replies: readonly (readonly [Pick<Actor, 'id'>, Partial<Reply>])[] = [],
 ): RecoverySurvey {
   const request = `survey ${actor.effects.length}`
-  for (const [{ id }] of words) world.tell(actor, { kind: 'connected', peer: id })
+  for (const [{ id }] of replies) world.tell(actor, { kind: 'connected', peer: id })
   world.tell(actor, { kind: 'survey', request, from, who: 'ann', why: 'fire' })
-  for (const [{ id }, word] of words) world.hear(actor, id, replyTo(actor, word))
+  for (const [{ id }, reply] of replies) world.hear(actor, id, replyTo(actor, reply))
   world.pass(4_000)
-  for (const [{ id }] of words) world.tell(actor, { kind: 'disconnected', peer: id })
+  for (const [{ id }] of replies) world.tell(actor, { kind: 'disconnected', peer: id })
   const found = actor.effects.filter((effect) => effect.kind === 'surveyed').at(-1)
   if (found === undefined || found.request !== request) throw new Error('there was no answer')
   return found.survey

@@ -6,7 +6,7 @@ import type { Message } from '../../../src/core/protocol.ts'
 import { type Actor, followersOf, leaderOf, planIn, type TestWorld } from '../harness.ts'
 import { settled } from './lost-quorum.ts'
 
-const ELSEWHERE = digest('e'.repeat(64))
+const OTHER_ID = digest('e'.repeat(64))
 
 interface Fixture {
   readonly world: TestWorld
@@ -26,7 +26,7 @@ async function fixture(): Promise<Fixture> {
 }
 
 /** Messages that have an effect in the receiver's own cluster generation, and must have none from another. */
-const WORDS: Readonly<
+const MESSAGES: Readonly<
   Record<string, (fixture: Fixture, era: Digest) => readonly [from: Actor, to: Actor, message: Message]>
 > = {
   'a leader’s heartbeat': ({ leader, voter }, era) => {
@@ -59,12 +59,12 @@ const WORDS: Readonly<
   },
   'a proposed Raft log entry': ({ leader, voter }, era) => {
     const { index, term: inTerm } = planIn(leader)
-    const ahead = { index: index + 2, baseIndex: index + 1, plan: ELSEWHERE, base: ELSEWHERE }
+    const ahead = { index: index + 2, baseIndex: index + 1, plan: OTHER_ID, base: OTHER_ID }
     return [leader, voter, { kind: 'offer', era, term: inTerm, ...ahead, causes: [] }]
   },
   'a Raft commit message': ({ leader, voter }, era) => {
     const { index, term: inTerm } = planIn(leader)
-    const fields = { term: inTerm, index: index + 1, plan: ELSEWHERE, signatures: [] }
+    const fields = { term: inTerm, index: index + 1, plan: OTHER_ID, signatures: [] }
     return [leader, voter, { kind: 'certify', era, ...fields }]
   },
   'a peer’s query for the peer’s last Raft signature': ({ voter, other }, era) => [
@@ -73,22 +73,22 @@ const WORDS: Readonly<
     { kind: 'recall', era },
   ],
   'a message that reports the node’s last Raft signature': ({ voter, other }, era) => {
-    // The voter signed this in that generation, but its disk has no record of it.
+    // The voter signed this log entry in generation `era`, but the entry is missing from its disk.
     const { crypto } = voter.keys
     const { voters } = planIn(voter).plan
     const at = { term: term(9), index: 99 }
-    const signature = crypto.sign(planStatement(crypto, era, simpleConfig(voters), at, ELSEWHERE, ELSEWHERE))
-    const fields = { before: [...voters], voters: [...voters], plan: ELSEWHERE, base: ELSEWHERE, signature }
+    const signature = crypto.sign(planStatement(crypto, era, simpleConfig(voters), at, OTHER_ID, OTHER_ID))
+    const fields = { before: [...voters], voters: [...voters], plan: OTHER_ID, base: OTHER_ID, signature }
     return [other, voter, { kind: 'recalled', era, entry: { ...at, ...fields }, vote: null }]
   },
 }
 
-test.each(Object.entries(WORDS))(
+test.each(Object.entries(MESSAGES))(
   'a node ignores %s if the sender is in another cluster generation',
-  async (_kind, wordsOf) => {
+  async (_kind, build) => {
     const here = await fixture()
-    const isMovedBy = (era: Digest): boolean => {
-      const [from, to, message] = wordsOf(here, era)
+    const hasEffect = (era: Digest): boolean => {
+      const [from, to, message] = build(here, era)
       const seen = (): string =>
         JSON.stringify([to.outbox.length, to.effects.length, to.state.durable, to.state.replication.leader])
       here.world.tell(to, { kind: 'timer' })
@@ -96,7 +96,7 @@ test.each(Object.entries(WORDS))(
       here.world.hear(to, from.id, message)
       return seen() !== before
     }
-    expect(isMovedBy(ELSEWHERE)).toBe(false)
-    expect(isMovedBy(planIn(here.voter).plan.era)).toBe(true)
+    expect(hasEffect(OTHER_ID)).toBe(false)
+    expect(hasEffect(planIn(here.voter).plan.era)).toBe(true)
   },
 )

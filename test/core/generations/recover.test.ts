@@ -19,7 +19,7 @@ import {
   survey,
 } from './lost-quorum.ts'
 
-const ELSEWHERE = digest('e'.repeat(64))
+const OTHER_ID = digest('e'.repeat(64))
 
 /** Returns an etcd cluster whose plan records a complete datastore. Only the first server survives. */
 async function etcdWithoutQuorum() {
@@ -40,7 +40,7 @@ async function etcdWithoutQuorum() {
 const EXTERNAL = { distribution: 'k3s', k3s: { ...plainKubernetes(), external: true } } as const
 
 /** Reports datastore data on this server's disk. The datastore is healthy by default. */
-function find(world: TestWorld, actor: Actor, changes: Partial<DistributionFacts> = {}): void {
+function reportDatastore(world: TestWorld, actor: Actor, changes: Partial<DistributionFacts> = {}): void {
   const data = { dataPresent: true, dataBegun: true, dataEpoch: 1, dataGenesis: actor.state.genesisId }
   const members = [{ name: 'host-0', voter: true, healthy: true }]
   const works = { running: true, healthy: true, members, logIndex: 5 }
@@ -51,7 +51,7 @@ describe('`muster recover`', () => {
   test('gets replies only from members of the same cluster generation', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
-    for (const era of [ELSEWHERE, planIn(left).plan.era]) world.hear(left, other.id, { kind: 'survey', era })
+    for (const era of [OTHER_ID, planIn(left).plan.era]) world.hear(left, other.id, { kind: 'survey', era })
     expect(sent(left, 'survey.word').map(({ era }) => era)).toEqual([planIn(left).plan.era])
   })
 
@@ -60,21 +60,21 @@ describe('`muster recover`', () => {
     const [other] = gone
     const { term, index } = planIn(left)
     const newer = replyTo(left, { plan: { term, index: index + 3 } })
-    const asked = (): number => sent(left, 'plan.pull').length
+    const pullCount = (): number => sent(left, 'plan.pull').length
     const answers = () =>
       left.effects.flatMap((effect) => (effect.kind === 'surveyed' ? [effect.survey] : []))
     world.tell(left, { kind: 'connected', peer: other.id })
     // No survey has started yet.
     world.hear(left, other.id, newer)
-    expect(asked()).toBe(0)
+    expect(pullCount()).toBe(0)
     world.tell(left, { kind: 'survey', request: 'first', from: null, who: 'ann', why: null })
     expect(answers()).toEqual([])
     world.hear(left, other.id, replyTo(left))
     expect(answers()).toHaveLength(1)
-    expect(asked()).toBe(0)
+    expect(pullCount()).toBe(0)
     world.tell(left, { kind: 'survey', request: 'second', from: null, who: 'ann', why: null })
     world.hear(left, other.id, newer)
-    expect(asked()).toBe(1)
+    expect(pullCount()).toBe(1)
     expect(answers()).toHaveLength(1)
     world.pass(4_000)
     expect(answers()[1]?.refused?.message).toMatch(
@@ -85,7 +85,7 @@ describe('`muster recover`', () => {
   test('refuses recovery while a connected server does not reply, unless that server is being removed', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
-    const found = () => survey(world, left, null, [[other, { era: ELSEWHERE }]])
+    const found = () => survey(world, left, null, [[other, { era: OTHER_ID }]])
     expect(found().refused?.message).toMatch(/did not report.*: host-1$/)
     amend(left, { act: { kind: 'remove', node: other.id, attempt: 1, why: 'demoted', successor: null } })
     expect(proposed(found()).dropped).toEqual(['host-1', 'host-2'])
@@ -94,8 +94,8 @@ describe('`muster recover`', () => {
   test('refuses recovery if a majority of the servers responds, even if one of them is still starting up', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
-    const found = (word: NonNullable<Parameters<typeof replyTo>[1]>) =>
-      survey(world, left, null, [[other, word]])
+    const found = (peerReply: NonNullable<Parameters<typeof replyTo>[1]>) =>
+      survey(world, left, null, [[other, peerReply]])
     for (const blocked of [null, 'recalling'])
       expect(found({ blocked }).refused?.message).toContain('a majority of the servers answers')
     expect(found({ leader: other.id }).refused?.message).toContain('host-1 is the leader')
@@ -108,8 +108,8 @@ describe('`muster recover`', () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     const { nextAddress } = planIn(left).plan
-    const nextAfter = (...words: NonNullable<Parameters<typeof survey>[3]>): number | undefined => {
-      const { id } = proposed(survey(world, left, null, words))
+    const nextAfter = (...replies: NonNullable<Parameters<typeof survey>[3]>): number | undefined => {
+      const { id } = proposed(survey(world, left, null, replies))
       return left.state.recover.drafts.get(id)?.era.start.nextAddress
     }
     const server = [other, { blocked: 'state.restored', nextAddress: nextAddress + 9 }] as const
@@ -145,7 +145,7 @@ describe('`muster recover`', () => {
     const { world, left, datastore, settings } = await etcdWithoutQuorum()
     const why = (): string | undefined => survey(world, left).refused?.message
     expect(why()).toMatch(/^no server .* datastore data/)
-    find(world, left)
+    reportDatastore(world, left)
     settings({ distribution: 'k0s', k3s: plainKubernetes() })
     expect(why()).toBeUndefined()
     settings({ distribution: 'none' })
@@ -168,7 +168,7 @@ describe('in a quorum recovery, the datastore', () => {
     const alone = { members: [left.id] }
     const source = (facts: Partial<DistributionFacts>, changes: Partial<Plan['datastore']>) => {
       datastore(changes)
-      find(world, left, facts)
+      reportDatastore(world, left, facts)
       return proposed(survey(world, left)).source
     }
     expect(source({}, alone)).toBeNull()
@@ -183,7 +183,7 @@ describe('in a quorum recovery, the datastore', () => {
     const { world, left, gone, settings } = await etcdWithoutQuorum()
     const [other] = gone
     const found = () => survey(world, left, null, [[other, { leader: other.id }]])
-    find(world, left, { healthy: false })
+    reportDatastore(world, left, { healthy: false })
     expect(proposed(found())).toMatchObject({ kind: 'new', source: 'host-0' })
     settings(EXTERNAL)
     expect(found().refused?.message).toContain('host-1 is the leader')
@@ -192,7 +192,7 @@ describe('in a quorum recovery, the datastore', () => {
   test('is rebuilt from the server with the newest data, unless the operator names another server with --from', async () => {
     const { world, left, gone, datastore } = await etcdWithoutQuorum()
     const [other] = gone
-    find(world, left, { healthy: false })
+    reportDatastore(world, left, { healthy: false })
     const data = { epoch: 1, healthy: false, voters: [], logIndex: 9 }
     const found = (from: string | null) =>
       survey(world, left, from, [[other, { blocked: 'state.restored', datastore: data }]])
@@ -206,22 +206,22 @@ describe('in a quorum recovery, the datastore', () => {
     const alone = proposed(survey(world, left))
     expect(alone.consequences.join()).not.toContain('moved aside')
     datastore({ members: [left.id] })
-    find(world, left)
+    reportDatastore(world, left)
     expect(survey(world, left, 'host-0').refused?.message).toMatch(/^--from .* the datastore works/)
   })
 
   test('can be rebuilt from any surviving server, and the recovery proposal ranks the servers from newest to oldest data', async () => {
     const { world, left, gone } = await etcdWithoutQuorum()
     const [second, third] = gone
-    find(world, left, { healthy: false, logIndex: 9 })
-    const word = (logIndex: number) => ({
+    reportDatastore(world, left, { healthy: false, logIndex: 9 })
+    const peerReply = (logIndex: number) => ({
       blocked: 'state.restored',
       datastore: { epoch: 1, healthy: false, voters: [], logIndex },
     })
     const { id } = proposed(
       survey(world, left, null, [
-        [second, word(7)],
-        [third, word(8)],
+        [second, peerReply(7)],
+        [third, peerReply(8)],
       ]),
     )
     const { sources } = left.state.recover.drafts.get(id)?.era.start ?? {}
@@ -233,16 +233,16 @@ describe('in a quorum recovery, the datastore', () => {
     const unknown = 'no datastore is known'
     datastore({ clusterId: null, made: 0, members: [], initialiser: left.id })
     expect(proposed(survey(world, left)).consequences.join()).toContain(unknown)
-    find(world, left)
+    reportDatastore(world, left)
     expect(proposed(survey(world, left)).source).toBe('host-0')
     for (const other of [EXTERNAL, { distribution: 'none', k3s: null } as const]) {
       settings(other)
       expect(proposed(survey(world, left)).source).toBeNull()
     }
     settings(EXTERNAL)
-    // A recorded external datastore needs no server's data.
+    // If the plan records an external datastore, the recovery needs no data from any server.
     datastore()
-    find(world, left, NO_DATASTORE)
+    reportDatastore(world, left, NO_DATASTORE)
     const known = proposed(survey(world, left))
     expect(known.source).toBeNull()
     expect(known.consequences.join()).not.toContain(unknown)
@@ -279,9 +279,9 @@ describe('the preview of a quorum recovery', () => {
       voters: plan.voters.filter((id) => id !== agent.id),
       members: plan.members.map((member) => (member.id === agent.id ? { ...member, role: 'agent' } : member)),
     })
-    const word = { blocked: 'state.restored', signed: { term, index } }
+    const peerReply = { blocked: 'state.restored', signed: { term, index } }
     expect(proposed(survey(world, left)).dropped).toEqual([lost.claim.name])
-    const { consequences } = proposed(survey(world, left, null, [[lost, word]]))
+    const { consequences } = proposed(survey(world, left, null, [[lost, peerReply]]))
     expect(consequences.join()).not.toContain('signed a change')
   })
 })
@@ -290,7 +290,7 @@ describe('confirming a quorum recovery', () => {
   test('fails if eight newer recovery proposals have displaced the one being confirmed', async () => {
     const { world, left } = await lostQuorum()
     const ids = Array.from({ length: 9 }, () => proposed(survey(world, left)).id)
-    const [first = ELSEWHERE, second = ELSEWHERE] = ids
+    const [first = OTHER_ID, second = OTHER_ID] = ids
     expect(recover(world, left, first)).toBe(false)
     expect(recover(world, left, second)).toBe(true)
   })
@@ -309,7 +309,7 @@ describe('confirming a quorum recovery', () => {
     left.state.durable = { ...durable, certified: { ...certified, index: certified.index + 1 } }
     expect(reply()).toMatch(new RegExp(`outdated.* revision ${certified.index + 1}\\b`))
     left.state.durable = durable
-    left.state.root = root && { ...root, id: ELSEWHERE }
+    left.state.root = root && { ...root, id: OTHER_ID }
     expect(reply()).toContain('not know the recovery proposal')
     left.state.root = root
     world.tell(left, { kind: 'clone', address: '192.168.0.9' })

@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { isRecalling } from '../../../src/core/consensus/recall.ts'
 import { type Actor, followersOf, formed, type TestWorld } from '../harness.ts'
 
-const at = (host: string) => ({
+const addressEvent = (host: string) => ({
   kind: 'addresses' as const,
   addresses: [`/ip4/${host}/tcp/7946`],
   endpoints: [],
@@ -14,13 +14,13 @@ async function startedAt(host: string): Promise<{ world: TestWorld; server: Acto
   const world = await formed({ count: 3 })
   const [server] = followersOf(world)
   if (server === undefined) throw new Error('nobody follows')
-  world.tell(server, at('10.0.0.1'))
+  world.tell(server, addressEvent('10.0.0.1'))
   world.pass(1_000)
   world.switchOff(server)
   world.pass(1_000)
   world.drop = () => true
   world.switchOn(server)
-  world.tell(server, at(host))
+  world.tell(server, addressEvent(host))
   for (const other of world.actors)
     if (other !== server) world.tell(server, { kind: 'disconnected', peer: other.id })
   world.drop = () => false
@@ -55,7 +55,7 @@ describe('a server’s startup check for a clone of itself', () => {
   test('does not delay startup after a cluster-wide power cut, even if every IP address has changed', async () => {
     const world = await formed({ count: 3 })
     const move = (net: number) => {
-      for (const [i, actor] of world.actors.entries()) world.tell(actor, at(`10.0.${net}.${i}`))
+      for (const [i, actor] of world.actors.entries()) world.tell(actor, addressEvent(`10.0.${net}.${i}`))
     }
     move(0)
     for (const actor of world.actors) world.switchOff(actor)
@@ -68,7 +68,7 @@ describe('a server’s startup check for a clone of itself', () => {
   test('does not delay startup in a single-node cluster', async () => {
     const world = await formed({ count: 1 })
     const server = world.actor(0)
-    world.tell(server, at('10.0.0.1'))
+    world.tell(server, addressEvent('10.0.0.1'))
     world.switchOff(server)
     world.switchOn(server)
     expect(isRecalling(server.state)).toBe(false)

@@ -52,7 +52,7 @@ describe('gossiped node records', () => {
     for (const actor of world.actors) world.switchOn(actor)
     world.pass(2_000)
     expect(world.actor(0).state.gossip.records.size).toBe(1)
-    // The records are repaired before any node renews its own.
+    // Gossip must deliver the missing records without waiting for the nodes to republish them.
     world.drop = () => false
     world.pass(5_000)
     for (const actor of world.actors) expect(actor.state.gossip.records.size).toBe(4)
@@ -113,7 +113,7 @@ describe('gossiped node records', () => {
 
 describe('gossip in a large cluster', () => {
   /** Returns two nodes with the records of a large cluster, and the records of new nodes. */
-  const crowded = async () => {
+  const largeCluster = async () => {
     const world = await formed({ count: 2 })
     const strangers: SignedRecord[] = []
     const { genesisId } = world.actor(0).state
@@ -131,7 +131,7 @@ describe('gossip in a large cluster', () => {
   }
 
   test('makes a member republish its own node record at most once per renewal interval, however many new nodes appear', async () => {
-    const { world, a, b, newcomers } = await crowded()
+    const { world, a, b, newcomers } = await largeCluster()
     world.pass(3 * RECORD_RENEW_MS)
     const before = recordOf(a.state, a.id)?.seq ?? 0
     for (const signed of newcomers) world.hear(a, b.id, records(signed))
@@ -141,7 +141,7 @@ describe('gossip in a large cluster', () => {
   })
 
   test('lets only the peer with the lower node ID start synchronising node records over a new connection', async () => {
-    const { world, a, b } = await crowded()
+    const { world, a, b } = await largeCluster()
     const compared = (actor: Actor): number => sent(actor, 'digest').filter(({ pull }) => pull).length
     const before = [a, b].map(compared)
     world.isolate(a)
@@ -152,7 +152,7 @@ describe('gossip in a large cluster', () => {
   })
 
   test('synchronises only those buckets of node records whose hashes differ between two peers', async () => {
-    const { world, a, b } = await crowded()
+    const { world, a, b } = await largeCluster()
     world.drop = () => true
     world.pass(RECORDS_ASK_MS)
     world.hear(a, b.id, {
@@ -219,7 +219,7 @@ describe('the sequence number of a node’s gossip record', () => {
 })
 
 describe('the detection of two machines with the same node identity', () => {
-  const outbid = (world: TestWorld, of: Actor, session: string, by = 1): void => {
+  const hearOwnRecord = (world: TestWorld, of: Actor, session: string, by = 1): void => {
     const seq = (recordOf(of.state, of.id)?.seq ?? 0) + by
     world.hear(of, world.actor(1).id, records(alter(of, { seq, session })))
   }
@@ -227,8 +227,8 @@ describe('the detection of two machines with the same node identity', () => {
   test('blocks a node with node.cloned when another process keeps publishing newer records with its identity', async () => {
     const world = await createWorld({ count: 2, expect: 9 })
     const a = world.actor(0)
-    outbid(world, a, 'copy')
-    outbid(world, a, 'copy')
+    hearOwnRecord(world, a, 'copy')
+    hearOwnRecord(world, a, 'copy')
     expect(a.state.blocked?.code).toBe('node.cloned')
     expect(statusIn(world, a).self.stage).toBe('blocked')
     expect(statusIn(world, a).problems.map(({ code }) => code)).toContain('node.cloned')
@@ -238,16 +238,16 @@ describe('the detection of two machines with the same node identity', () => {
   test('does not mistake records from the node’s earlier runs for a clone', async () => {
     const world = await createWorld({ count: 2, expect: 9 })
     const a = world.actor(0)
-    outbid(world, a, 'monday')
-    outbid(world, a, 'tuesday')
+    hearOwnRecord(world, a, 'monday')
+    hearOwnRecord(world, a, 'tuesday')
     expect(a.state.blocked).toBeNull()
   })
 
   test('does not mistake a replayed old record for a clone', async () => {
     const world = await createWorld({ count: 2, expect: 9 })
     const a = world.actor(0)
-    outbid(world, a, 'monday', 5)
-    outbid(world, a, 'monday', -3)
+    hearOwnRecord(world, a, 'monday', 5)
+    hearOwnRecord(world, a, 'monday', -3)
     expect(a.state.blocked).toBeNull()
   })
 
@@ -271,26 +271,27 @@ describe('the detection of two machines with the same node identity', () => {
     const world = await formed({ count: 3 })
     const [a, b] = [world.actor(0), world.actor(1)]
     const { seq } = recordOf(a.state, a.id) ?? { seq: 0 }
-    const say = (by: number, session: string): void =>
+    const deliver = (by: number, session: string): void =>
       world.hear(b, a.id, records(alter(a, { seq: seq + by, session })))
-    const named = (): boolean => statusIn(world, b).problems.some(({ code }) => code === 'node.cloned.host-0')
+    const reportsClone = (): boolean =>
+      statusIn(world, b).problems.some(({ code }) => code === 'node.cloned.host-0')
     world.drop = () => true
-    say(1_000, 'copy')
+    deliver(1_000, 'copy')
     // The last record of an earlier run may arrive late.
-    say(1, a.state.session)
-    expect(named()).toBe(false)
-    say(2, a.state.session)
-    expect(named()).toBe(true)
-    const told = sent(b, 'records').at(-1)?.records[0]?.record
-    expect(told).toMatchObject({ id: a.id, session: 'copy' })
+    deliver(1, a.state.session)
+    expect(reportsClone()).toBe(false)
+    deliver(2, a.state.session)
+    expect(reportsClone()).toBe(true)
+    const forwarded = sent(b, 'records').at(-1)?.records[0]?.record
+    expect(forwarded).toMatchObject({ id: a.id, session: 'copy' })
   })
 
   test('stops a cloned node from voting in bootstrap', async () => {
     const world = await createWorld({ count: 3 })
     const a = world.actor(0)
     const promises = sent(a, 'promise').length
-    outbid(world, a, 'copy')
-    outbid(world, a, 'copy')
+    hearOwnRecord(world, a, 'copy')
+    hearOwnRecord(world, a, 'copy')
     world.hear(a, world.actor(1).id, { kind: 'prepare', term: 9 as never, expect: 3 })
     expect(sent(a, 'promise')).toHaveLength(promises)
   })

@@ -4,15 +4,15 @@ import { atLeast, defined } from '../../defined.ts'
 import { type Actor, formed, leaderOf, planIn, statusIn } from '../harness.ts'
 
 /** Makes one of three servers appear to the others to support this format level. */
-async function withOne(release: number) {
+async function withServerAtLevel(release: number) {
   const world = await formed({ count: 3 })
   const one = defined(world.actors.find((actor) => actor !== leaderOf(world)))
   const others = world.actors.filter((actor) => actor !== one)
-  const age = (of: Actor, by: Actor): void => {
+  const overrideLevel = (of: Actor, by: Actor): void => {
     const known = by.state.gossip.records.get(of.id)
     if (known !== undefined) known.signed.record.rules = release
   }
-  for (const other of others) age(one, other)
+  for (const other of others) overrideLevel(one, other)
   // Otherwise the server would publish a new record with its real level.
   world.drop = (_from, _to, { kind }) => kind === 'records'
   return { world, one, others }
@@ -25,7 +25,7 @@ describe('in a cluster with mixed muster releases, a server', () => {
   ])(
     'counts towards the quorum if its format level is %s that of the other servers',
     async (_level, step) => {
-      const { world, one, others } = await withOne(LEVEL + step)
+      const { world, one, others } = await withServerAtLevel(LEVEL + step)
       const [a, b] = atLeast(2, others)
       world.switchOff(a)
       world.until(() => b.state.replication.role === 'leader' || one.state.replication.role === 'leader')
@@ -40,7 +40,7 @@ describe('in a cluster with mixed muster releases, a server', () => {
   ])(
     'does not count towards the quorum if its format level is %s than that of the other servers',
     async (_level, step, code, where) => {
-      const { world, one, others } = await withOne(LEVEL + step)
+      const { world, one, others } = await withServerAtLevel(LEVEL + step)
       const [a, b] = atLeast(2, others)
       expect(leaderOf(world).id).not.toBe(one.id)
       expect(statusIn(world, a).problems).toContainEqual(

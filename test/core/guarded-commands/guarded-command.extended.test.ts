@@ -31,7 +31,7 @@ import {
 type Answer = Extract<Effect, { kind: 'answer' }>
 
 /** Sends the event and waits for the response. */
-function asked(world: TestWorld, actor: Actor, event: Event): Answer {
+function answerTo(world: TestWorld, actor: Actor, event: Event): Answer {
   const count = actor.effects.length
   world.tell(actor, event)
   const find = (): Answer | undefined =>
@@ -40,14 +40,21 @@ function asked(world: TestWorld, actor: Actor, event: Event): Answer {
   return defined(find())
 }
 
-function give(world: TestWorld, at: Actor, command: Command): Answer {
+function runCommand(world: TestWorld, at: Actor, command: Command): Answer {
   const request = `${command.verb} ${world.now}`
-  return asked(world, at, { kind: 'command', request, command, who: 'kured', why: 'kernel', operator: null })
+  return answerTo(world, at, {
+    kind: 'command',
+    request,
+    command,
+    who: 'kured',
+    why: 'kernel',
+    operator: null,
+  })
 }
-const askFor = (world: TestWorld, actor: Actor, acceptDowntime = false, at = actor): Answer =>
-  give(world, at, { verb: 'act-run', node: actor.id, acceptDowntime })
+const requestLock = (world: TestWorld, actor: Actor, acceptDowntime = false, at = actor): Answer =>
+  runCommand(world, at, { verb: 'act-run', node: actor.id, acceptDowntime })
 
-const beginning = (actor: Actor, changes: Partial<Extract<Event, { kind: 'errand.begin' }>> = {}): Event => {
+const beginEvent = (actor: Actor, changes: Partial<Extract<Event, { kind: 'errand.begin' }>> = {}): Event => {
   const attempt = planIn(actor).plan.act?.attempt ?? 0
   return { kind: 'errand.begin', request: 'begin', attempt, process: '7 7', reboots: false, ...changes }
 }
@@ -55,14 +62,14 @@ const begin = (
   world: TestWorld,
   actor: Actor,
   changes: Partial<Extract<Event, { kind: 'errand.begin' }>> = {},
-): Answer => asked(world, actor, beginning(actor, changes))
-const over = (world: TestWorld, actor: Actor, code: number | null = 0): void =>
+): Answer => answerTo(world, actor, beginEvent(actor, changes))
+const reportExit = (world: TestWorld, actor: Actor, code: number | null = 0): void =>
   world.tell(actor, { kind: 'errand.over', process: '7 7', code })
 
 const lockIn = (world: TestWorld): Plan['act'] => planIn(leaderOf(world)).plan.act
 const causes = (world: TestWorld): string[] => planIn(leaderOf(world)).plan.history.map(({ cause }) => cause)
 
-async function three(
+async function readyCluster(
   options: Partial<WorldOptions> = {},
 ): Promise<{ world: TestWorld; leader: Actor; a: Actor; b: Actor }> {
   const world = await formed({ count: 3, boot: (_i, boots) => `boot-${boots}`, ...options })
@@ -73,8 +80,8 @@ async function three(
 
 /** Returns a cluster in which `a` holds the disruption lock and runs a command. */
 async function running(reboots = false): Promise<{ world: TestWorld; leader: Actor; a: Actor; b: Actor }> {
-  const fixture = await three()
-  expect(askFor(fixture.world, fixture.a).ok).toBe(true)
+  const fixture = await readyCluster()
+  expect(requestLock(fixture.world, fixture.a).ok).toBe(true)
   fixture.world.until(() => planIn(fixture.a).plan.act !== null)
   expect(begin(fixture.world, fixture.a, { reboots }).ok).toBe(true)
   return fixture
@@ -86,7 +93,7 @@ describe('a guarded command (`muster run`)', () => {
     expect(a.effects).toContainEqual({ kind: 'errand', process: '7 7' })
     world.pass(3_600_000)
     expect(lockIn(world)).toMatchObject({ kind: 'run', node: a.id })
-    over(world, a)
+    reportExit(world, a)
     world.pass(OS_STEADY_MS - 1_000)
     expect(lockIn(world)).not.toBeNull()
     world.until(() => lockIn(world) === null)
@@ -96,7 +103,7 @@ describe('a guarded command (`muster run`)', () => {
 
   test('holds the disruption lock through a requested reboot, until the machine is healthy again', async () => {
     const { world, a } = await running(true)
-    over(world, a)
+    reportExit(world, a)
     world.pass(600_000)
     expect(lockIn(world)).not.toBeNull()
     world.switchOff(a)
@@ -113,7 +120,7 @@ describe('a guarded command (`muster run`)', () => {
 
   test('releases the disruption lock if the command was expected to reboot the machine but exits with an error', async () => {
     const { world, a } = await running(true)
-    over(world, a, 1)
+    reportExit(world, a, 1)
     world.until(() => lockIn(world) === null)
   })
 
@@ -141,13 +148,13 @@ describe('a guarded command (`muster run`)', () => {
     // The response may have been lost in the restart, so the process may still be waiting to start.
     expect(begin(world, a)).toMatchObject({ ok: true })
     expect(begin(world, a, { process: '8 8' })).toMatchObject({ ok: false, later: false })
-    over(world, a, null)
+    reportExit(world, a, null)
     world.until(() => lockIn(world) === null)
   })
 
   test('does not start without permission from a majority of the servers, and the client is told which servers have not given permission', async () => {
-    const { world, a, b, leader } = await three()
-    expect(askFor(world, a).ok).toBe(true)
+    const { world, a, b, leader } = await readyCluster()
+    expect(requestLock(world, a).ok).toBe(true)
     world.until(() => planIn(a).plan.act !== null)
     world.drop = (from, _to, { kind }) => kind === 'permit' && (from === b || from === leader)
     const answer = begin(world, a)
@@ -158,8 +165,8 @@ describe('a guarded command (`muster run`)', () => {
   })
 
   test('releases the disruption lock if too few servers give permission to start the command', async () => {
-    const { world, a } = await three()
-    expect(askFor(world, a).ok).toBe(true)
+    const { world, a } = await readyCluster()
+    expect(requestLock(world, a).ok).toBe(true)
     world.until(() => planIn(a).plan.act !== null)
     world.drop = (_from, _to, { kind }) => kind === 'permit'
     const from = world.now
@@ -169,14 +176,14 @@ describe('a guarded command (`muster run`)', () => {
   })
 
   test('releases the disruption lock at once if the command is cancelled, and after a timeout if the client never starts the command', async () => {
-    const { world, a } = await three()
-    expect(askFor(world, a).ok).toBe(true)
+    const { world, a } = await readyCluster()
+    expect(requestLock(world, a).ok).toBe(true)
     world.until(() => planIn(a).plan.act !== null)
     world.tell(a, { kind: 'errand.cancel', attempt: planIn(a).plan.act?.attempt ?? 0 })
     world.pass(1_000)
     expect(lockIn(world)).toBeNull()
     expect(causes(world).at(-1)).toBe('returned')
-    expect(askFor(world, a).ok).toBe(true)
+    expect(requestLock(world, a).ok).toBe(true)
     world.pass(GUARDED_COMMAND_ABANDONED_MS - 5_000)
     expect(lockIn(world)).not.toBeNull()
     world.pass(10_000)
@@ -185,8 +192,8 @@ describe('a guarded command (`muster run`)', () => {
   })
 
   test('cannot be started by a second process while the first process’s start request is still pending', async () => {
-    const { world, a, leader } = await three()
-    expect(askFor(world, a).ok).toBe(true)
+    const { world, a, leader } = await readyCluster()
+    expect(requestLock(world, a).ok).toBe(true)
     world.until(() => planIn(a).plan.act !== null)
     const attempt = planIn(a).plan.act?.attempt ?? 0
     world.drop = (_from, _to, { kind }) => kind === 'permit'
@@ -194,17 +201,17 @@ describe('a guarded command (`muster run`)', () => {
     const count = a.effects.length
     const answers = (): string[] =>
       a.effects.slice(count).flatMap((effect) => (effect.kind === 'answer' ? [effect.message] : []))
-    world.tell(a, beginning(a))
+    world.tell(a, beginEvent(a))
     expect(begin(world, a, { process: '8 8' }).message).toContain('belongs to another command')
     world.tell(a, { kind: 'errand.cancel', attempt: attempt + 1 })
     expect(answers()).toHaveLength(1)
     world.tell(a, { kind: 'errand.cancel', attempt })
     expect(answers()[1]).toBe('the command was cancelled')
     world.until(() => lockIn(world) === null)
-    expect(askFor(world, a).ok).toBe(true)
+    expect(requestLock(world, a).ok).toBe(true)
     world.until(() => planIn(a).plan.act !== null)
-    world.tell(a, beginning(a))
-    expect(give(world, leader, { verb: 'act-break', attempt: attempt + 1 }).ok).toBe(true)
+    world.tell(a, beginEvent(a))
+    expect(runCommand(world, leader, { verb: 'act-break', attempt: attempt + 1 }).ok).toBe(true)
     world.until(
       () =>
         answers().at(-1) ===
@@ -213,10 +220,10 @@ describe('a guarded command (`muster run`)', () => {
   })
 
   test('cannot start once it was cancelled, even if the daemon restarts before the leader learns of the cancellation', async () => {
-    const { world, a, leader } = await three()
-    expect(askFor(world, a).ok).toBe(true)
+    const { world, a, leader } = await readyCluster()
+    expect(requestLock(world, a).ok).toBe(true)
     world.until(() => planIn(a).plan.act !== null)
-    // The release does not reach the leader.
+    // The message that releases the lock does not reach the leader.
     world.drop = (from, to) => from === a && to === leader
     world.tell(a, { kind: 'errand.cancel', attempt: planIn(a).plan.act?.attempt ?? 0 })
     world.pass(500)
@@ -230,58 +237,58 @@ describe('a guarded command (`muster run`)', () => {
 
   test('waits in a first-come, first-served queue if another node holds the disruption lock, and the client is told the holder’s name', async () => {
     const { world, a, b, leader } = await running()
-    const held = askFor(world, b)
+    const held = requestLock(world, b)
     expect(held).toMatchObject({ ok: false, later: true })
     expect(held.message).toContain(`${a.claim.name} holds the disruption lock: act`)
     world.pass(1_000)
-    askFor(world, leader)
-    over(world, a)
+    requestLock(world, leader)
+    reportExit(world, a)
     while (lockIn(world) !== null) {
-      askFor(world, b)
-      askFor(world, leader)
+      requestLock(world, b)
+      requestLock(world, leader)
       world.pass(1_000)
     }
-    expect(askFor(world, leader).message).toContain(`${b.claim.name} is ahead in the queue`)
-    expect(askFor(world, b)).toMatchObject({ ok: true })
+    expect(requestLock(world, leader).message).toContain(`${b.claim.name} is ahead in the queue`)
+    expect(requestLock(world, b)).toMatchObject({ ok: true })
   })
 
   test('loses the disruption lock if the agent that runs it is revoked', async () => {
     // Test keys are deterministic, so this node's key can also serve as the operator key.
     const { id } = (await createWorld({ count: 1, off: () => true })).actor(0)
-    const { world, leader } = await three({ count: 4, cluster: { servers: 3, operators: [id] } })
+    const { world, leader } = await readyCluster({ count: 4, cluster: { servers: 3, operators: [id] } })
     const { plan, index } = planIn(leader)
     const agent = defined(world.actors.find((actor) => !plan.voters.includes(actor.id)))
     const command = { verb: 'act-run', node: agent.id, acceptDowntime: false } as const
     const signature = world.actor(0).keys.crypto.sign(commandStatement(plan.era, command, index))
     const operator = { operator: id, index, signature }
     const given = { kind: 'command', request: 'run', command, who: 'ann', why: null, operator } as const
-    expect(asked(world, agent, given)).toMatchObject({ ok: true })
+    expect(answerTo(world, agent, given)).toMatchObject({ ok: true })
     expect(lockIn(world)).toMatchObject({ kind: 'run', node: agent.id })
-    expect(give(world, leader, { verb: 'revoke', node: agent.id }).ok).toBe(true)
+    expect(runCommand(world, leader, { verb: 'revoke', node: agent.id }).ok).toBe(true)
     expect(lockIn(world)).toBeNull()
   })
 
   test('waits for a leadership transfer if the command is to run on the leader', async () => {
-    const { world, leader } = await three()
-    const first = askFor(world, leader)
+    const { world, leader } = await readyCluster()
+    const first = requestLock(world, leader)
     expect(first).toMatchObject({ ok: false, later: true })
     expect(first.message).toContain('must transfer leadership')
     world.until(() =>
       world.actors.some((actor) => actor !== leader && actor.state.replication.leadership !== null),
     )
-    expect(askFor(world, leader).ok).toBe(true)
+    expect(requestLock(world, leader).ok).toBe(true)
     expect(leaderOf(world)).not.toBe(leader)
   })
 
   test('is refused on a server while another server is unreachable', async () => {
-    const { world, a, b } = await three()
+    const { world, a, b } = await readyCluster()
     world.switchOff(b)
     world.pass(10_000)
-    expect(askFor(world, a)).toMatchObject({ ok: false, later: true })
-    expect(askFor(world, a).message).toContain(`not healthy: ${b.claim.name}`)
+    expect(requestLock(world, a)).toMatchObject({ ok: false, later: true })
+    expect(requestLock(world, a).message).toContain(`not healthy: ${b.claim.name}`)
     world.switchOn(b)
     world.pass(10_000)
-    expect(askFor(world, a).ok).toBe(true)
+    expect(requestLock(world, a).ok).toBe(true)
   })
 
   test.each([1, 2])(
@@ -291,23 +298,23 @@ describe('a guarded command (`muster run`)', () => {
       world.until(() => world.actors.every((actor) => statusIn(world, actor).self.stage === 'ready'))
       const holder = world.actors.find((actor) => count === 1 || actor !== leaderOf(world)) ?? leaderOf(world)
       const server = planIn(holder).plan.voters.includes(holder.id) ? holder : leaderOf(world)
-      expect(askFor(world, server)).toMatchObject({ ok: false, later: false })
-      expect(askFor(world, server, true).ok).toBe(true)
+      expect(requestLock(world, server)).toMatchObject({ ok: false, later: false })
+      expect(requestLock(world, server, true).ok).toBe(true)
       world.until(() => planIn(server).plan.act !== null)
       expect(begin(world, server, { reboots: true }).ok).toBe(true)
       world.switchOff(server)
       world.pass(60_000)
       world.switchOn(server)
-      over(world, server, 1)
+      reportExit(world, server, 1)
       world.until(() => planIn(server).plan.act === null)
     },
   )
 
   test('is refused if the request comes from a different node, or from an agent without an operator key', async () => {
-    const { world, a, b } = await three({ count: 5 })
-    expect(askFor(world, a, false, b)).toMatchObject({ ok: false, later: false })
+    const { world, a, b } = await readyCluster({ count: 5 })
+    expect(requestLock(world, a, false, b)).toMatchObject({ ok: false, later: false })
     const agent = defined(world.actors.find(({ id }) => !planIn(a).plan.voters.includes(id)))
-    expect(askFor(world, agent).message).toMatch(/not run on a server/)
+    expect(requestLock(world, agent).message).toMatch(/not run on a server/)
   })
 
   test('keeps the disruption lock after its machine goes down, until an operator breaks the lock', async () => {
@@ -316,12 +323,12 @@ describe('a guarded command (`muster run`)', () => {
     world.pass(3 * 3_600_000)
     const lock = lockIn(world)
     expect(lock).not.toBeNull()
-    expect(give(world, leader, { verb: 'act-break', attempt: lock?.attempt ?? 0 }).ok).toBe(true)
+    expect(runCommand(world, leader, { verb: 'act-break', attempt: lock?.attempt ?? 0 }).ok).toBe(true)
     world.until(() => lockIn(world) === null)
   })
 
   test('waits while a server is being replaced or is joining the datastore', async () => {
-    const { world, a, b, leader } = await three()
+    const { world, a, b, leader } = await readyCluster()
     const { plan: bare } = planIn(leader)
     const { state, keys } = leader
     const members = bare.members.map(({ name }) => ({ name, voter: true, healthy: true }))
@@ -348,8 +355,8 @@ describe('a guarded command (`muster run`)', () => {
   })
 
   test('does not hang if the servers never answer its request for permission to start', async () => {
-    const { world, a } = await three()
-    expect(askFor(world, a).ok).toBe(true)
+    const { world, a } = await readyCluster()
+    expect(requestLock(world, a).ok).toBe(true)
     world.until(() => planIn(a).plan.act !== null)
     world.drop = (_from, _to, { kind }) => kind === 'permit'
     const from = world.now
@@ -368,7 +375,7 @@ describe('the on-disk record that a guarded command has started', () => {
     expect(guardedCommandDecision(a.state, { ...plan, era: planIn(a).base }, attempt)).toBeNull()
     expect(isOver(a.state, begun)).toBe(false)
     expect(isOver(a.state, { ...begun, boot: 'another' })).toBe(true)
-    // The boot ID was unknown.
+    // If the boot ID was unknown when the command started, a reboot cannot be detected.
     expect(isOver(a.state, { ...begun, boot: null })).toBe(false)
   })
 })
@@ -393,8 +400,8 @@ describe('the problem act.ghost', () => {
 
 describe('a reboot that muster did not coordinate', () => {
   test('is detected when a server boots without holding the disruption lock for a reboot or an upgrade', async () => {
-    const { world, a, b } = await three()
-    const isTold = (kind: 'join' | 'reset' | 'reboot' | 'upgrade', { id: node }: Actor): boolean => {
+    const { world, a, b } = await readyCluster()
+    const isDetected = (kind: 'join' | 'reset' | 'reboot' | 'upgrade', { id: node }: Actor): boolean => {
       world.drop = () => true
       world.switchOff(a)
       const { disk } = a
@@ -405,12 +412,16 @@ describe('a reboot that muster did not coordinate', () => {
       world.switchOn(a)
       return a.disk.boot?.unguarded !== null
     }
-    expect([isTold('reboot', a), isTold('upgrade', a)]).toEqual([false, false])
-    expect([isTold('join', a), isTold('reset', a), isTold('reboot', b)]).toEqual([true, true, true])
+    expect([isDetected('reboot', a), isDetected('upgrade', a)]).toEqual([false, false])
+    expect([isDetected('join', a), isDetected('reset', a), isDetected('reboot', b)]).toEqual([
+      true,
+      true,
+      true,
+    ])
   })
 
   test('adds one entry to the cluster history if the machine is a server, while a daemon restart adds none', async () => {
-    const { world, a } = await three()
+    const { world, a } = await readyCluster()
     world.switchOff(a)
     world.pass(5_000)
     world.restart(a)
@@ -430,7 +441,7 @@ describe('a reboot that muster did not coordinate', () => {
   })
 
   test('is recorded in the cluster history if the leader rebooted, but not if an agent rebooted', async () => {
-    const { world, leader } = await three({ count: 5 })
+    const { world, leader } = await readyCluster({ count: 5 })
     world.switchOff(leader)
     world.pass(10_000)
     world.switchOn(leader)
@@ -451,14 +462,17 @@ describe('the reported result of a guarded command', () => {
     const attempt = plan.act?.attempt ?? 0
     const apply = (what: Cause['what']): Plan | null =>
       applyCause(a.keys.crypto, plan, { what, by: b.id, term: 1, index: index + 1, at: 0 })
-    const word = { node: a.id, attempt, began: true }
-    const planAfter = (changes: Partial<typeof word>, by: Actor = a): Plan | null =>
-      apply({ kind: 'ran', ran: signGuardedCommandResult(by.keys.crypto, plan.era, { ...word, ...changes }) })
+    const result = { node: a.id, attempt, began: true }
+    const planAfter = (changes: Partial<typeof result>, by: Actor = a): Plan | null =>
+      apply({
+        kind: 'ran',
+        ran: signGuardedCommandResult(by.keys.crypto, plan.era, { ...result, ...changes }),
+      })
     expect(planAfter({})).toMatchObject({ act: null })
     expect(planAfter({}, b)).toBeNull()
     expect(planAfter({ node: b.id }, b)).toBeNull()
     expect(planAfter({ attempt: attempt + 1 })).toBeNull()
-    const forged = { ...signGuardedCommandResult(a.keys.crypto, plan.era, word), began: false }
+    const forged = { ...signGuardedCommandResult(a.keys.crypto, plan.era, result), began: false }
     expect(apply({ kind: 'ran', ran: forged })).toBeNull()
     expect(apply({ kind: 'unguarded', node: a.id, since: 0 })).toMatchObject({ act: plan.act })
     world.pass(1)

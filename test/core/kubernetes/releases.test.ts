@@ -15,7 +15,7 @@ describe('the table of k3s and k0s features', () => {
     ['pods-on-mesh', 'not supported in', 'v1.28.15+k0s.0', false],
     ['pods-on-mesh', 'supported in', 'v1.36.1+k0s.0', true],
     // An unknown version is assumed to be recent.
-    ['registry', 'assumed to be supported for a node that reports the', null, true],
+    ['registry', 'assumed to be supported in the unknown', null, true],
     ['registry', 'assumed to be supported in the unparsable', 'a build of my own', true],
   ])('says that the feature "%s" is %s version %j', (feature, _result, version, hasIt) => {
     expect(releasesWith(feature, version) === null).toBe(hasIt)

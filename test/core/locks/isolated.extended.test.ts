@@ -15,14 +15,14 @@ import { inTrialBoot, osOrderOf, type SlotWorld } from '../os-harness.ts'
 const DEADLINE_MS = 60_000
 
 /** The machine's view of the mesh and the datastore. */
-interface Seen {
+interface Observation {
   readonly path?: 'direct' | 'none'
   readonly datastore?: Partial<DistributionFacts>
   /** The number of other datastore members that are healthy. */
   readonly others?: number
 }
 
-function sees(world: SlotWorld, actor: Actor, seen: Seen): void {
+function observe(world: SlotWorld, actor: Actor, seen: Observation): void {
   const { path = 'none', datastore = { healthy: false }, others = 2 } = seen
   const { mesh } = actor.state
   const { leaderless: _, ...distribution } = actor.state.distribution
@@ -38,7 +38,7 @@ function sees(world: SlotWorld, actor: Actor, seen: Seen): void {
 }
 
 /** One of three servers has just started a trial boot of an image that breaks its network. */
-async function cutOff(seen: Seen = {}): Promise<{ world: SlotWorld; server: Actor }> {
+async function cutOff(seen: Observation = {}): Promise<{ world: SlotWorld; server: Actor }> {
   const { world, server } = await inTrialBoot({ healthDeadlineMs: DEADLINE_MS })
   world.isolate(server)
   const { settings, datastore, voters } = planIn(server).plan
@@ -46,7 +46,7 @@ async function cutOff(seen: Seen = {}): Promise<{ world: SlotWorld; server: Acto
     settings: { ...settings, distribution: 'etcd' },
     datastore: { ...datastore, clusterId: 'c', members: [...voters] },
   })
-  sees(world, server, seen)
+  observe(world, server, seen)
   return { world, server }
 }
 
@@ -64,7 +64,7 @@ describe('a server that loses contact with the leader during a trial boot', () =
     })
   })
 
-  test.each<[string, Seen]>([
+  test.each<[string, Observation]>([
     ['the mesh still works but the local datastore does not respond', { path: 'direct' }],
     [
       'the datastore still has an etcd leader',
@@ -123,22 +123,22 @@ describe('a server that loses contact with the leader during a trial boot', () =
   })
 
   test('restarts its countdown to falling back to the previous image if its datastore does not respond for over 30 seconds', async () => {
-    const says = (datastore: Partial<DistributionFacts>): Seen => ({ path: 'direct', datastore })
-    const leaderless = says({ healthy: false, leaderless: true })
-    const unreachable = says({ healthy: false })
+    const withMeshUp = (datastore: Partial<DistributionFacts>): Observation => ({ path: 'direct', datastore })
+    const leaderless = withMeshUp({ healthy: false, leaderless: true })
+    const unreachable = withMeshUp({ healthy: false })
     const { world, server } = await cutOff(leaderless)
     world.pass(ISOLATED_MS - 10_000)
-    sees(world, server, unreachable)
+    observe(world, server, unreachable)
     world.pass(DATASTORE_GAP_MAX_MS - 5_000)
     expect(stepOf(server)).toEqual({ kind: 'wait' })
-    sees(world, server, leaderless)
+    observe(world, server, leaderless)
     expect(stepOf(server)?.kind).toBe('rollback')
 
     const late = await cutOff(leaderless)
     late.world.pass(ISOLATED_MS - 10_000)
-    sees(late.world, late.server, unreachable)
+    observe(late.world, late.server, unreachable)
     late.world.pass(DATASTORE_GAP_MAX_MS + 5_000)
-    sees(late.world, late.server, leaderless)
+    observe(late.world, late.server, leaderless)
     late.world.pass(ISOLATED_MS - 5_000)
     expect(stepOf(late.server)).toEqual({ kind: 'wait' })
   })
@@ -182,7 +182,7 @@ function permitsAnother(world: SlotWorld, server: Actor): boolean {
   const { plan } = planIn(server)
   const act = { kind: 'reboot', node: other.id, attempt: plan.acts + 1 } as const
   amend(server, { act, acts: act.attempt })
-  sees(world, server, { path: 'direct', datastore: { healthy: true } })
+  observe(world, server, { path: 'direct', datastore: { healthy: true } })
   const before = sent(server, 'permit').length
   const { kind, attempt } = act
   world.hear(server, other.id, { kind: 'permit.ask', era: plan.era, act: kind, attempt, nonce: 'n' })

@@ -9,7 +9,7 @@ import { agentsOf, factsOf, running, serversOf } from '../k3s-harness.ts'
 import { osOrderOf, upgrading } from '../os-harness.ts'
 
 /** One server holds the lock to initialise the datastore. Permits are dropped unless the test delivers them. */
-async function asking(
+async function awaitingPermits(
   count = 3,
 ): Promise<{ world: TestWorld; holder: Actor; voters: readonly [Actor, Actor] }> {
   const world = await createWorld({
@@ -29,30 +29,30 @@ async function asking(
   return { world, holder, voters: [first, second] }
 }
 
-const askOf = (holder: Actor): MessageOf<'permit.ask'> => defined(sent(holder, 'permit.ask').at(-1))
+const requestOf = (holder: Actor): MessageOf<'permit.ask'> => defined(sent(holder, 'permit.ask').at(-1))
 const permitBy = (
   world: TestWorld,
   voter: Actor,
   holder: Actor,
-  ask = askOf(holder),
+  ask = requestOf(holder),
 ): MessageOf<'permit'> | undefined => {
   const count = sent(voter, 'permit').length
   world.hear(voter, holder.id, ask)
   return sent(voter, 'permit')[count]
 }
-const orders = (holder: Actor): string => (holder.order?.kind === 'etcd' ? holder.order.action : 'none')
+const actionOf = (holder: Actor): string => (holder.order?.kind === 'etcd' ? holder.order.action : 'none')
 
 describe('a server that holds the disruption lock and needs the other servers’ permission to act', () => {
   test('does not start its operation before a majority has given permission', async () => {
-    const { world, holder, voters } = await asking()
-    expect(orders(holder)).toBe('stop')
+    const { world, holder, voters } = await awaitingPermits()
+    expect(actionOf(holder)).toBe('stop')
     const permit = defined(permitBy(world, voters[0], holder))
     world.hear(holder, voters[0].id, permit)
-    expect(orders(holder)).toBe('initialise')
+    expect(actionOf(holder)).toBe('initialise')
   })
 
   test('ignores a permission that has the wrong lock number, nonce, signature or sender', async () => {
-    const { world, holder, voters } = await asking()
+    const { world, holder, voters } = await awaitingPermits()
     const [voter, other] = voters
     const permit = defined(permitBy(world, voter, holder))
     world.hear(holder, other.id, permit)
@@ -60,14 +60,14 @@ describe('a server that holds the disruption lock and needs the other servers’
     world.hear(holder, voter.id, { ...permit, nonce: 'another.1' })
     world.hear(holder, voter.id, { ...permit, signature: holder.keys.crypto.sign(new Uint8Array(1)) })
     world.hear(holder, 'stranger' as Actor['id'], permit)
-    expect(orders(holder)).toBe('stop')
+    expect(actionOf(holder)).toBe('stop')
     expect(logged(holder, 'act.permitted')).toEqual([])
     world.hear(holder, voter.id, permit)
-    expect(orders(holder)).toBe('initialise')
+    expect(actionOf(holder)).toBe('initialise')
   })
 
   test('counts permissions towards a majority only if they all answer the same request', async () => {
-    const { world, holder, voters } = await asking(5)
+    const { world, holder, voters } = await awaitingPermits(5)
     const [first, second] = voters
     const early = defined(permitBy(world, first, holder))
     world.hear(holder, first.id, early)
@@ -76,34 +76,34 @@ describe('a server that holds the disruption lock and needs the other servers’
     expect(late.nonce).not.toBe(early.nonce)
     world.hear(holder, second.id, late)
     world.hear(holder, first.id, early)
-    expect(orders(holder)).toBe('stop')
+    expect(actionOf(holder)).toBe('stop')
     const again = defined(permitBy(world, first, holder))
     world.hear(holder, first.id, again)
-    expect(orders(holder)).toBe('initialise')
+    expect(actionOf(holder)).toBe('initialise')
   })
 
   test('ignores a permission that has expired while the daemon was suspended', async () => {
-    const { world, holder, voters } = await asking()
+    const { world, holder, voters } = await awaitingPermits()
     const permit = defined(permitBy(world, voters[0], holder))
     world.now = millis(world.now + 60_000)
     world.hear(holder, voters[0].id, permit)
-    expect(orders(holder)).toBe('stop')
+    expect(actionOf(holder)).toBe('stop')
   })
 
   test('ignores a permission that was issued before the lock holder restarted', async () => {
-    const { world, holder, voters } = await asking()
+    const { world, holder, voters } = await awaitingPermits()
     const permit = defined(permitBy(world, voters[0], holder))
     world.switchOff(holder)
     world.pass(100)
     world.switchOn(holder)
     holder.order = null
     world.hear(holder, voters[0].id, permit)
-    expect(orders(holder)).not.toBe('initialise')
+    expect(actionOf(holder)).not.toBe('initialise')
     expect(logged(holder, 'act.permitted')).toEqual([])
   })
 
   test('requests permission again if the lock is reissued under a new lock number', async () => {
-    const { world, holder, voters } = await asking()
+    const { world, holder, voters } = await awaitingPermits()
     const [voter] = voters
     const { act } = planIn(holder).plan
     if (act?.kind !== 'initialise') throw new Error('another lock')
@@ -111,11 +111,11 @@ describe('a server that holds the disruption lock and needs the other servers’
     world.pass(PERMIT_RETRY_MS)
     const permit = defined(permitBy(world, voter, holder))
     world.hear(holder, voter.id, permit)
-    expect(orders(holder)).toBe('initialise')
+    expect(actionOf(holder)).toBe('initialise')
   })
 
-  test('reports its operation as successful only once its datastore is healthy and has the ID recorded in the plan', async () => {
-    const { world, holder, voters } = await asking()
+  test('reports a successful initialisation only once its etcd member is a healthy voter whose data belongs to this cluster', async () => {
+    const { world, holder, voters } = await awaitingPermits()
     const permit = defined(permitBy(world, voters[0], holder))
     world.hear(holder, voters[0].id, permit)
     const { plan } = planIn(holder)
@@ -154,15 +154,15 @@ describe('a server that holds the disruption lock and needs the other servers’
     world.drop = () => false
     world.until(() => planIn(holder).plan.datastore.clusterId === 'ds-1')
     expect(planIn(holder).plan.act?.node).not.toBe(holder.id)
-    expect(orders(holder)).toBe('run')
+    expect(actionOf(holder)).toBe('run')
   })
 })
 
 describe('a server that is asked to permit a disruptive operation', () => {
   test('gives permission only if the plan shows that the requester holds the disruption lock for the operation', async () => {
-    const { world, holder, voters } = await asking()
+    const { world, holder, voters } = await awaitingPermits()
     const [voter, other] = voters
-    const ask = askOf(holder)
+    const ask = requestOf(holder)
     expect(permitBy(world, voter, holder, { ...ask, attempt: ask.attempt + 1 })).toBeUndefined()
     expect(permitBy(world, voter, holder, { ...ask, act: 'join' })).toBeUndefined()
     expect(permitBy(world, voter, holder, { ...ask, era: planIn(holder).base })).toBeUndefined()
@@ -171,7 +171,7 @@ describe('a server that is asked to permit a disruptive operation', () => {
   })
 
   test('refuses if it has already voted to release the requester’s disruption lock', async () => {
-    const { world, holder, voters } = await asking()
+    const { world, holder, voters } = await awaitingPermits()
     const [voter] = voters
     const { certified } = voter.state.durable
     if (certified === null) throw new Error('no plan')
@@ -203,18 +203,18 @@ describe('a server that is asked to permit a disruptive operation', () => {
       world.hear(voter, node, { kind: 'permit.ask', era, act: 'run', attempt: 90, nonce: 'n' })
       return sent(voter, 'permit').length > before
     }
-    const sees = (changes: Partial<DistributionFacts>): void =>
+    const observe = (changes: Partial<DistributionFacts>): void =>
       world.tell(voter, { kind: 'distribution', facts: factsOf(world, voter, changes) })
     const members = [holder, voter, third].map(({ claim: { name } }) => ({
       name,
       voter: true,
       healthy: true,
     }))
-    sees({ members })
+    observe({ members })
     expect([holder, third, agent].map((actor) => permits(actor))).toEqual([true, true, true])
     const thirdUnhealthy = members.map((member) => ({ ...member, healthy: member.name !== third.claim.name }))
     for (const unhealthy of [{ members: thirdUnhealthy }, { members, healthy: false }]) {
-      sees(unhealthy)
+      observe(unhealthy)
       expect(permits(holder)).toBe(false)
       expect(permits(holder, true)).toBe(true)
       expect(permits(agent)).toBe(true)
@@ -222,7 +222,7 @@ describe('a server that is asked to permit a disruptive operation', () => {
   })
 
   test('gives no permission while it is in the blocked state, for example as a cloned machine', async () => {
-    const { world, holder, voters } = await asking()
+    const { world, holder, voters } = await awaitingPermits()
     voters[0].state.blocked = { code: 'node.cloned', message: '', hint: '' }
     expect(permitBy(world, voters[0], holder)).toBeUndefined()
   })
@@ -231,13 +231,13 @@ describe('a server that is asked to permit a disruptive operation', () => {
 test('if a server’s reboot in an OS rollout does not happen in time, the server tries again only with renewed permission from the other servers', async () => {
   const world = await upgrading({ count: 3 })
   for (const actor of world.actors) world.deaf.add(actor)
-  const told = () => world.actors.find((actor) => osOrderOf(actor)?.step.kind === 'reboot')
-  world.workUntil(() => told() !== undefined)
-  const deaf = told()
-  world.drop = (from, to) => from === deaf || to === deaf
+  const orderedToReboot = () => world.actors.find((actor) => osOrderOf(actor)?.step.kind === 'reboot')
+  world.workUntil(() => orderedToReboot() !== undefined)
+  const stuck = orderedToReboot()
+  world.drop = (from, to) => from === stuck || to === stuck
   world.pass(REBOOT_PERMIT_MS + 5_000)
-  expect(told()).toBeUndefined()
+  expect(orderedToReboot()).toBeUndefined()
   world.drop = () => false
   world.pass(10_000)
-  expect(told()).toBe(deaf)
+  expect(orderedToReboot()).toBe(stuck)
 })

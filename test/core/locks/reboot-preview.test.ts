@@ -7,7 +7,7 @@ import { followersOf, leaderOf, planIn } from '../harness.ts'
 import { running, work } from '../k3s-harness.ts'
 
 /** Returns the leader of three servers, with the given health reported for the last server's datastore. */
-async function leading(isLastWell: boolean) {
+async function leading(isLastHealthy: boolean) {
   const world = await running({ count: 3 })
   world.pass(5_000)
   work(world)
@@ -15,9 +15,9 @@ async function leading(isLastWell: boolean) {
   const [goes, last] = followersOf(world)
   if (goes === undefined || last === undefined) throw new Error('nobody follows')
   const { facts } = leader.state.heartbeats
-  const told = facts.get(last.id)
-  if (told?.datastore == null) throw new Error('it told of no datastore')
-  facts.set(last.id, { ...told, datastore: { ...told.datastore, healthy: isLastWell } })
+  const reported = facts.get(last.id)
+  if (reported?.datastore == null) throw new Error('it told of no datastore')
+  facts.set(last.id, { ...reported, datastore: { ...reported.datastore, healthy: isLastHealthy } })
   const { crypto } = leader.keys
   const step: Step = { now: world.now, crypto, state: leader.state, effects: [], dirty: false }
   return { step, plan: planIn(leader).plan, goes: goes.id }
@@ -37,13 +37,13 @@ test('the quorum check refuses to let one of three servers reboot if another ser
   const { step, plan, goes } = await leading(false)
   const { k3s: settings } = plan.settings
   if (settings === null) throw new Error('no settings of k3s')
-  const elsewhere: Plan = { ...plan, settings: { ...plan.settings, k3s: { ...settings, external: true } } }
-  expect(whyNotSpared(step, elsewhere, goes)).toMatchObject({ among: 'servers', well: 1 })
+  const external: Plan = { ...plan, settings: { ...plan.settings, k3s: { ...settings, external: true } } }
+  expect(whyNotSpared(step, external, goes)).toMatchObject({ among: 'servers', well: 1 })
 })
 
 test('a rollout waits before updating a server if etcd has a voting member that the plan does not list yet', async () => {
   const { step, plan, goes } = await leading(true)
-  const course: RolloutStrategy = {
+  const strategy: RolloutStrategy = {
     rollout: {
       ...{ kind: 'settings', number: 1, state: 'running', reason: null, acceptDowntime: false },
       ...{ maxUnavailable: 1, canary: 0, isCanaryPassed: true },
@@ -54,8 +54,8 @@ test('a rollout waits before updating a server if etcd has a voting member that 
     errorOf: () => null,
     endOf: () => null,
   }
-  expect(waitsFor(step, plan, course, goes)).toBeNull()
+  expect(waitsFor(step, plan, strategy, goes)).toBeNull()
   const members = plan.datastore.members.slice(1)
   const uncounted: Plan = { ...plan, datastore: { ...plan.datastore, members } }
-  expect(waitsFor(step, uncounted, course, goes)).toBe('waits for another server to join the datastore')
+  expect(waitsFor(step, uncounted, strategy, goes)).toBe('waits for another server to join the datastore')
 })

@@ -16,7 +16,7 @@ import {
 } from '../harness.ts'
 
 /** Returns a cluster of three, and extra machines that are still off. */
-const dayTwo = (cluster = {}, extra = 1): Promise<TestWorld> =>
+const existingCluster = (cluster = {}, extra = 1): Promise<TestWorld> =>
   formed({ count: 3 + extra, expect: 3, off: (i) => i >= 3, cluster })
 
 const memberOf = (of: Actor, actor: Actor) => planIn(of).plan.members.find(({ id }) => id === actor.id)
@@ -38,7 +38,7 @@ describe('a node that asks to join an existing cluster', () => {
   })
 
   test('is redirected to the leader if it sends its join request to a server that is not the leader', async () => {
-    const world = await dayTwo()
+    const world = await existingCluster()
     const newcomer = world.actor(3)
     const leader = leaderOf(world)
     // The new node reaches only followers, until one of them names the leader.
@@ -53,7 +53,7 @@ describe('a node that asks to join an existing cluster', () => {
   })
 
   test('gets a unique address when five nodes join at once', async () => {
-    const world = await dayTwo({}, 5)
+    const world = await existingCluster({}, 5)
     for (const newcomer of world.actors.slice(3)) world.switchOn(newcomer)
     world.pass(8_000)
     const addresses = planIn(world.actor(0)).plan.members.map(({ address }) => address)
@@ -62,7 +62,7 @@ describe('a node that asks to join an existing cluster', () => {
   })
 
   test('keeps its membership and address after a reboot', async () => {
-    const world = await dayTwo()
+    const world = await existingCluster()
     const newcomer = world.actor(3)
     world.switchOn(newcomer)
     world.pass(5_000)
@@ -76,7 +76,7 @@ describe('a node that asks to join an existing cluster', () => {
   })
 
   test('is refused once max_nodes is reached', async () => {
-    const world = await dayTwo({ maxNodes: 3 })
+    const world = await existingCluster({ maxNodes: 3 })
     const newcomer = world.actor(3)
     world.switchOn(newcomer)
     world.pass(10_000)
@@ -85,7 +85,7 @@ describe('a node that asks to join an existing cluster', () => {
   })
 
   test('is rejected if it identifies itself with another node’s signed record or a forged record', async () => {
-    const world = await dayTwo({}, 2)
+    const world = await existingCluster({}, 2)
     const [newcomer, other] = [world.actor(3), world.actor(4)]
     const leader = leaderOf(world)
     const own = defined(newcomer.state.gossip.records.get(newcomer.id)?.signed)
@@ -104,7 +104,7 @@ describe('a node that asks to join an existing cluster', () => {
   })
 
   test('searches for the servers at their known addresses and in the distributed hash table (DHT) after losing contact with them', async () => {
-    const world = await dayTwo()
+    const world = await existingCluster()
     const newcomer = world.actor(3)
     world.tell(world.actor(0), {
       kind: 'addresses',
@@ -124,7 +124,7 @@ describe('a node that asks to join an existing cluster', () => {
 
 describe('a reply that redirects a join request to the leader', () => {
   test('is followed only if it comes from a server of the cluster that the node is joining', async () => {
-    const world = await dayTwo({ admission: 'approve' }, 2)
+    const world = await existingCluster({ admission: 'approve' }, 2)
     const [newcomer, stranger] = [world.actor(3), world.actor(4)]
     world.switchOn(newcomer)
     world.switchOn(stranger)
@@ -133,15 +133,15 @@ describe('a reply that redirects a join request to the leader', () => {
     if (server === undefined) throw new Error('nobody follows')
     const { era } = planIn(newcomer).plan
     const answer = { kind: 'join.answer', era, leader, state: 'elsewhere' } as const
-    const asked = (from: Actor, changes: object = {}): boolean => {
+    const resendsJoin = (from: Actor, changes: object = {}): boolean => {
       const before = sent(newcomer, 'join').length
       world.hear(newcomer, from.id, { ...answer, ...changes })
       return sent(newcomer, 'join').length > before
     }
-    expect(asked(server)).toBe(true)
-    expect(asked(stranger)).toBe(false)
-    expect(asked(server, { era: planIn(newcomer).base })).toBe(false)
-    expect(asked(server, { leader: stranger.id })).toBe(false)
+    expect(resendsJoin(server)).toBe(true)
+    expect(resendsJoin(stranger)).toBe(false)
+    expect(resendsJoin(server, { era: planIn(newcomer).base })).toBe(false)
+    expect(resendsJoin(server, { leader: stranger.id })).toBe(false)
   })
 
   test('is ignored by a node that is already a member', async () => {
@@ -152,7 +152,7 @@ describe('a reply that redirects a join request to the leader', () => {
     for (const actor of world.actors)
       world.tell(actor, { kind: 'addresses', addresses, endpoints: [], lanAddress: null })
     world.pass(2_000)
-    const turnsTo = (named: Actor): boolean => {
+    const followsRedirect = (named: Actor): boolean => {
       const { era } = planIn(server).plan
       const [sentBefore, done] = [server.outbox.length, server.effects.length]
       world.hear(server, other.id, { kind: 'join.answer', era, leader: named.id, state: 'elsewhere' })
@@ -161,21 +161,21 @@ describe('a reply that redirects a join request to the leader', () => {
       const effects = server.effects.slice(done)
       return asks || effects.some((effect) => effect.kind === 'dial' && effect.peer === named.id)
     }
-    expect(turnsTo(leader)).toBe(false)
+    expect(followsRedirect(leader)).toBe(false)
     server.state.links.delete(leader.id)
-    expect(turnsTo(leader)).toBe(false)
+    expect(followsRedirect(leader)).toBe(false)
     amend(server, { members: planIn(server).plan.members.filter(({ id }) => id !== server.id) })
-    expect(turnsTo(server)).toBe(false)
+    expect(followsRedirect(server)).toBe(false)
   })
 })
 
 describe('a leader whose queue of pending plan changes is full', () => {
   test('answers a further join request with "queued", but does not grow the queue beyond its limit', async () => {
-    const world = await dayTwo({}, 2)
+    const world = await existingCluster({}, 2)
     const leader = leaderOf(world)
     const { leadership } = leader.state.replication
     if (leadership === null) throw new Error('it does not lead')
-    // No entry is committed meanwhile.
+    // Drop all messages, so that no log entry is committed and the queue cannot drain.
     world.drop = () => true
     const join = ({ id, keys, claim }: Actor): void => {
       const own = defined(leader.state.gossip.records.get(leader.id)?.signed.record)
@@ -193,7 +193,7 @@ describe('a leader whose queue of pending plan changes is full', () => {
 
 describe('a node’s cluster-internal IP address', () => {
   test('stays reserved while the node is powered off, so a new machine gets the next address', async () => {
-    const world = await dayTwo({}, 2)
+    const world = await existingCluster({}, 2)
     world.switchOn(world.actor(3))
     world.pass(5_000)
     world.switchOff(world.actor(3))
@@ -204,7 +204,7 @@ describe('a node’s cluster-internal IP address', () => {
   })
 
   test('is its LAN address if the mesh is disabled', async () => {
-    const world = await dayTwo({ vpnMode: 'none' })
+    const world = await existingCluster({ vpnMode: 'none' })
     world.switchOn(world.actor(3))
     world.pass(5_000)
     expect(memberOf(world.actor(0), world.actor(3))?.address).toBe('192.168.0.4')

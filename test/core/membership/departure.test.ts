@@ -3,19 +3,19 @@ import { nodeId } from '../../../src/core/base/ids.ts'
 import { DISCOVERY_MS, REMOVED_NOTIFY_MS } from '../../../src/core/base/timing.ts'
 import { type Actor, amend, formed, leaderOf, planIn, sent } from '../harness.ts'
 
-test('a removed node is told why it was removed, and can still fetch the signed plan that proves its removal', async () => {
+test('a server sends the current plan to a removed node at a limited rate, and still answers that node’s requests for the genesis', async () => {
   const world = await formed({ count: 3 })
   const server = world.actor(0)
   const id = nodeId('gone')
   const left = { id, name: 'host-9', address: '10.86.0.9', why: 'removed', server: false } as const
   amend(server, { departed: [{ ...left, generation: 0, successor: null, freed: null }] })
-  const told = (): number =>
+  const plansSent = (): number =>
     server.outbox.filter(({ to, message }) => to === id && message.kind === 'plan.share').length
   const { era } = planIn(server).plan
   for (const times of [1, 2]) {
     world.hear(server, id, { kind: 'secret.ask', era, generation: 0 })
     world.hear(server, id, { kind: 'secret.ask', era, generation: 0 })
-    expect(told()).toBe(times)
+    expect(plansSent()).toBe(times)
     world.pass(REMOVED_NOTIFY_MS + 1_000)
   }
   const shared = sent(server, 'genesis.share').length
@@ -31,11 +31,11 @@ test('a machine that is being reset asks to leave the cluster if it is an agent,
   const server = world.actors.find((actor) => actor !== leader && actor !== agent)
   if (agent === undefined || server === undefined) throw new Error('other roles')
   world.pass(DISCOVERY_MS)
-  const asks = (actor: Actor): boolean => {
+  const asksToLeave = (actor: Actor): boolean => {
     const before = sent(actor, 'leave').length
     world.drop = () => true
     world.tell(actor, { kind: 'leave' })
     return sent(actor, 'leave').length > before
   }
-  expect([asks(agent), asks(server)]).toEqual([true, false])
+  expect([asksToLeave(agent), asksToLeave(server)]).toEqual([true, false])
 })

@@ -7,7 +7,7 @@ import { type Actor, followersOf, formed, isFormed, leaderOf, planIn, type TestW
 const MINUTE = 60_000
 const GRACE = 20 * MINUTE
 
-/** Returns a cluster with two spares, in which one server is off. */
+/** Returns a cluster with two spare agents, in which one server is off. */
 async function withOneLost(servers: 3 | 5): Promise<{ world: TestWorld; lost: Actor }> {
   const cluster = { servers, promote: 'any', replaceAfterMs: GRACE } as const
   const world = await formed({ count: servers + 2, cluster })
@@ -17,16 +17,16 @@ async function withOneLost(servers: 3 | 5): Promise<{ world: TestWorld; lost: Ac
   return { world, lost }
 }
 
-const isIn = (world: TestWorld, { id }: Actor): boolean => {
+const isVoter = (world: TestWorld, { id }: Actor): boolean => {
   const on = world.actors.filter((actor) => actor.isOn)
   return on.every((actor) => planIn(actor).plan.voters.includes(id))
 }
-function minutesIn(world: TestWorld, lost: Actor): number {
+function minutesUntilRemoved(world: TestWorld, lost: Actor): number {
   const from = world.now
-  while (isIn(world, lost) && world.now - from < 2 * GRACE) world.pass(5_000)
+  while (isVoter(world, lost) && world.now - from < 2 * GRACE) world.pass(5_000)
   return (world.now - from) / MINUTE
 }
-const off = (world: TestWorld, actor: Actor, ms: number): void => {
+const powerCycle = (world: TestWorld, actor: Actor, ms: number): void => {
   world.switchOff(actor)
   world.pass(ms)
   world.switchOn(actor)
@@ -38,7 +38,7 @@ describe('the countdown to replacing an unreachable server', () => {
     const { world, lost } = await withOneLost(5)
     world.pass(15 * MINUTE)
     world.switchOff(leaderOf(world))
-    const minutes = minutesIn(world, lost)
+    const minutes = minutesUntilRemoved(world, lost)
     expect(minutes).toBeGreaterThan(4.5)
     expect(minutes).toBeLessThan(6)
   })
@@ -50,7 +50,7 @@ describe('the countdown to replacing an unreachable server', () => {
     world.pass(4 * MINUTE)
     for (const actor of world.actors) if (actor !== lost) world.switchOn(actor)
     world.until(() => isFormed(world))
-    const minutes = minutesIn(world, lost)
+    const minutes = minutesUntilRemoved(world, lost)
     expect(minutes).toBeGreaterThan(4.5)
     expect(minutes).toBeLessThan(5 + (2 * DOWNTIME_SAVE_MS) / MINUTE)
   })
@@ -65,7 +65,7 @@ describe('the countdown to replacing an unreachable server', () => {
     world.switchOff(lost)
     world.switchOn(leader)
     world.until(() => isFormed(world))
-    const minutes = minutesIn(world, lost)
+    const minutes = minutesUntilRemoved(world, lost)
     expect(minutes).toBeGreaterThan(19)
     expect(minutes).toBeLessThan(21)
   })
@@ -74,7 +74,7 @@ describe('the countdown to replacing an unreachable server', () => {
     const { world, lost } = await withOneLost(3)
     world.pass(15 * MINUTE)
     const leader = leaderOf(world)
-    off(world, leader, DOWNTIME_GAP_MAX_MS + MINUTE)
+    powerCycle(world, leader, DOWNTIME_GAP_MAX_MS + MINUTE)
     world.pass(1_000)
     expect(downtimeMs(leader.state, lost.id, world.now)).toBeLessThan(MINUTE)
   })
@@ -87,7 +87,7 @@ test('the timer for replacing an unreachable server pauses while the cluster has
   const other = defined(followersOf(world)[0])
   const before = downtimeMs(other.state, lost.id, world.now) ?? 0
   expect(before).toBeGreaterThan(4.5 * MINUTE)
-  off(world, leader, 3 * MINUTE)
+  powerCycle(world, leader, 3 * MINUTE)
   world.pass(1_000)
   const after = downtimeMs(other.state, lost.id, world.now) ?? 0
   expect(after).toBeGreaterThanOrEqual(before)

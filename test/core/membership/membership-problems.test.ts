@@ -13,7 +13,7 @@ import { atLeast, defined } from '../../defined.ts'
 import { type Actor, formed, leaderOf, planIn, type TestWorld } from '../harness.ts'
 import { target } from '../os-harness.ts'
 
-const told = (world: TestWorld, actor: Actor, changes: Partial<Plan>): string[] =>
+const problemCodes = (world: TestWorld, actor: Actor, changes: Partial<Plan>): string[] =>
   membershipProblems(actor.state, { ...planIn(actor).plan, ...changes }, world.now).map(({ code }) => code)
 
 test('the status does not list a machine as awaiting approval if the machine announces a different cluster ID', async () => {
@@ -22,10 +22,10 @@ test('the status does not list a machine as awaiting approval if the machine ann
   const [server, newcomer] = [leaderOf(world), world.actor(3)]
   world.switchOn(newcomer)
   world.pass(5_000)
-  expect(told(world, server, {})).toEqual(['node.pending'])
+  expect(problemCodes(world, server, {})).toEqual(['node.pending'])
   const record = defined(server.state.gossip.records.get(newcomer.id)?.signed.record)
   record.genesis = digest('e'.repeat(64))
-  expect(told(world, server, {})).toEqual([])
+  expect(problemCodes(world, server, {})).toEqual([])
 })
 
 /** One of three servers has just gone down, and two agents can replace it. */
@@ -43,22 +43,22 @@ async function lostServer() {
 test('an unreachable server is reported with the problem server.not-replaced if automatic replacement is off, even if agents could replace it', async () => {
   const { world, leader } = await lostServer()
   const { settings } = planIn(leader).plan
-  expect(told(world, leader, {})).toEqual([])
+  expect(problemCodes(world, leader, {})).toEqual([])
   const never = { ...settings, replaceAfterMs: 0 }
-  expect(told(world, leader, { settings: never })).toEqual(['server.not-replaced'])
+  expect(problemCodes(world, leader, { settings: never })).toEqual(['server.not-replaced'])
 })
 
 test('the status shows the actual waiting time when repeated server failures delay a server’s replacement beyond `replace_after`', async () => {
   const { world, leader, lost } = await lostServer()
   const { history } = planIn(leader).plan
-  const line = { index: 1, term: 1, node: lost.id, at: 0, by: null }
-  const morning = [
-    { ...line, cause: 'left' },
-    { ...line, cause: 'readmitted' },
-    { ...line, cause: 'readmitted' },
+  const entry = { index: 1, term: 1, node: lost.id, at: 0, by: null }
+  const outage = [
+    { ...entry, cause: 'left' },
+    { ...entry, cause: 'readmitted' },
+    { ...entry, cause: 'readmitted' },
   ]
-  const messageAfter = (mornings: number): string | undefined => {
-    const changes = { history: [...history, ...Array.from({ length: mornings }, () => morning).flat()] }
+  const messageAfter = (outages: number): string | undefined => {
+    const changes = { history: [...history, ...Array.from({ length: outages }, () => outage).flat()] }
     const { plan } = planIn(leader)
     return membershipProblems(leader.state, { ...plan, ...changes }, world.now)[0]?.message
   }
@@ -76,8 +76,8 @@ test('the status reports servers.two if a cluster is down to two servers and no 
   const removed = members.find(({ id, role }) => role === 'server' && id !== leader.id)
   const left = members.filter((member) => member !== removed)
   const without = (mayServe: boolean) => left.map((member) => ({ ...member, mayServe }))
-  expect(told(world, leader, { members: without(false) })).toEqual(['servers.two'])
-  expect(told(world, leader, { members: without(true) })).toEqual([])
+  expect(problemCodes(world, leader, { members: without(false) })).toEqual(['servers.two'])
+  expect(problemCodes(world, leader, { members: without(true) })).toEqual([])
 })
 
 test('the status reports servers.one if a cluster is down to one server and fewer than two agents can be promoted to server', async () => {
@@ -93,9 +93,9 @@ test('the status reports servers.one if a cluster is down to one server and fewe
         : { ...member, role: 'agent' as const, mayServe: others.indexOf(member) < spares },
     )
   }
-  expect(told(world, leader, { members: withSpares(0) })).toEqual(['servers.one'])
-  expect(told(world, leader, { members: withSpares(1) })).toEqual(['servers.one'])
-  expect(told(world, leader, { members: withSpares(2) })).toEqual([])
+  expect(problemCodes(world, leader, { members: withSpares(0) })).toEqual(['servers.one'])
+  expect(problemCodes(world, leader, { members: withSpares(1) })).toEqual(['servers.one'])
+  expect(problemCodes(world, leader, { members: withSpares(2) })).toEqual([])
 })
 
 test('in an OS rollout, the status reports an agent’s overdue upgrade as a problem only if the agent is also unreachable', async () => {
@@ -107,11 +107,11 @@ test('in an OS rollout, the status reports an agent’s overdue upgrade as a pro
     2,
     world.actors.filter(({ id }) => !plan.voters.includes(id)),
   )
-  const line = { index: 5, term: 1, cause: 'os-turn', by: null }
+  const entry = { index: 5, term: 1, cause: 'os-turn', by: null }
   const { wallOffsetMs } = leader.state
   const history = [
-    { ...line, node: agent.id, at: world.now + wallOffsetMs - HOLDER_UNREACHABLE_MS },
-    { ...line, node: other.id, at: world.now + wallOffsetMs },
+    { ...entry, node: agent.id, at: world.now + wallOffsetMs - HOLDER_UNREACHABLE_MS },
+    { ...entry, node: other.id, at: world.now + wallOffsetMs },
   ]
   expect(rolloutStepAgeMs(leader.state, { ...plan, history }, agent.id, world.now)).toBe(
     HOLDER_UNREACHABLE_MS,
@@ -120,19 +120,19 @@ test('in an OS rollout, the status reports an agent’s overdue upgrade as a pro
     ...beginOs(plan, { target: target('good-1'), policy: DEFAULT_POLICY }, null),
     under: [{ node: agent.id, attempt: 1 }],
   }
-  expect(told(world, leader, { history, os })).toEqual([])
+  expect(problemCodes(world, leader, { history, os })).toEqual([])
   leader.state.heard.delete(agent.id)
-  expect(told(world, leader, { history, os })).toEqual(['act.ghost'])
+  expect(problemCodes(world, leader, { history, os })).toEqual(['act.ghost'])
 })
 
 test('muster takes the disruption lock’s start time from the history entry about the lock holder, not from a later entry about another machine', async () => {
   const world = await formed({ count: 3 })
   const { plan } = planIn(world.actor(0))
   const [node = world.actor(0).id, other = node] = plan.voters
-  const line = { index: 5, term: 1, cause: 'join', at: 1, by: null }
+  const entry = { index: 5, term: 1, cause: 'join', at: 1, by: null }
   const history = [
-    { ...line, node },
-    { ...line, node: other, at: 2 },
+    { ...entry, node },
+    { ...entry, node: other, at: 2 },
   ]
   expect(lockLine({ ...plan, history, act: { kind: 'join', node, attempt: 2 } })?.at).toBe(1)
 })

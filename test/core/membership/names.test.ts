@@ -4,15 +4,15 @@ import type { Command, CommandAnswer } from '../../../src/core/plan/commands.ts'
 import { historyOf } from '../../../src/core/status/report.ts'
 import { type Actor, formed, leaderOf, planIn, runCommand, statusIn, type TestWorld } from '../harness.ts'
 
-const give = (world: TestWorld, command: Command): CommandAnswer =>
+const runOnLeader = (world: TestWorld, command: Command): CommandAnswer =>
   runCommand(world, leaderOf(world), command)
 const namesIn = (actor: Actor): string[] =>
   planIn(actor)
     .plan.members.map(({ name }) => name)
     .sort()
 
-/** Two machines have the same host name: the second is the first after a reset. */
-const rack = (more: { readonly admission?: 'approve' } = {}): Promise<TestWorld> =>
+/** Returns a cluster and two powered-off nodes named rack-4, which model one machine before and after a reset. */
+const withDuplicateName = (more: { readonly admission?: 'approve' } = {}): Promise<TestWorld> =>
   formed({
     count: 5,
     expect: 3,
@@ -23,13 +23,13 @@ const rack = (more: { readonly admission?: 'approve' } = {}): Promise<TestWorld>
 
 describe('node names:', () => {
   test('a removed machine that rejoins with a new node ID gets its old name back, and the history labels the old ID as "the former"', async () => {
-    const world = await rack()
-    const [old, again] = [world.actor(3), world.actor(4)]
+    const world = await withDuplicateName()
+    const [old, rejoined] = [world.actor(3), world.actor(4)]
     world.switchOn(old)
     world.until(() => namesIn(world.actor(0)).includes('rack-4'))
-    expect(give(world, { verb: 'remove', node: 'rack-4' }).ok).toBe(true)
+    expect(runOnLeader(world, { verb: 'remove', node: 'rack-4' }).ok).toBe(true)
     world.switchOff(old)
-    world.switchOn(again)
+    world.switchOn(rejoined)
     world.until(() => namesIn(world.actor(0)).includes('rack-4'))
     expect(namesIn(world.actor(0))).toEqual(['host-0', 'host-1', 'host-2', 'rack-4'])
     const lines = historyOf(world.actor(0).state).map(({ text }) => text)
@@ -38,35 +38,37 @@ describe('node names:', () => {
   })
 
   test('`muster node revoke` finds a rejoined machine by its host name while its node name still has a temporary suffix', async () => {
-    const world = await rack()
-    const [old, again] = [world.actor(3), world.actor(4)]
+    const world = await withDuplicateName()
+    const [old, rejoined] = [world.actor(3), world.actor(4)]
     world.switchOn(old)
     world.until(() => namesIn(world.actor(0)).includes('rack-4'))
     world.switchOff(old)
-    world.switchOn(again)
+    world.switchOn(rejoined)
     world.until(() => namesIn(world.actor(0)).some((name) => name.startsWith('rack-4-')))
-    expect(give(world, { verb: 'remove', node: 'rack-4' }).ok).toBe(true)
+    expect(runOnLeader(world, { verb: 'remove', node: 'rack-4' }).ok).toBe(true)
     expect(namesIn(world.actor(0))).not.toContain('rack-4')
-    expect(give(world, { verb: 'revoke', node: 'rack-4' })).toMatchObject({ ok: true })
-    expect(planIn(world.actor(0)).plan.departed.at(-1)?.id).toBe(again.id)
+    expect(runOnLeader(world, { verb: 'revoke', node: 'rack-4' })).toMatchObject({ ok: true })
+    expect(planIn(world.actor(0)).plan.departed.at(-1)?.id).toBe(rejoined.id)
   })
 
   test('`muster node revoke` finds a removed machine by its former name or by the last six characters of its node ID', async () => {
-    for (const wordOf of [() => 'rack-4', (id: string) => `…${id.slice(-6)}`]) {
-      const world = await rack()
+    for (const argumentFor of [() => 'rack-4', (id: string) => `…${id.slice(-6)}`]) {
+      const world = await withDuplicateName()
       const old = world.actor(3)
       world.switchOn(old)
       world.until(() => namesIn(world.actor(0)).includes('rack-4'))
-      give(world, { verb: 'remove', node: 'rack-4' })
-      expect(give(world, { verb: 'demote', node: 'rack-4' }).hint).toContain(`muster node revoke ${old.id}`)
-      expect(give(world, { verb: 'revoke', node: wordOf(old.id) })).toMatchObject({ ok: true })
+      runOnLeader(world, { verb: 'remove', node: 'rack-4' })
+      expect(runOnLeader(world, { verb: 'demote', node: 'rack-4' }).hint).toContain(
+        `muster node revoke ${old.id}`,
+      )
+      expect(runOnLeader(world, { verb: 'revoke', node: argumentFor(old.id) })).toMatchObject({ ok: true })
       expect(planIn(world.actor(0)).plan.departed).toMatchObject([{ id: old.id, why: 'revoked' }])
     }
   })
 
   test('`muster node revoke` refuses an unknown name and suggests similar names', async () => {
-    const world = await rack()
-    const answer = give(world, { verb: 'revoke', node: 'host-9' })
+    const world = await withDuplicateName()
+    const answer = runOnLeader(world, { verb: 'revoke', node: 'host-9' })
     expect(answer).toMatchObject({ ok: false, message: 'no node is called host-9' })
     expect(answer.hint).toContain('did you mean host-0 or host-1 or host-2?')
   })
@@ -74,7 +76,7 @@ describe('node names:', () => {
 
 describe('an agent on which `muster reset` is run', () => {
   test('removes itself from the cluster', async () => {
-    const world = await rack()
+    const world = await withDuplicateName()
     const agent = world.actor(3)
     world.switchOn(agent)
     world.until(() => namesIn(agent).includes('rack-4'))
@@ -85,7 +87,7 @@ describe('an agent on which `muster reset` is run', () => {
   })
 
   test('stays a member if its daemon has not finished the start-up check for cloned machines', async () => {
-    const world = await rack()
+    const world = await withDuplicateName()
     const agent = world.actor(3)
     world.switchOn(agent)
     world.until(() => namesIn(agent).includes('rack-4'))
@@ -97,7 +99,7 @@ describe('an agent on which `muster reset` is run', () => {
 
 describe('a fatal problem on one machine', () => {
   test('appears in the status of the other machines until the affected machine stops reporting the problem', async () => {
-    const world = await rack()
+    const world = await withDuplicateName()
     const [first] = world.actors
     if (first === undefined) throw new Error('nobody')
     const facts = first.state.distribution
@@ -107,7 +109,7 @@ describe('a fatal problem on one machine', () => {
       message: 'k3s cannot start: port 6443 is taken',
       hint: 'free it',
     }
-    const told = (): (string | undefined)[] =>
+    const messages = (): (string | undefined)[] =>
       world.actors
         .slice(1, 3)
         .map(
@@ -116,11 +118,11 @@ describe('a fatal problem on one machine', () => {
         )
     world.tell(first, { kind: 'distribution', facts: { ...facts, problems: [problem] } })
     world.pass(PROBLEMS_MS + LEADER_HEARTBEAT_MS)
-    expect(told()).toEqual(Array(2).fill('host-0 says: k3s cannot start: port 6443 is taken'))
+    expect(messages()).toEqual(Array(2).fill('host-0 says: k3s cannot start: port 6443 is taken'))
     world.pass(60_000)
-    expect(told()).not.toContain(undefined)
+    expect(messages()).not.toContain(undefined)
     world.tell(first, { kind: 'distribution', facts })
     world.pass(PROBLEMS_MS + LEADER_HEARTBEAT_MS)
-    expect(told()).toEqual([undefined, undefined])
+    expect(messages()).toEqual([undefined, undefined])
   })
 })

@@ -4,10 +4,10 @@ import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { amend, formed, leaderOf, logged, planIn, sent, type WorldOptions } from '../harness.ts'
 
 const K3S = { distribution: 'k3s', k3s: plainKubernetes(), servers: 3 } as const
-const ELSEWHERE = digest('e'.repeat(64))
+const OTHER_ID = digest('e'.repeat(64))
 
-/** Returns a cluster with an agent that has no secret, because the replies are dropped. */
-async function lacking(more: Partial<WorldOptions> = {}) {
+/** Returns a k3s cluster with three servers and one agent. */
+async function withAgent(more: Partial<WorldOptions> = {}) {
   const world = await formed({ count: 4, cluster: K3S, ...more })
   const { voters, era } = planIn(leaderOf(world)).plan
   const agent = world.actors.find(({ id }) => !voters.includes(id))
@@ -17,7 +17,7 @@ async function lacking(more: Partial<WorldOptions> = {}) {
 }
 
 test('an agent stores a received Kubernetes join secret only if the sender is a server and the secret is current and well-formed', async () => {
-  const { world, agent, server, other, era } = await lacking()
+  const { world, agent, server, other, era } = await withAgent()
   world.drop = () => true
   agent.state.durable = { ...agent.state.durable, agentSecret: null }
   const sealed = (bytes: number, generation = 0): Uint8Array =>
@@ -32,7 +32,7 @@ test('an agent stores a received Kubernetes join secret only if the sender is a 
   world.hear(agent, agent.id, secret)
   world.hear(agent, server.id, { ...secret, sealed: sealed(31) })
   expect(logged(agent, 'message.refused').map(({ fields }) => fields.what)).toEqual(['secret', 'secret'])
-  world.hear(agent, server.id, { ...secret, era: ELSEWHERE })
+  world.hear(agent, server.id, { ...secret, era: OTHER_ID })
   world.hear(agent, server.id, { ...secret, generation: 1, sealed: sealed(32, 1) })
   expect(kept()).toBeNull()
   world.hear(agent, server.id, secret)
@@ -42,21 +42,21 @@ test('an agent stores a received Kubernetes join secret only if the sender is a 
 })
 
 test('a server hands out the agents’ Kubernetes join secret only to a member that requests the current secret of the current cluster generation', async () => {
-  const { world, agent, server, era } = await lacking()
+  const { world, agent, server, era } = await withAgent()
   const isGiven = (changes: object): boolean => {
     const before = sent(server, 'secret').length
     world.hear(server, agent.id, { kind: 'secret.ask', era, generation: 0, ...changes })
     return sent(server, 'secret').length > before
   }
   expect(isGiven({})).toBe(true)
-  expect(isGiven({ era: ELSEWHERE })).toBe(false)
+  expect(isGiven({ era: OTHER_ID })).toBe(false)
   expect(isGiven({ generation: 1 })).toBe(false)
   amend(server, { members: planIn(server).plan.members.filter(({ id }) => id !== agent.id) })
   expect(isGiven({})).toBe(false)
 })
 
 test('a machine that awaits approval does not request the secret with which agents join Kubernetes', async () => {
-  const { world, agent } = await lacking({
+  const { world, agent } = await withAgent({
     expect: 3,
     off: (index) => index === 3,
     cluster: { ...K3S, admission: 'approve' },

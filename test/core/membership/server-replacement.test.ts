@@ -38,9 +38,9 @@ const settle = (world: TestWorld): void => {
   world.until(() => isFormed(world) && world.actors.filter(({ isOn }) => isOn).every(isReady))
 }
 const isReady = (actor: Actor): boolean => actor.state.mesh.up && actor.state.meshed
-const givenTo = (world: TestWorld, verb: Command) => runCommand(world, leaderOf(world), verb)
+const runOnLeader = (world: TestWorld, command: Command) => runCommand(world, leaderOf(world), command)
 
-async function threeAndTwo(cluster: object = {}): Promise<TestWorld> {
+async function withTwoAgents(cluster: object = {}): Promise<TestWorld> {
   const world = await formed({
     count: 5,
     cluster: { servers: 3, promote: 'any', replaceAfterMs: 10_000, ...cluster },
@@ -53,7 +53,7 @@ async function threeAndTwo(cluster: object = {}): Promise<TestWorld> {
 
 describe('a server that has gone down', () => {
   test('is removed from the cluster once it has been unreachable for `replace_after`, and an agent is promoted in its place', async () => {
-    const world = await threeAndTwo()
+    const world = await withTwoAgents()
     const dead = world.actors.find((actor) => actor !== leaderOf(world) && roleOf(world, actor) === 'server')
     if (dead === undefined) throw new Error('no server')
     world.switchOff(dead)
@@ -75,7 +75,7 @@ describe('a server that has gone down', () => {
   })
 
   test('loses its eligibility for automatic promotion if it rejoins as an agent after being replaced twice', async () => {
-    const world = await threeAndTwo({ promote: 'founders' })
+    const world = await withTwoAgents({ promote: 'founders' })
     const lost = world.actors.find((actor) => actor !== leaderOf(world) && roleOf(world, actor) === 'server')
     if (lost === undefined) throw new Error('no server')
     for (const mayServe of [true, false]) {
@@ -87,14 +87,14 @@ describe('a server that has gone down', () => {
       expect(member).toMatchObject({ mayServe })
       world.until(() => serversOf(world).length === 3)
       world.pass(5_000)
-      if (mayServe) expect(givenTo(world, { verb: 'promote', node: lost.id })).toMatchObject({ ok: true })
+      if (mayServe) expect(runOnLeader(world, { verb: 'promote', node: lost.id })).toMatchObject({ ok: true })
       world.pass(5_000)
     }
   })
 
   test('is replaced by an agent that an operator approved as a server, in preference to other eligible agents', async () => {
     for (const chosen of [0, 1]) {
-      // These two join later, because initial members are always eligible.
+      // The two agents join after bootstrap, because initial members are always eligible for promotion.
       const world = await formed({
         count: 5,
         expect: 3,
@@ -106,7 +106,9 @@ describe('a server that has gone down', () => {
       world.until(() => agentsOf(world).length === 2)
       world.pass(5_000)
       const spare = defined(agentsOf(world)[chosen])
-      expect(givenTo(world, { verb: 'approve', node: spare.id, as: 'server' })).toMatchObject({ ok: true })
+      expect(runOnLeader(world, { verb: 'approve', node: spare.id, as: 'server' })).toMatchObject({
+        ok: true,
+      })
       const dead = world.actors.find(
         (actor) => actor !== leaderOf(world) && roleOf(world, actor) === 'server',
       )
@@ -118,20 +120,20 @@ describe('a server that has gone down', () => {
   })
 
   test('cannot be replaced by an agent whose mesh is down', async () => {
-    const world = await threeAndTwo()
+    const world = await withTwoAgents()
     const agent = defined(agentsOf(world)[0])
     world.tell(agent, { kind: 'mesh', facts: { up: false, peers: [], problems: [] } })
     world.pass(5_000)
     const { plan } = planIn(leaderOf(world))
     const { name } = plan.members.find(({ id }) => id === agent.id) ?? { name: '' }
-    expect(givenTo(world, { verb: 'promote', node: name })).toMatchObject({
+    expect(runOnLeader(world, { verb: 'promote', node: name })).toMatchObject({
       ok: false,
       message: expect.stringContaining('is not ready'),
     })
   })
 
   test('is not removed from the cluster if each of its repeated outages is shorter than `replace_after`', async () => {
-    const world = await threeAndTwo()
+    const world = await withTwoAgents()
     const [flapping] = world.actors.filter(
       (actor) => actor !== leaderOf(world) && roleOf(world, actor) === 'server',
     )
@@ -147,7 +149,7 @@ describe('a server that has gone down', () => {
   })
 
   test('is not removed from the cluster if the remaining servers have no quorum', async () => {
-    const two = await threeAndTwo()
+    const two = await withTwoAgents()
     const gone = two.actors.filter((actor) => actor !== leaderOf(two) && roleOf(two, actor) === 'server')
     const before = planIn(leaderOf(two)).index
     for (const actor of gone) two.switchOff(actor)
@@ -198,7 +200,7 @@ describe('a cluster', () => {
     settle(world)
     const [only, agent] = [leaderOf(world), defined(agentsOf(world)[0])]
     world.drop = (_from, _to, message) => message.kind === 'signed'
-    givenTo(world, { verb: 'promote', node: agent.id })
+    runOnLeader(world, { verb: 'promote', node: agent.id })
     world.isolate(agent)
     world.until(() => agent.state.replication.leader === null)
     expect(agent.disk?.voting.accepted?.plan.voters).toContain(agent.id)
@@ -220,7 +222,7 @@ describe('a cluster', () => {
     world.until(() => planIn(only).plan.members.length === 2)
     const { durable } = second.state
     second.state.durable = { ...durable, voting: { ...durable.voting, term: term(7) } }
-    expect(givenTo(world, { verb: 'promote', node: second.id })).toMatchObject({ ok: true })
+    expect(runOnLeader(world, { verb: 'promote', node: second.id })).toMatchObject({ ok: true })
     world.until(() => serversOf(world).length === 2)
     expect(leaderOf(world).state.durable.voting.term).toBeGreaterThan(7)
   })
@@ -246,27 +248,27 @@ describe('a cluster', () => {
   })
 
   test('keeps its leader when a server that was replaced while powered off comes back', async () => {
-    const world = await threeAndTwo()
-    const [sleeper, dead] = world.actors.filter(
+    const world = await withTwoAgents()
+    const [offline, dead] = world.actors.filter(
       (actor) => actor !== leaderOf(world) && roleOf(world, actor) === 'server',
     )
-    if (sleeper === undefined || dead === undefined) throw new Error('no servers')
-    expect(givenTo(world, { verb: 'remove', node: dead.id }).ok).toBe(true)
+    if (offline === undefined || dead === undefined) throw new Error('no servers')
+    expect(runOnLeader(world, { verb: 'remove', node: dead.id }).ok).toBe(true)
     world.until(() => serversOf(world).length === 3 && !serversOf(world).includes(dead.id))
-    world.switchOff(sleeper)
-    world.until(() => !serversOf(world).includes(sleeper.id) && serversOf(world).length >= 2)
+    world.switchOff(offline)
+    world.until(() => !serversOf(world).includes(offline.id) && serversOf(world).length >= 2)
     const leader = leaderOf(world)
-    world.switchOn(sleeper)
+    world.switchOn(offline)
     world.pass(20_000)
     expect(leaderOf(world)).toBe(leader)
-    expect(planIn(sleeper).index).toBe(planIn(leader).index)
-    expect(roleOf(world, sleeper)).toBe('agent')
+    expect(planIn(offline).index).toBe(planIn(leader).index)
+    expect(roleOf(world, offline)).toBe('agent')
   })
 
   test('elects a new leader if an operator demotes the current leader to agent', async () => {
-    const world = await threeAndTwo()
+    const world = await withTwoAgents()
     const leader = leaderOf(world)
-    expect(givenTo(world, { verb: 'demote', node: leader.id }).ok).toBe(true)
+    expect(runOnLeader(world, { verb: 'demote', node: leader.id }).ok).toBe(true)
     world.until(() => sent(leader, 'resign').length > 0)
     world.until(() => isFormed(world) && roleOf(world, leader) === 'agent')
     expect(leaderOf(world)).not.toBe(leader)
@@ -298,7 +300,7 @@ describe('a cluster', () => {
     expect(statusIn(world, demoted).self.stage).toBe('ready')
     for (const actor of others.slice(0, 2)) world.switchOn(actor)
     world.pass(10_000)
-    expect(givenTo(world, { verb: 'demote', node: demoted.id }).ok).toBe(true)
+    expect(runOnLeader(world, { verb: 'demote', node: demoted.id }).ok).toBe(true)
     world.until(() => roleOf(world, demoted) === 'agent')
   })
 
@@ -335,7 +337,7 @@ describe('a cluster', () => {
     world.switchOff(before)
     world.switchOn(before)
     world.until(() => isFormed(world))
-    const answer = givenTo(world, { verb: 'demote', node: before.id })
+    const answer = runOnLeader(world, { verb: 'demote', node: before.id })
     expect(answer).toMatchObject({ ok: false })
     expect(answer.message).toContain('only 1 of 2 servers answer')
   })
