@@ -36,9 +36,9 @@ interface Timings {
   firstContactMs: number | null
   /** When all nodes had the genesis. */
   formedMs: number | null
-  /** Every node had a mesh path to every other; null where there is no mesh. */
+  /** When every node had a mesh path to every other node. */
   meshMs: number | null
-  /** Every server's datastore member was a healthy voter; null with kind none. */
+  /** When every server was a healthy voter in the datastore. */
   distributionMs: number | null
 }
 
@@ -60,7 +60,7 @@ async function main(args: readonly string[]): Promise<number> {
   }
 }
 
-/** Falls back to loopback addresses, and says why. */
+/** Creates the machines in namespaces if possible. Otherwise, prints the reason and uses loopback addresses. */
 async function prepare(options: DemoOptions, narrator: Narrator): Promise<DemoEnvironment> {
   const { nodes, rollout } = options
   let reason = options.loopback ? 'asked for' : whyNoNamespaces()

@@ -1,6 +1,6 @@
 /**
- * Namespaces in which programs for arm64 run, as they do on a computer with qemu-user-static. That package is only
- * unpacked, and binfmt_misc is the user namespace's own (Linux 6.7), so nothing changes on the computer.
+ * Creates namespaces that run arm64 programs through qemu-user-static. The host stays unchanged, because the package is
+ * only unpacked, and each user namespace can have its own binfmt_misc since Linux 6.7.
  */
 import { globSync, readFileSync, readlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -26,7 +26,7 @@ export async function startArm64Programs(directory: string): Promise<Arm64Progra
   const holder = execa('unshare', ['--user', '--mount', 'sleep', 'infinity'], { reject: false })
   const own = readlinkSync('/proc/self/ns/user')
   await until('the namespaces', () => readlinkSync(`/proc/${holder.pid}/ns/user`) !== own)
-  // Debian's packages have files of many users.
+  // Map the whole ID range, because the files in Debian's packages have many different owners.
   for (const map of ['uid_map', 'gid_map']) writeFileSync(`/proc/${holder.pid}/${map}`, '0 0 65536')
   await until('their mounts', () => readFileSync(`/proc/${holder.pid}/comm`, 'utf8') === 'sleep\n')
   const enter = ['--target', String(holder.pid), '--user', '--mount', '--']

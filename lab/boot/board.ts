@@ -5,34 +5,34 @@ import { join } from 'node:path'
 export interface Board {
   /** x64 by default. */
   readonly arch?: 'x64' | 'arm64'
-  /** BIOS by default, and UEFI on arm64. Secure Boot is UEFI with Microsoft's keys, as PCs are sold. */
+  /** Defaults to BIOS on x64 and UEFI on arm64. Secure Boot is UEFI with Microsoft's keys enrolled. */
   readonly firmware?: 'BIOS' | 'UEFI' | 'Secure Boot'
   /** Makes the disk an NVMe drive with this serial number. By default it is a virtio disk. */
   readonly nvmeSerial?: string
-  /** A monitor and a keyboard. */
+  /** Whether to attach a monitor and a keyboard. */
   readonly hasScreen?: boolean
-  /** An x64 without SSSE3 and AVX. Emulating those makes SHA-256 three times slower, and ChaCha20 nine times. */
+  /** Selects an x64 CPU without SSSE3 and AVX, whose emulation slows SHA-256 threefold and ChaCha20 ninefold. */
   readonly hasBasicCpu?: boolean
 }
 
 const ARCHITECTURES = {
   x64: {
     program: 'qemu-system-x86_64',
-    // QEMU 7.2 takes seconds to clear a page of translated code byte by byte (erms).
+    // Disable ERMS, with which QEMU 7.2 takes seconds to clear a page of translated code byte by byte.
     machine: ['-cpu', 'max,-erms'],
     screen: ['-device', 'VGA'],
     flash: (part: string, keys: string) => `/usr/share/OVMF/OVMF_${part}_4M${keys}.fd`,
   },
   arm64: {
     program: 'qemu-system-aarch64',
-    // `max` has pointer authentication, which is slow to emulate.
+    // Avoid `-cpu max`, because its pointer authentication is slow to emulate.
     machine: ['-machine', 'virt', '-cpu', 'cortex-a72'],
     screen: ['-device', 'ramfb', '-device', 'qemu-xhci', '-device', 'usb-kbd'],
     flash: (part: string, keys: string) => `/usr/share/AAVMF/AAVMF_${part}${keys}.fd`,
   },
 } as const
 
-/** OVMF guards its keys in System Management Mode, which only this chipset has. */
+/** OVMF protects the Secure Boot keys with System Management Mode, which requires the q35 chipset. */
 const GUARDED = ['-machine', 'q35,smm=on', '-global', 'driver=cfi.pflash01,property=secure,value=on']
 
 export const qemuFor = ({ arch = 'x64' }: Board): string => ARCHITECTURES[arch].program

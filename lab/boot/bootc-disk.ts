@@ -1,12 +1,12 @@
 /**
- * A disk with one deployment of a bootc image. `bootc install` needs a block device and bootupd, so this runs the step
- * of it that deploys, and QEMU loads the GRUB that reads OSTree's boot entries.
+ * Builds a disk with one deployment of a bootc image. `bootc install` needs a block device and bootupd, so only its
+ * deployment step runs here. QEMU directly loads a GRUB that reads OSTree's boot entries.
  */
 import { mkdirSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
 
-/** The working directory is /tmp in here. The image's files stay as they are. */
+/** Runs the script $2 in a read-only chroot of the image $0, with the working directory $1 mounted at /tmp. */
 const IN_IMAGE = `
 set -e
 mount -o bind,ro "$0" "$0"
@@ -34,9 +34,9 @@ const GRUB_CFG = 'serial\nterminal_output serial\nset timeout=0\nblscfg --path /
 const DISK_SIZE = '6G'
 
 export interface BootcDisk {
-  /** Raw, and without a partition table. */
+  /** The path of the raw disk image, which has no partition table. */
   readonly disk: string
-  /** QEMU's arguments. */
+  /** The QEMU arguments that load GRUB. */
   readonly bootLoader: readonly string[]
 }
 

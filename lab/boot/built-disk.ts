@@ -8,7 +8,7 @@ import { readDiskImage } from '../../src/tools/pxe/disk-image.ts'
 import type { RemoteOperator } from './remote-operator.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
-/** This checkout's command. */
+/** The command line that runs muster from this checkout's sources. */
 export const SOURCES = [process.execPath, join(ROOT, 'src/main.ts')] as const
 /** The bundle that an image build from source leaves behind. It starts much faster than the sources. */
 export const BUNDLED = [process.execPath, join(ROOT, 'dist/muster.mjs')] as const
@@ -19,7 +19,7 @@ export interface BuiltDisk {
   readonly remarks: readonly string[]
 }
 
-/** Writes a cloud-config for a cluster of one, which names no operator. @returns its path */
+/** Writes a cloud-config without operator keys for a single-machine cluster, and returns its path. */
 export async function writeCloudConfig(
   operator: RemoteOperator,
   directory: string,
@@ -43,7 +43,7 @@ export async function buildDisk(
   return JSON.parse(await operator.muster('image', 'build', cloudConfig, ...output, ...more)) as BuiltDisk
 }
 
-/** @returns the path of the slot's file system, beside the disk image */
+/** Extracts the active slot's file system next to the disk image, and returns its path. */
 export async function systemOf({ file }: BuiltDisk): Promise<string> {
   const { begins } = await readDiskImage(file)
   const system = `${file}.system`

@@ -13,7 +13,7 @@ import { startSwitch } from './switch.ts'
 const SSH_PORT = 22
 const TIMEOUT_MS = 1_800_000
 
-/** Each number is the last octet of the machine's LAN address. The DHCP server assigns 192.0.2.1 first. */
+/** `lan` is the last octet of the machine's LAN address. The DHCP server assigns 192.0.2.1 first. */
 const NICS = {
   /** A static address on the LAN. The second switch has a bond with a VLAN, and an unconfigured interface. */
   named: { lan: 3, bare: ['01:01', '01:02', '01:03'] },
@@ -68,7 +68,7 @@ export interface CloudConfigSite extends AsyncDisposable {
   readonly token: string
   /** Cuts the power, and boots the machine with these network interfaces. */
   bootWith(nics: keyof typeof NICS): Promise<void>
-  /** Runs a script there, and returns its output. It fails if the machine's host key has changed. */
+  /** Runs a script over SSH, and returns its output. Fails if the machine's host key has changed. */
   ssh(script: string, user?: string): Promise<string>
   /** Retries the script over SSH as root until it succeeds. */
   waitFor(script: string): Promise<string>

@@ -1,7 +1,7 @@
 /**
- * How much later muster starts on encrypted disks, after a power cut of two machines that unlock each other.
- * Their clocks are slowed, so that computing costs about what it would on a small PC, and each wait counts in full.
- * It needs root, two idle cores and some 40 minutes: `npm run lab -- cold-start`.
+ * Measures how much disk encryption delays muster's start after a power cut of two machines that unlock each other. The
+ * guests' clocks are slowed, so that the emulated CPUs appear about as fast as a small PC. `npm run lab -- cold-start`
+ * needs root, two idle cores and about 40 minutes.
  */
 import { execa } from 'execa'
 import { installMissing } from '../machines/packages.ts'
@@ -13,7 +13,7 @@ const STARTS = 3
 const STARTED = 'systemctl show -P ExecMainStartTimestampMonotonic muster'
 const time = new SlowTime(10)
 
-/** Prints milliseconds, to compare a guest's speed with this computer's. */
+/** Returns a script that times `muster --help` in milliseconds, to compare a guest's speed with the host's. */
 const timed = (muster: string): string =>
   `${muster} --help >/dev/null; from=$(date +%s%3N); ${muster} --help >/dev/null; echo $(($(date +%s%3N) - from))`
 

@@ -1,6 +1,6 @@
 /**
- * Builds the root of the image of config/debian/Dockerfile without a container engine: its steps run one
- * after another in a Debian from mmdebstrap.
+ * Builds the root file system of config/debian/Dockerfile without a container engine, by running the Dockerfile's
+ * instructions as mmdebstrap hooks.
  */
 import { readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -8,7 +8,7 @@ import { execa } from 'execa'
 
 const DOCKERFILE = join(import.meta.dirname, '../../config/debian/Dockerfile')
 const SUITE = 'trixie'
-/** As in the Dockerfile's base image. */
+/** The Dockerfile's base image also excludes these paths. */
 const LEFT_OUT = ['/usr/share/doc/*', '/usr/share/info/*', '/usr/share/man/*', '/usr/share/locale/*']
 
 /** @param deb muster's package from `npm run build` @param to the tar archive to create */
@@ -22,7 +22,7 @@ export async function makeDebianRoot(deb: string, to: string): Promise<void> {
   await execa('mmdebstrap', [...options, SUITE, to], { env: { VIRTUAL: 'yes' } })
 }
 
-/** The instructions as commands for mmdebstrap, which passes the root's path as `$1`. */
+/** Converts Dockerfile instructions to mmdebstrap hooks, which receive the root directory as `$1`. */
 function stepsOf(dockerfile: string, context: string): readonly string[] {
   const lines = dockerfile.replace(/^#.*\n/gm, '').replace(/\\\n/g, '')
   return lines.split('\n').flatMap((line) => {

@@ -1,4 +1,4 @@
-/** Builds disks that really boot, with small root images and Debian's cloud kernel, to test slots alone. */
+/** Builds bootable disks with small root images and Debian's cloud kernel, to test the OS slots in isolation. */
 import { createHash } from 'node:crypto'
 import {
   chmodSync,
@@ -28,9 +28,9 @@ export type RootImageKind = 'healthy' | 'panics' | 'without-kernel'
 /** Files shared by all images of a run. */
 export interface BootParts {
   readonly directory: string
-  /** Kernel and initrd. */
+  /** The directory with the kernel and the initrd. */
   readonly boot: string
-  /** The kernel's package, unpacked. */
+  /** The directory with the unpacked kernel package. */
   readonly kernel: string
 }
 
@@ -68,7 +68,7 @@ async function makeInitrd(kernel: string, path: string): Promise<void> {
   rmSync(tree, { recursive: true })
 }
 
-/** Builds a root image. The same name and kind give the same image. */
+/** Builds a root image whose version is `name`. */
 export async function makeRootImage(
   parts: BootParts,
   name: string,
@@ -119,7 +119,7 @@ export async function makeRootImage(
   }
 }
 
-/** Kairos' images have such a script; it reads the image and knows where GRUB found it. */
+/** Imitates bootargs.cfg of Kairos images, which reads a file from the image and uses GRUB's `$label` and `$img`. */
 const BOOTARGS = `function forSystem {
     source (loop0)/etc/os-release
     if test $ID == "lab"; then
@@ -157,7 +157,7 @@ export async function makeDisk(
     recovery,
     images,
   }: Record<'active' | 'passive' | 'recovery', PreparedImage> & {
-    /** Images for /usr/local/images of the guest, by name. */
+    /** The images to copy to /usr/local/images in the guest, each as VERSION.img. */
     readonly images: readonly PreparedImage[]
   },
 ): Promise<string> {

@@ -95,7 +95,7 @@ export class EncryptedSite implements AsyncDisposable {
     for (const unit of units) symlinkSync('/dev/null', join(folder, unit))
   }
 
-  /** Makes NAME.img. All images have the token and the `muster:` block of the first. */
+  /** Builds NAME.img. Later images reuse the `muster:` block of the first image, including its token. */
   async build(name: string, machines: number, top: object, muster: object = {}): Promise<void> {
     const builder = new RemoteOperator(SOURCES, this.directory)
     this.#settings ??= await builder.settings(machines, {}, muster)
@@ -137,7 +137,7 @@ export class EncryptedSite implements AsyncDisposable {
     return `192.0.2.${this.#first + NAMES.indexOf(name)}`
   }
 
-  /** From now on DHCP gives every machine another address. */
+  /** Restarts the DHCP server with a new address for every machine. */
   async renumber(): Promise<void> {
     await this.#endDhcp()
     this.#first += 10
@@ -177,7 +177,7 @@ export class EncryptedSite implements AsyncDisposable {
     )
   }
 
-  /** Waits until SSH answers. It trusts the first host key that it sees of a machine, and no other. */
+  /** Runs a command over SSH, retrying until it connects. Only a machine's first host key is trusted. */
   async ssh(account: string, name: string, command: string, input = ''): Promise<string> {
     const known = [
       `UserKnownHostsFile=${this.path('known')}`,

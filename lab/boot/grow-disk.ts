@@ -1,6 +1,6 @@
 /**
- * Grows the last partition of a disk from `muster image make`, as a machine does at its first boot; for
- * systems that leave that to Kairos.
+ * Grows the last partition of a disk from `muster image make`. Kairos does this at the first boot, but the minimal test
+ * systems cannot.
  */
 import { execa } from 'execa'
 import * as z from 'zod'

@@ -4,7 +4,7 @@ mount -t proc proc /proc
 mount -t sysfs sys /sys
 mount -t devtmpfs dev /dev
 mount -t tmpfs tmp /tmp
-# udev would make this directory.
+# There is no udev to create this directory.
 mkdir -p /dev/disk/by-label
 ln -s "$(busybox findfs LABEL=COS_STATE)" /dev/disk/by-label/COS_STATE
 mkdir -p /run/cos/recovery

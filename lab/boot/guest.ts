@@ -1,7 +1,7 @@
 /**
- * Runs inside the virtual machine: muster's own engine on real partitions. A test drives it over a serial
- * line, one JSON document per line. Before each file operation of an upgrade the program names it and waits.
- * The test lets it continue, or cuts the power.
+ * Runs muster's slot engine on real partitions inside the virtual machine. A test controls it over a serial line, with
+ * one JSON document per line. In stepwise mode, the program reports each file operation and waits, so that the test can
+ * either continue or cut the power.
  */
 import { execFileSync } from 'node:child_process'
 import { createReadStream, openSync, readFileSync, writeFileSync, writeSync } from 'node:fs'
@@ -92,7 +92,7 @@ function reboot(): void {
   execFileSync('reboot', ['-f'])
 }
 
-// As muster-boot.service does before the daemon starts.
+// On a real machine, muster-boot.service does this before the daemon starts.
 if (await engine.cameUp()) reboot()
 await engine.begin()
 say({ kind: 'up', version: readFileSync('/version', 'utf8').trim(), status: await engine.status() })

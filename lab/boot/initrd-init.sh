@@ -38,10 +38,10 @@ mount -t ext2 -o ro /dev/loop0 /root || emergency "cannot mount $file"
 
 mount -t tmpfs run /root/run
 mkdir -p /root/run/initramfs/cos-state
-# Recovery needs this too: there the partition of the slots is mounted nowhere else.
+# Keep the partition that contains the booted image mounted where Kairos mounts it.
 mount --move /state /root/run/initramfs/cos-state
 mount -t ext4 $(findfs LABEL=COS_OEM) /root/oem
-# A real recovery does not mount this. It contains the guest program.
+# Unlike a real recovery system, always mount the persistent partition, because it contains the guest program.
 mount -t ext4 $(findfs LABEL=COS_PERSISTENT) /root/usr/local
 umount /sys
 exec switch_root /root /init

@@ -10,7 +10,7 @@ const MAIN = join(import.meta.dirname, '../../src/main.ts')
 const NIC = 'br0'
 const OVMF = '/usr/share/OVMF'
 
-/** QEMU's arguments for a machine with UEFI. @param directory where its variables go */
+/** Returns QEMU's arguments for UEFI firmware, and creates its variable store in `directory`. */
 export function uefi(directory: string): readonly string[] {
   const variables = join(mkdtempSync(join(directory, 'uefi-')), 'variables.fd')
   copyFileSync(`${OVMF}/OVMF_VARS_4M.fd`, variables)
@@ -52,7 +52,7 @@ export class InstallLan implements AsyncDisposable {
     return new InstallLan(directory, lan, site, dhcp)
   }
 
-  /** MAC address of a machine. The small Kairos-like system derives its IP address from the end. */
+  /** Returns a machine's MAC address. The Kairos-like test system derives its IP address from the last octet. */
   static interfaceOf(number: number): string {
     return `52:54:00:00:00:${10 + number}`
   }
@@ -81,7 +81,7 @@ export class InstallLan implements AsyncDisposable {
     this.#dhcp.kill()
   }
 
-  /** Runs `muster image serve` on the laptop as a script does, until machines can be switched on. */
+  /** Starts `muster image serve` on the laptop without a terminal, and waits until it is ready. */
   serve(image: string, ...more: readonly string[]): Promise<Session> {
     return this.#ready(beginToServe(this.pid, image, '--interface', NIC, ...more))
   }

@@ -1,7 +1,7 @@
 /**
- * A LAN for QEMU machines: a switch, and a QEMU without a machine as its router and DHCP server. The router
- * forwards operators in, and machines out to one registry on this computer only. All packets stay on
- * loopback.
+ * A LAN for QEMU machines. It consists of a switch and a guestless QEMU process that acts as router and DHCP server.
+ * The router forwards one host port to each machine, and lets the machines reach only a local registry. All packets
+ * stay on loopback.
  */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'

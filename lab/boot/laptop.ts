@@ -10,7 +10,7 @@ import { execa } from 'execa'
 import { beginSession, type Session } from './session.ts'
 
 export const USER = 'anna'
-/** Runs in the laptop's directory, and stays until its input is closed. */
+/** This script sets up the mount namespace in the laptop's directory, and keeps it alive until stdin closes. */
 const SET_UP = `
 mount -t overlay usr -o lowerdir=package/usr:/usr /usr
 mount -t overlay etc -o lowerdir=/etc,upperdir=etc,workdir=work /etc

@@ -13,7 +13,7 @@ export class SerialLogin implements Disposable {
     'etc/systemd/system/getty.target.d/line.conf': '[Unit]\nWants=serial-getty@ttyS2.service\n',
     'etc/systemd/system.conf.d/slow.conf': '[Manager]\nDefaultDeviceTimeoutSec=1h\n',
   }
-  /** QEMU's arguments. */
+  /** The QEMU arguments that add the serial port. */
   readonly devices: readonly string[]
   readonly #server: Server
   #line: Socket | null = null
@@ -61,7 +61,7 @@ export class SerialLogin implements Disposable {
     return shown
   }
 
-  /** @returns its output */
+  /** Runs a shell command, and returns its output. */
   async run(command: string): Promise<string> {
     this.type(`echo BEG""IN; ${command}; echo "END"ED`)
     await this.#read(/BEGIN\n/)

@@ -5,9 +5,9 @@ import { execa } from 'execa'
 const ROOT = join(import.meta.dirname, '../..')
 
 export interface MusterBuild {
-  /** The command, runnable here. */
+  /** The command line that runs the built CLI on the host. */
   readonly muster: readonly [string, ...string[]]
-  /** Packages for machines. */
+  /** The paths of the packages to install on machines. */
   readonly tarball: string
   readonly deb: string
 }

@@ -5,7 +5,7 @@ import { SUITE } from '../../src/tools/system/mmdebstrap.ts'
 
 export const MIRROR = 'http://deb.debian.org/debian'
 
-/** Unpacks another version of the ten largest packages that have one. The result does not have to boot. */
+/** Installs another kernel, and downloads other versions of ten large packages. The result need not boot. */
 const INSIDE = `export DEBIAN_FRONTEND=noninteractive
 printf 'deb %s main non-free-firmware\\n' '${MIRROR} ${SUITE}' '${MIRROR}-security ${SUITE}-security' >/etc/apt/sources.list
 apt-get update >&2

@@ -1,7 +1,6 @@
 /**
- * One machine in QEMU, emulated without KVM: its power, console, and the serial line to the program in it.
- * Its disk is an overlay over a common image, so every test gets a new disk at once. A booted machine can be
- * saved completely, and each test can continue from there.
+ * Controls the power, console and serial line of a QEMU machine that runs without KVM. Its disk is an overlay on a
+ * shared image, so creating a machine is fast. Tests can also resume from a snapshot of a booted machine.
  */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -17,10 +16,7 @@ import { type GuestMessage, type GuestOrder, wordSchema } from './serial.ts'
 import type { SlowTime } from './slow-time.ts'
 
 const MEMORY_MIB = 512
-/**
- * A boot takes 8 s on an idle core, and a fallback takes three boots. On a busy computer it was forty times
- * that.
- */
+/** A fallback takes three boots of 8 s each on an idle core. A busy host can be tens of times slower. */
 const BOOT_MS = 800_000
 const REMEMBERED = 'booted'
 
@@ -28,9 +24,9 @@ export interface Hardware extends Board {
   readonly memoryMiB: number
   /** Further QEMU arguments. */
   readonly devices: readonly string[]
-  /** Disk size; null for the image's. */
+  /** The disk size, or null to use the size of the image. */
   readonly diskGiB: number | null
-  /** A process whose network namespace it joins; by default this one's. */
+  /** The PID whose network namespace QEMU joins. By default, QEMU stays in the current namespace. */
   readonly networkOf?: number
   /** The guest's clock. The default is real time. */
   readonly time?: SlowTime
@@ -38,9 +34,9 @@ export interface Hardware extends Board {
   readonly rebootsCold?: boolean
 }
 /**
- * QEMU 7.2 caches translated code by address. Clearing such a page later takes seconds: a kernel that loaded a module hung
- * for minutes. So machines that run few programs get a small cache, which is flushed as a whole. A server can fill
- * 500 MiB. With a smaller cache, QEMU translates that code repeatedly, and the cluster keeps losing its leader.
+ * QEMU 7.2 takes seconds to clear a page whose code is in its translation cache, which can stall module loading for
+ * minutes. Machines that run few programs therefore get a small cache, which is flushed as a whole. A server can fill
+ * 500 MiB. With a smaller cache, QEMU translates its code repeatedly, and the cluster keeps losing its leader.
  */
 const emulation = (hardware: Hardware): readonly string[] => [
   '-accel',
@@ -94,7 +90,7 @@ export class QemuMachine implements AsyncDisposable {
     return new QemuMachine(own, disk, this.#hardware)
   }
 
-  /** Whether its disk is unchanged. */
+  /** Returns whether the machine's disk still has the same contents as the `base` image. */
   async isUntouched(base: string): Promise<boolean> {
     const { exitCode } = await execa('qemu-img', ['compare', '-q', this.#disk, base], { reject: false })
     return exitCode === 0
@@ -114,7 +110,7 @@ export class QemuMachine implements AsyncDisposable {
     return existsSync(path) ? readFileSync(path, 'utf8') : ''
   }
 
-  /** Grows with each block that is written for the first time. */
+  /** The size of the overlay file, which grows with each block that the guest writes for the first time. */
   get writtenBytes(): number {
     return statSync(this.#disk).size
   }
@@ -181,7 +177,7 @@ export class QemuMachine implements AsyncDisposable {
     })
   }
 
-  /** Writes what the monitor shows as PNG. The machine needs `hasScreen`. */
+  /** Saves a screenshot as a PNG file. The machine needs `hasScreen`. */
   async screenshot(path: string): Promise<void> {
     await this.#monitor(`screendump ${path} -f png`)
   }
@@ -240,7 +236,7 @@ export class QemuMachine implements AsyncDisposable {
     rmSync(this.#directory, { recursive: true, force: true })
   }
 
-  /** Does not wait for the guest. */
+  /** Starts QEMU without waiting for the guest to boot. */
   async powerOn(more: readonly string[] = []): Promise<void> {
     this.boots += 1
     const at = (name: string): string => join(this.#directory, name)

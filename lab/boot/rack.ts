@@ -45,7 +45,7 @@ export class Rack implements AsyncDisposable {
     return new Rack(lan, machines, operator)
   }
 
-  /** Does not wait for the guests. */
+  /** Starts all machines without waiting for them to boot. */
   async powerOn(): Promise<void> {
     await Promise.all(this.#machines.map((machine) => machine.powerOn()))
   }

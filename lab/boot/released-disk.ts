@@ -8,7 +8,7 @@ const { makeDebianRoot } = await import('./lab/boot/debian-image.ts')
 await makeDebianRoot(...process.argv.slice(1))
 `
 
-/** @param disk the file to create, for a cluster of one */
+/** Writes the disk image for a single-machine cluster to `disk`. */
 export async function makeReleasedDisk(
   { directory, program }: Released,
   cloudConfig: string,

@@ -14,7 +14,7 @@ export class RemoteOperator {
   readonly #muster: readonly [string, ...string[]]
   readonly #directory: string
 
-  /** @param directory for the key and the list of contexts */
+  /** @param directory where the operator key and contexts.yaml are stored */
   constructor(muster: readonly [string, ...string[]], directory: string) {
     this.#muster = muster
     this.#directory = directory

@@ -1,4 +1,4 @@
-/** Commands as root on an emulated machine with systemd, over its third serial port. */
+/** Runs commands as root on an emulated systemd machine through its third serial port. */
 import { once } from 'node:events'
 import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
@@ -14,7 +14,7 @@ DefaultDependencies=no
 ExecStart=/bin/sh -c 'exec <>/dev/ttyS2 >&0; stty raw -echo; while read -r line; do sh -c "$$line" </dev/null 2>&1; printf "\\\\n${END} %%s\\\\n" $$?; done'
 `
 
-/** @param root the system's files, before they become an image */
+/** Adds the serial shell's systemd unit to a root directory from which an image will be built. */
 export function addSerialShell(root: string): void {
   const units = join(root, 'usr/lib/systemd/system')
   mkdirSync(join(units, 'sysinit.target.wants'), { recursive: true })
@@ -30,7 +30,7 @@ export class SerialShell {
     this.#socket = socket
   }
 
-  /** QEMU's arguments. By default the port would share its interrupt with the console. */
+  /** The QEMU arguments that add the port. It gets IRQ 5, because it would otherwise share the console's IRQ. */
   get port(): readonly string[] {
     return [
       '-chardev',
@@ -53,7 +53,7 @@ export class SerialShell {
     return until(what, poll, { timeoutMs, everyMs: 20_000 })
   }
 
-  /** @param command one line; the machine must have booted @returns its output @throws if it fails */
+  /** Runs a one-line command on the booted machine, and returns its output. Throws if the command fails. */
   async run(command: string): Promise<string> {
     const socket = connect(this.#socket)
     try {

@@ -21,10 +21,10 @@ export interface Session extends AsyncDisposable {
 const TIMEOUT_MS = 1_800_000
 /** Exceeds the time during which a new prompt ignores input. */
 const READING_MS = 3_000
-/** No line of the tests wraps, so a line that is erased is one row. */
+/** The terminal is wide enough that no line wraps, so erasing a line affects only one row. */
 const COLUMNS = 400
 
-/** @param where `terminal`: on a pseudo-terminal, which script(1) makes */
+/** Starts a command, either with pipes or on a pseudo-terminal from script(1). */
 export function beginSession(argv: readonly string[], where: 'terminal' | 'pipe'): Session {
   const line = `stty cols ${COLUMNS} rows 50 && exec ${argv.map(shellWord).join(' ')}`
   const [program = '', ...args] = where === 'pipe' ? argv : ['script', '-qefc', line, '/dev/null']

@@ -16,7 +16,7 @@ echo "${IS_UP}: $(/bin/busybox dmesg | /bin/busybox grep -o -m 1 'Secure boot .*
 `
 const PACKAGES = { x64: ['amd64', 'grub-pc-bin'], arm64: ['arm64'] } as const
 
-/** @returns a directory with its files, as input for `muster image make` */
+/** Builds the system, and returns its root directory as input for `muster image make`. */
 export async function makeSignedSystem(directory: string, arch: keyof typeof PACKAGES): Promise<string> {
   const work = mkdtempSync(join(directory, 'signed-'))
   const [debian, root, initrd] = [join(work, 'debian'), join(work, 'root'), join(work, 'initrd')]
@@ -49,7 +49,7 @@ export async function makeSignedSystem(directory: string, arch: keyof typeof PAC
   await execa('sh', ['-c', 'find . | cpio --quiet -o -H newc >"$0"', join(root, 'boot/initrd')], {
     cwd: initrd,
   })
-  // Checked by `muster image make`, but never started here.
+  // `muster image make` requires these files, but this system never uses them.
   writeFileSync(join(root, 'etc/kairos-release'), 'KAIROS_VERSION="v1"\n')
   await execa('install', ['-m', '755', '/dev/null', join(root, 'usr/bin/muster')])
   rmSync(debian, { recursive: true })

@@ -13,7 +13,7 @@ export class SlowTime {
 
   /** Wraps a command line to run with the slowed clock. */
   inside(argv: readonly string[]): readonly [string, ...string[]] {
-    // The dynamic linker knows $LIB.
+    // The dynamic linker expands $LIB.
     const library = 'LD_PRELOAD=/usr/$LIB/faketime/libfaketimeMT.so.1'
     return ['env', library, `FAKETIME=+0 x${1 / this.#factor}`, 'FAKETIME_DISABLE_SHM=1', ...argv]
   }
@@ -23,7 +23,7 @@ export class SlowTime {
     return Math.round(realMs / this.#factor)
   }
 
-  /** For the clock of a machine that is switched on later than the others. */
+  /** The current slowed time. It initializes each guest's RTC, so that guests agree regardless of when they start. */
   get now(): Date {
     return new Date(this.#begun + this.of(Date.now() - this.#begun))
   }

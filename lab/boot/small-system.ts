@@ -14,7 +14,7 @@ echo "the system of the disk is up" >/dev/console
 /bin/busybox sleep 1000000
 `
 
-/** @returns a directory with its files, as input for `muster image make` */
+/** Builds the system, and returns its root directory as input for `muster image make`. */
 export async function makeSmallSystem(parts: BootParts): Promise<string> {
   const root = mkdtempSync(join(parts.directory, 'small-'))
   const directories = [
@@ -34,7 +34,7 @@ export async function makeSmallSystem(parts: BootParts): Promise<string> {
   copyFileSync('/bin/busybox', join(root, 'bin/busybox'))
   for (const file of ['vmlinuz', 'initrd']) copyFileSync(join(parts.boot, file), join(root, 'boot', file))
   writeFileSync(join(root, 'init'), INIT, { mode: 0o755 })
-  // Checked by `muster image make`, but never started here.
+  // `muster image make` requires these files, but this system never uses them.
   writeFileSync(join(root, 'etc/kairos-release'), 'KAIROS_VERSION="v1"\n')
   await execa('install', ['-m', '755', '/dev/null', join(root, 'usr/bin/muster')])
   await addModules(parts.kernel, root)

@@ -39,7 +39,7 @@ export async function startSwitch(): Promise<Switch> {
         rest = rest.subarray(end)
       }
     })
-    // The machine lost its power.
+    // A power cut resets the connection.
     cable.on('error', () => undefined)
     cable.on('close', () => void cables.delete(cable))
   }).listen(0, '127.0.0.1')

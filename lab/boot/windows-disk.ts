@@ -9,7 +9,7 @@ start=101MiB, size=16MiB, type=E3C9E316-0B5C-4DB8-817D-F92DF00215AE, name="Micro
 start=117MiB, type=EBD0A0A2-B9E5-4433-87C0-68B6B72699C7, name="Basic data partition"
 `
 
-/** @param bytes the file is sparse @returns its path */
+/** Creates the disk as a sparse file, and returns its path. */
 export async function makeWindowsDisk(path: string, bytes: number): Promise<string> {
   await using file = await open(path, 'wx')
   await file.truncate(bytes)

@@ -11,7 +11,7 @@ import type { Engine } from './engine.ts'
 const ROOT = join(import.meta.dirname, '../..')
 const DEBIAN = 'debian:bookworm-slim'
 const NODE = 'node:24-bookworm-slim'
-/** As in the real image. */
+/** The official Debian image also excludes these paths. */
 const LEFT_OUT = ['/usr/share/doc/*', '/usr/share/info/*', '/usr/share/man/*', '/usr/share/locale/*']
 
 const read = (file: string): string => readFileSync(join(ROOT, file), 'utf8')
@@ -39,7 +39,7 @@ export async function makeBaseImages({ env }: Engine): Promise<void> {
   })
 }
 
-/** A folder with root.tar. */
+/** Returns a cached directory that contains Debian's root file system as root.tar. */
 function debianRoot(): Promise<string> {
   const packages = read('Dockerfile').match(/(?<=--no-install-recommends )[\w .+-]+\w/g) ?? []
   const args = [
@@ -55,9 +55,9 @@ function debianRoot(): Promise<string> {
   })
 }
 
-/** This project's Node, this machine's npm, and npm's cache with this project's packages. */
+/** Fills `directory` with the running Node binary, the host's npm, and an npm cache of the project's dependencies. */
 async function layOutNode(directory: string, scratch: string): Promise<void> {
-  // …/npm/bin/npm-cli.js, which `npm` links to.
+  // Resolve the `npm` symlink to …/npm/bin/npm-cli.js.
   const npm = realpathSync((await execa('sh', ['-c', 'command -v npm'])).stdout)
   const local = join(directory, 'usr/local')
   cpSync(process.execPath, join(local, 'bin/node'))

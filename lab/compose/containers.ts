@@ -21,9 +21,9 @@ export interface ProjectOptions {
   /** The initial number of nodes. */
   readonly nodes: number
   readonly tokenFile: string
-  /** Null for etcd. */
+  /** The path of the k3s binary, or null to run etcd. */
   readonly k3s: string | null
-  /** Private, for files copied out of containers. */
+  /** A private directory for files that are copied out of containers. */
   readonly scratch: string
 }
 
@@ -67,7 +67,7 @@ export class Project {
     return (await execa('docker', args, { env: this.#env, stdin: 'ignore' })).stdout
   }
 
-  /** Oldest first, stopped ones included. */
+  /** Returns the IDs of all node containers, including stopped ones, oldest first. */
   async containers(): Promise<string[]> {
     const labels = [`project=${this.#options.name}`, 'service=node'].flatMap((label) => [
       '--filter',
@@ -118,7 +118,7 @@ export class Project {
     const found = [
       await this.docker('ps', '--all', '--quiet', ...own),
       await this.docker('network', 'ls', '--quiet', ...own),
-      // Anonymous volumes carry no label. The engine has only this project's.
+      // Anonymous volumes have no label, so list all volumes. No other project is running on this engine.
       await this.docker('volume', 'ls', '--quiet'),
     ]
     return found.flatMap((text) => text.split('\n').filter((line) => line !== ''))

@@ -1,7 +1,7 @@
 /** Reads and writes test keys in etcd or k3s, with small scripts that run inside the containers. */
 import type { Project } from './containers.ts'
 
-/** Writes through one node and reads through the other. Each asks the other's mesh address. */
+/** Writes a key from the first container and reads it from the second. Each connects to the other's mesh address. */
 export type Through = (project: Project, first: string, second: string) => Promise<boolean>
 
 const addressOf = async (project: Project, container: string): Promise<string> =>

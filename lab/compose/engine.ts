@@ -17,7 +17,7 @@ export interface Engine {
   stop(): Promise<void>
 }
 
-/** $1: cgroup, $2: directory. The rest starts the engine. */
+/** Runs the engine's command line ($3 and up), and then removes its cgroup ($1) and directory ($2). */
 const OUTER = `
 cgroup=$1 directory=$2
 shift 2

@@ -1,6 +1,6 @@
 /**
- * `npm run test:compose`: compose.yaml or lab/compose.yaml as a user runs it, on a Docker engine of its own.
- * Needs a Debian-like machine, root and micromamba.
+ * `npm run test:compose` tests compose.yaml or lab/compose.yaml end to end, by default on a private Docker engine. It
+ * needs a Debian-like host, root and micromamba.
  */
 import { chownSync, existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -35,7 +35,7 @@ async function main(options: ComposeOptions): Promise<boolean> {
     if (options.kind === 'page' && options.isOfficial) {
       const clone = new Clone(directory, { env: {}, enter: [] })
       await clone.checkOut()
-      // `up` would take the image of an earlier run.
+      // Build explicitly, because `up` would reuse the image from an earlier run.
       await clone.compose('build')
       await runWalkthrough(checks, clone, { isShort: options.isShort, hasPods: true })
     } else {
@@ -80,7 +80,7 @@ async function runLab(checks: Checks, { env }: Engine, directory: string, wanted
     const project = new Project({ env, name, nodes, tokenFile, k3s, scratch })
     const token = await project.newToken()
     writeFileSync(tokenFile, `${token}\n`)
-    // A private file of a user who is not root, as users leave it.
+    // A real token file is typically readable only by a non-root user.
     chownSync(tokenFile, SOMEONE, SOMEONE)
     return { project, token }
   }

@@ -10,7 +10,7 @@ import { found, type Needle, needleOfBytes, needleOfText, ProcessWatch } from '.
 /** Allows for the retry intervals of k3s on a busy host. */
 const READY_MS = 300_000
 
-/** Three nodes form, one is killed and comes back, one joins, all are killed. No secret may show. */
+/** Forms a three-node cluster, kills the leader, adds an agent, restarts all nodes, and checks for leaked secrets. */
 export async function formsAndResumes(
   checks: Checks,
   project: Project,
@@ -102,7 +102,7 @@ async function writeAndRead(project: Project, through: Through): Promise<boolean
   return first !== undefined && second !== undefined && through(project, first, second)
 }
 
-/** What identifies a node, and never changes. */
+/** Returns the properties of a node that must survive a restart. */
 const identityOf = ({ self, cluster }: StatusDocument): string =>
   [self.id, self.name, self.address, self.role, cluster.id].join(' ')
 

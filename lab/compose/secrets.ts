@@ -51,7 +51,7 @@ export class ProcessWatch {
     }
   }
 
-  /** Ends the watch. */
+  /** Stops polling, and returns all collected command lines and environments. */
   async texts(): Promise<string[]> {
     this.#stop.abort()
     await this.#done

@@ -1,4 +1,6 @@
-/** A current Compose and kubectl. Debian 12 has only Compose 1.29, so they come from conda-forge. */
+/**
+ * Installs current versions of Docker Compose and kubectl from conda-forge, because Debian 12 has only Compose 1.29.
+ */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
@@ -7,7 +9,7 @@ import { cached } from './cache.ts'
 
 const PACKAGES = ['docker-compose>=5', 'kubernetes-client']
 
-/** @param directory for the configuration of Docker's client. @returns the variables by which commands find them */
+/** Writes the Docker client configuration to `directory`, and returns the environment that selects the tools. */
 export async function installTools(directory: string): Promise<Record<string, string>> {
   const bin = join(await cached('tools', PACKAGES.join(' '), install), 'bin')
   mkdirSync(directory, { recursive: true })

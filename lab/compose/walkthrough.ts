@@ -90,7 +90,7 @@ class Scenario {
     await clone.type('docker compose up --wait').finally(() => ended.abort())
     const endedAt = Date.now()
     assert(await this.#shopAnswers(), 'the shop does not answer')
-    // Compose makes the network first, once the image is there.
+    // Compose creates the network right after the build, so the network's timestamp marks the end of the build.
     const created = await clone.run(
       'docker',
       'network',
@@ -167,7 +167,7 @@ class Scenario {
     page.stdout.on('data', (chunk) => {
       printed += chunk
     })
-    // It runs until `down`.
+    // The dashboard command runs until `docker compose down` ends it.
     page.catch((error) => {
       printed += error
     })
@@ -243,7 +243,7 @@ class Scenario {
     )
   }
 
-  /** Counts bytes, because a machine may ask the origin too while it waits for a busy one. */
+  /** Counts bytes instead of requests, because a machine may also contact the origin while it waits for a busy peer. */
   async downloadedOnce(): Promise<void> {
     const log = await this.#clone.compose('logs')
     const fetched = [...log.matchAll(/content.fetched name="k3s.* bytes=(\d+) fromOrigin=(\d+)/g)]
@@ -343,7 +343,7 @@ class Scenario {
       WAITING,
     )
     await until('kubectl answers', () => this.#clone.kubectl('get', 'nodes'), WAITING)
-    // The proxy takes the servers in turn.
+    // The proxy uses round-robin, so send one request per server.
     for (const _ of SERVERS) await this.#clone.kubectl('get', 'nodes')
     await until(
       `the dashboard shows ${name} as unreachable`,

@@ -1,6 +1,6 @@
 /**
- * Writes the compose.override.yaml of a clone whose engine has no internet. A mirror takes the place of GitHub,
- * and archives that of the registries. The machines keep the rights and the configuration of compose.yaml.
+ * Writes compose.override.yaml for a Docker engine without internet access. A local mirror replaces GitHub, and image
+ * archives replace the registries. The machines keep the privileges and the configuration from compose.yaml.
  */
 import { hash } from 'node:crypto'
 import { constants, readFileSync, statSync, writeFileSync } from 'node:fs'
@@ -17,12 +17,14 @@ const IMAGES = '/var/lib/rancher/k3s/agent/images'
 
 const MIRROR = "http.createServer((_, answer) => answer.end(fs.readFileSync('/k3s'))).listen(80)"
 
-/** The fake runs no pods. This answers where the Ingress would, so that the proxy has something to find. */
+/** The fake k3s runs no pods, so this web server replaces the Ingress as the proxy's backend. */
 const WITH_SHOP = `
 node -e "http.createServer((_, answer) => answer.end('Welcome to the shop.')).listen(80)" &
 exec sh /opt/compose/node.sh`
 
-/** With the example's pods, the status would rightly say that the shop is not up. */
+/**
+ * Replaces the example app on the fake k3s, where its pods would never start and the status would report it as down.
+ */
 const SHOP_WITHOUT_PODS = 'apiVersion: v1\nkind: ConfigMap\nmetadata: {name: shop, namespace: default}\n'
 
 /** @returns whether the machines get the real k3s, which K3S_BIN names */

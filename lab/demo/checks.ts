@@ -59,7 +59,7 @@ export async function finalChecks(
       await check(`every server is a healthy voter of ${environment.distribution}`, () =>
         isDistributed(view, count),
       ),
-      // One or two machines have one server, and no second one to read from.
+      // A cluster of one or two machines has only one server.
       await check(
         servers(environment, view).length > 1
           ? 'a key written on one node is read on another'
@@ -80,8 +80,8 @@ export function servers(environment: DemoEnvironment, view: LabView): { host: La
 }
 
 /**
- * Writes on the first server through its own member, reads on the last through the next one's. So both the
- * request and etcd's replication cross the mesh.
+ * Writes a key on the first server, and reads it on the last server through another server's address. Both the read
+ * request and etcd's replication therefore cross the mesh.
  */
 async function writeAndRead(
   environment: DemoEnvironment,

@@ -1,4 +1,4 @@
-/** Keys and values as config maps of the default namespace. */
+/** A key-value client that stores each key as a ConfigMap in the default namespace. */
 import { join } from 'node:path'
 import * as z from 'zod'
 import type { LabHost } from '../machines/host.ts'

@@ -25,7 +25,7 @@ export interface DemoEnvironment {
   readonly keys: KeyValueClient
   /** The timeout of each wait. A real Kubernetes on a busy host takes minutes longer than etcd. */
   readonly timeoutMs: number
-  /** Set where the machines boot from slots. */
+  /** Null unless the machines boot from OS slots. */
   readonly slots: Slotted | null
   /** Starts the machine's daemon for the first time. */
   start(host: LabHost): Promise<void>
@@ -101,7 +101,10 @@ function k3sNotChecked({ binary, hasKubelets }: K3s): string[] {
       ]
 }
 
-/** Loopback has no multicast, so the hosts name each other. Only root can make mesh interfaces. */
+/**
+ * Runs the daemons on loopback addresses. They use static peers, because loopback has no multicast, and no mesh,
+ * because only root can create its interface.
+ */
 export async function loopback(program: MusterProgram, nodes: number): Promise<DemoEnvironment> {
   const distribution = hasTool('etcd') && hasTool('etcdctl') ? 'etcd' : 'none'
   const token = await newToken(program, nodes, 'demo')

@@ -15,7 +15,7 @@ import type { Narrator } from './narrator.ts'
 /** Caches the download, so that later runs need no internet access. */
 const CACHE = join(import.meta.dirname, '../../node_modules/.cache/muster-demo')
 
-/** Falls back to the fake, and says why. */
+/** Downloads k3s unless a binary was given. If the download fails, prints the reason and selects the fake k3s. */
 export async function withBinary(k3s: K3s, narrator: Narrator): Promise<K3s> {
   if (k3s.binary !== null) return k3s
   try {

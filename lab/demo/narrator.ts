@@ -23,7 +23,7 @@ const LASTING_MS = 2_500
 
 export class Narrator {
   readonly #stream: NodeJS.WritableStream
-  /** Hosts by node ID. Machines without a name of their own would all look the same. */
+  /** Host names by node ID. Node names are not used, because loopback daemons all share one host name. */
   readonly #names = new Map<string, string>()
   /** The last status of each host, which is kept while the host is unreachable. */
   readonly #last = new Map<number, StatusDocument>()
@@ -119,7 +119,7 @@ export class Narrator {
     return stage === 'blocked' ? this.bad(stage) : stage
   }
 
-  /** What the first host waits for, once that has lasted. */
+  /** Prints the first thing that a host is waiting for, once the wait has lasted for `LASTING_MS`. */
   #printWaiting(host: LabHost, { waitingFor: [waits], nodes }: StatusDocument, atMs: number): void {
     const text = this.#withHosts(waits?.replace(/ \(since [^)]*\)$/, '') ?? '', nodes)
     if (!this.#lasts(`${host.index} waits`, text, atMs) || text === '' || text === this.#waits) return

@@ -3,12 +3,12 @@ import { flagsOf, UsageError, wholeNumber } from '../../sim/campaign/flags.ts'
 import { DISTRIBUTION_FLAGS, type K3s, k3sOf } from '../machines/distribution.ts'
 
 export interface DemoOptions {
-  /** Null for etcd. */
+  /** The k3s to run, or null to run etcd. */
   readonly k3s: K3s | null
   readonly nodes: number
   readonly json: boolean
   readonly chaos: boolean
-  /** An upgrade of the operating system; `bad` halts. */
+  /** The OS rollout to demonstrate. With `bad`, the image fails on one machine and the rollout halts. */
   readonly rollout: 'good' | 'bad' | null
   readonly keep: boolean
   readonly clean: boolean

@@ -163,7 +163,7 @@ function inOrder(order: readonly LabHost[], servers: number, leader: number | nu
 const writtenText = ({ acknowledged, failed, longestPauseMs }: Written): string =>
   `${acknowledged} written, ${failed} without an answer, the longest pause ${(longestPauseMs / 1_000).toFixed(1)} s`
 
-/** A line for each change of a machine's part in the rollout, as the leader sees it. */
+/** Returns a listener that prints a line whenever the leader reports a new rollout state for a machine. */
 function progressPrinter(
   watch: StatusWatch,
   hosts: readonly LabHost[],

@@ -4,7 +4,7 @@ import type { LabHost } from '../machines/host.ts'
 import type { LabView } from '../machines/view.ts'
 import { shortId } from './narrator.ts'
 
-/** One line per host, as its node sees itself; a star marks the leader. */
+/** Formats one row per host from that host's own status. An asterisk marks the leader. */
 export function clusterTable(hosts: readonly LabHost[], view: LabView): string {
   const header = ['node', 'id', 'role', 'address', 'stage', 'paths', 'datastore']
   const rows = hosts.map((host) => row(host, view.get(host.index)))

@@ -34,7 +34,7 @@ export class FakeSite {
   rollout: StatusRollout | null = null
   /** The state that the next image rollout reaches. Like 0.4.0, the site reports no digests for it. */
   nextRollout: Partial<StatusRollout> = {}
-  /** Returns how an app's readiness differs from a long steady run. */
+  /** Returns overrides for the default app readiness, which is a full day without restarts or blockers. */
   readiness = (): Partial<Readiness> => ({})
 
   constructor(network: string, operator: NodeId, settings: ClusterSettings) {

@@ -47,7 +47,7 @@ export function answerTo(keys: Keys, random: Random, known: Knowledge, message: 
   switch (message.kind) {
     case 'prepare': {
       const { claim } = recordOf(keys, known, keys.id, 1)
-      // A promise in each other founder's name, and its own with a value that nobody accepted.
+      // Forge a promise from every other founder, and one from this node that cites a genesis that nobody accepted.
       return [...known.peers, keys.id].map((node) => ({
         kind: 'promise',
         promise: {
@@ -101,7 +101,7 @@ export function createForgeries(
   })
   return [
     own,
-    // Another node's record, newer than that node's own.
+    // Forge another node's record, with a higher sequence number than the real record.
     (peer) => {
       const other = [...known.peers].find((id) => id !== peer) ?? peer
       return {
@@ -118,7 +118,7 @@ export function createForgeries(
       era: null,
       pull: true,
     }),
-    // A term above all in use, but not too far above.
+    // Propose a genesis in a term that is higher than any in use, but still plausible.
     (peer) => ({
       kind: 'propose',
       term: term(500),
@@ -184,7 +184,7 @@ export function createForgeries(
       plan: digest('a'.repeat(64)),
       signatures: [{ node: peer, signature: forged() }],
     }),
-    // Another node's request to join.
+    // Forge another node's join request.
     (peer) => {
       const other = [...known.peers].find((id) => id !== peer) ?? peer
       return {

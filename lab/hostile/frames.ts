@@ -10,10 +10,10 @@ import { DhtStore } from '../../src/host/net/p2p/discovery/dht-store.ts'
 import { MESSAGE_PROTOCOL } from '../../src/host/net/p2p/streams/messages.ts'
 import { createSwarm } from '../../src/host/net/p2p/swarm.ts'
 
-/** Above the burst that a peer may send. */
+/** This number of messages exceeds the burst limit for a peer. */
 const FLOOD = 3_000
 
-/** Each attack has its own identity, because the attacker is then kept out for a while. */
+/** Runs each attack with a new identity, because the target temporarily blocks the sender. */
 export async function breakFrames(peer: string, psk: Uint8Array): Promise<void> {
   const small = encode.single(encodeMessage({ kind: 'genesis.pull' })).subarray()
   const attacks = [

@@ -1,4 +1,4 @@
-/** The flags of k0s' commands (pkg/config/cli.go). Refuses others with cobra's messages. */
+/** Parses the flags of k0s commands (pkg/config/cli.go), and rejects unknown flags with cobra's error messages. */
 import { Fatal } from '../kubernetes/log.ts'
 
 const words = (text: string): string[] => text.trim().split(/\s+/)

@@ -24,7 +24,7 @@ const Joined = z.object({
   ca: z.object({ key: z.base64(), cert: z.base64() }),
 })
 
-/** As in k0s (syncEtcdConfig). */
+/** The number of join attempts, which matches syncEtcdConfig in k0s. */
 const ATTEMPTS = 10
 
 export class ControllerEtcd {

@@ -79,7 +79,7 @@ export async function runController(flags: K0sFlags): Promise<void> {
 
 const Authority = z.object({ key: z.base64(), cert: z.base64(), saKey: z.base64(), saPub: z.base64() })
 
-/** The default of k0s' retry.Do. */
+/** k0s uses the default number of attempts of retry.Do. */
 const ATTEMPTS = 10
 
 async function fetchAuthority({ server, ca, token }: JoinToken, pki: string): Promise<void> {

@@ -1,4 +1,4 @@
-/** Flags for the real k0s on machines that are namespaces. */
+/** Flags for running the real k0s on lab machines, which are Linux namespaces. */
 export const SKIP_PREFLIGHT = '--ignore-pre-flight-checks'
-/** The lab's API servers reach kubelets directly. */
+/** Disables unneeded components. Konnectivity is unnecessary, because the lab's API servers reach kubelets directly. */
 export const WITHOUT_PARTS = '--disable-components=konnectivity-server,metrics-server'

@@ -44,7 +44,7 @@ export class K0sKubelet {
     this.#isController = isController
   }
 
-  /** @param bootstrap a token for a node that is new to the cluster */
+  /** @param bootstrap returns a join token, and is called only if the kubelet has no kubeconfig yet */
   async run(bootstrap: () => Promise<JoinToken>): Promise<void> {
     checkLabels(this.#node.labels)
     if (!existsSync(this.#vars.kubeletConfig)) await this.#enrol(bootstrap)

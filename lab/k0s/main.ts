@@ -23,7 +23,7 @@ async function main([command = '', ...args]: readonly string[]): Promise<void> {
     case 'controller':
     case 'worker': {
       const flags = K0sFlags.of(command, args)
-      // The real program's process name.
+      // Use the same process name as the real k0s.
       writeFileSync('/proc/self/comm', 'k0s')
       return command === 'controller' ? runController(flags) : runWorker(flags)
     }
@@ -60,7 +60,7 @@ function subcommand(name: string, args: readonly string[]): Promise<void> {
 
 main(process.argv.slice(2)).catch((error: unknown) => {
   log('error', goErrorText(error))
-  // cobra's format.
+  // Print the error in cobra's format.
   process.stderr.write(`Error: ${goErrorText(error)}\n`)
   process.exit(1)
 })

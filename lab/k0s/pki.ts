@@ -1,4 +1,4 @@
-/** A controller's `pki` directory: the shared CAs, and its own certificates. Existing files stay. */
+/** Manages a controller's `pki` directory, which contains the shared CAs and the controller's own certificates. */
 import { generateKeyPairSync, X509Certificate } from 'node:crypto'
 import { chmodSync, existsSync, mkdirSync, readFileSync } from 'node:fs'
 import { isIP } from 'node:net'
@@ -25,13 +25,13 @@ function writePair(path: string, { crt, key }: Pair): void {
   writePrivate(`${path}.key`, key)
 }
 
-/** k0s' EnsureCA. */
+/** Loads the CA, or creates it if it is missing, like EnsureCA in k0s. */
 async function ensureAuthority(path: string, name: string): Promise<Pair> {
   if (!existsSync(`${path}.crt`) || !existsSync(`${path}.key`)) writePair(path, await createAuthority(name))
   return readPair(path)
 }
 
-/** EnsureCertificate: keeps a certificate of the same CA. New host names take effect at the next start. */
+/** Reuses a certificate if the same CA signed it and it covers all hosts, like EnsureCertificate in k0s. */
 async function ensure(path: string, authority: Pair, subject: Subject): Promise<Pair> {
   if (existsSync(`${path}.crt`)) {
     const found = new X509Certificate(readFileSync(`${path}.crt`))

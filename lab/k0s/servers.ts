@@ -1,4 +1,4 @@
-/** The Kubernetes API, and the API by which controllers join (cmd/api): two ports, one CA. */
+/** Serves the Kubernetes API and the controller join API (cmd/api) on separate ports, with the same CA. */
 import { readFileSync } from 'node:fs'
 import type { IncomingMessage } from 'node:http'
 import { createServer } from 'node:https'
@@ -16,7 +16,7 @@ import type { K0sControllerState } from './cluster-state.ts'
 import { readPair } from './pki.ts'
 import { isValidJoinToken } from './tokens.ts'
 
-/** Kubernetes' own version: v1.36.1+k0s.0 reports v1.36.1+k0s. */
+/** The Kubernetes version that k0s reports. For example, k0s v1.36.1+k0s.0 reports v1.36.1+k0s. */
 export const KUBERNETES = baked.version.replace(/(\+k0s).*/, '$1')
 
 type Handler = (request: IncomingMessage, path: string, body: string) => Promise<HttpAnswer>
@@ -57,7 +57,7 @@ const apiOf = (state: K0sControllerState): ApiState => ({
   port: state.config.port,
   version: KUBERNETES,
   isApiUp: state.isApiUp,
-  // The node's etcd member stays (k0s: docs/remove_controller.md).
+  // Deleting a Node does not remove its etcd member (see docs/remove_controller.md in k0s).
   deleteNode: (name) => state.objects.delete(NODES, '', name),
 })
 

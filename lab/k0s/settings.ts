@@ -129,7 +129,7 @@ export function nodeSettings(flags: K0sFlags): K0sNodeSettings {
   }
 }
 
-/** As in cmd/internal/tokendata.go. */
+/** Reads the join token from the argument, the token file or K0S_TOKEN, like cmd/internal/tokendata.go in k0s. */
 export function tokenData(flags: K0sFlags): string {
   const file = flags.text('token-file')
   const sources = [flags.rest[0] ?? '', file, process.env.K0S_TOKEN ?? ''].filter((source) => source !== '')

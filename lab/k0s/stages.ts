@@ -1,4 +1,4 @@
-/** The stages of a start, in order. */
+/** The startup stages of the fake k0s, in order. */
 import { StartStages } from '../kubernetes/stages.ts'
 
 export type K0sStage =
@@ -9,7 +9,7 @@ export type K0sStage =
   | 'etcd-started'
   | 'voter'
   | 'api-ready'
-  // Controllers and workers.
+  // Both controllers and workers have this stage.
   | 'node-registered'
 
 export type K0sStages = StartStages<K0sStage>

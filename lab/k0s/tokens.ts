@@ -1,4 +1,4 @@
-/** Join tokens: a kubeconfig in gzip and base64 (pkg/token), whose user name tells its purpose. */
+/** A k0s join token is a gzipped, base64-encoded kubeconfig (pkg/token). Its user name determines the role. */
 import { randomBytes } from 'node:crypto'
 import { gunzipSync, gzipSync } from 'node:zlib'
 import { parse, stringify } from 'yaml'
@@ -77,7 +77,7 @@ export function randomSecret(role: JoinRole): { readonly token: string; readonly
 
 const Data = z.record(z.string(), z.string()).default({})
 
-/** As in cmd/api, isValidToken. */
+/** Checks a join token against its bootstrap Secret, like isValidToken in k0s' cmd/api. */
 export async function isValidJoinToken(objects: Objects, given: string, role: JoinRole): Promise<boolean> {
   const [, id, secret] = /^([a-z0-9]{6})\.([a-z0-9]{16})$/.exec(given) ?? []
   if (id === undefined) return false

@@ -1,6 +1,6 @@
 /**
- * Sets the addresses of Nodes from the annotations of k3s' last start (pkg/cloudprovider, and Kubernetes'
- * node controller). Where the kubelet names another address, the Node stays as it is.
+ * Sets each Node's addresses from the annotations that k3s writes at startup (pkg/cloudprovider, and the Kubernetes
+ * node controller). A Node stays unchanged if its kubelet provided a different address.
  */
 import { log } from '../kubernetes/log.ts'
 import { type Kube, NODES, type Objects } from '../kubernetes/objects.ts'

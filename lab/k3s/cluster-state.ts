@@ -20,7 +20,7 @@ export interface K3sServerState {
   readonly authorities: Authorities
   /** A token rotation changes these passwords. */
   passwords: K3sPasswords
-  /** Null if the datastore is external, or if other servers cannot join it. */
+  /** Null if the datastore is external. */
   readonly member: EmbeddedEtcd | null
   readonly etcd: EtcdGatewayClient
   readonly objects: Objects

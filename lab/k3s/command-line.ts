@@ -1,7 +1,7 @@
 /**
- * k3s' flags come from the environment, then config.yaml and its drop-ins, then the command line. Later
- * values win, and lists add up. On unknown keys of config.yaml `server` and `etcd-snapshot` warn, `agent`
- * fails. No command accepts unknown flags.
+ * Reads k3s flags from the environment, then config.yaml and its drop-ins, then the command line. Later values override
+ * earlier values, and lists are concatenated. An unknown key in config.yaml is a warning for `server` and
+ * `etcd-snapshot`, and an error for `agent`. An unknown command-line flag is always an error.
  */
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,6 +1,6 @@
 /**
- * Settings that must be equal on all servers. A joiner compares its own with its server's, and reports the
- * differences. Older releases do not know all of them.
+ * Settings that must be equal on all servers. A joining server compares its values with those of the server that it
+ * joins, and reports any differences. Older k3s releases lack some of these settings.
  */
 import { isSince } from '../kubernetes/baked.ts'
 import { Fatal, log } from '../kubernetes/log.ts'

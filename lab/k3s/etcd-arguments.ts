@@ -14,7 +14,7 @@ export interface EtcdPlace {
   readonly more: readonly string[]
 }
 
-/** `new` and `join` name the members, `existing` relies on etcd's log, `reset` forgets the other members. */
+/** `new` and `join` pass an initial member list, `existing` uses etcd's WAL, and `reset` drops all other members. */
 export type EtcdStart =
   | { readonly as: 'new' | 'reset' | 'existing' }
   | { readonly as: 'join'; readonly cluster: readonly string[] }

@@ -97,7 +97,7 @@ const TABLES: Readonly<Record<K3sCommand, readonly Readonly<Record<FlagKind, rea
   token: [TOKEN],
 }
 
-/** Null where the command has no such flag. */
+/** Looks up a flag by its long or short name. Returns null if the command has no such flag. */
 export function flagNamed(command: K3sCommand, name: string): { name: string; kind: FlagKind } | null {
   const long =
     command === 'server' || command === 'agent' || name !== 'o' ? (LETTERS[name] ?? name) : 'output'

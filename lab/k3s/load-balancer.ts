@@ -1,6 +1,6 @@
 /**
- * The agent's load balancer: a local port that forwards each connection to the first server that accepts it.
- * It follows the cluster's list of servers, also over restarts.
+ * The agent's load balancer listens on a local port, and forwards each connection to the first server that accepts it.
+ * It tracks the cluster's server list, and persists that list across restarts.
  */
 import { readFileSync } from 'node:fs'
 import { connect, createServer, type Socket } from 'node:net'

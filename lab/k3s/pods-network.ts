@@ -1,6 +1,6 @@
 /**
- * flannel's interface for the pod network. The fake sends nothing through it. Its address is reachable only
- * inside the cluster, and muster must not take it for one of this machine's.
+ * Creates flannel's interface for the pod network, which carries no traffic in the fake. Its address is reachable only
+ * inside the cluster, so muster must not mistake it for a LAN address.
  */
 import { spawn } from 'node:child_process'
 import { mkdirSync, writeFileSync } from 'node:fs'

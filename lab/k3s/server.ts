@@ -120,7 +120,7 @@ export async function runServer(settings: ServerSettings): Promise<void> {
   }
 }
 
-/** sd_notify(3): a unit of type notify counts as started from here on. */
+/** Tells systemd that startup is complete, as a unit with Type=notify requires. See sd_notify(3). */
 function notifyReady(): void {
   if (process.env.NOTIFY_SOCKET === undefined) return
   const notify = spawn('systemd-notify', ['--ready'], { stdio: 'inherit' })
@@ -130,7 +130,7 @@ function notifyReady(): void {
 interface Prepared {
   readonly authorities: Authorities
   readonly password: string
-  /** Null if this start joins no server. */
+  /** Null unless this server is joining an existing cluster. */
   readonly introduction: Introduction | null
 }
 
@@ -166,7 +166,7 @@ async function prepared(settings: ServerSettings): Promise<Prepared> {
   }
 }
 
-/** A member replaces missing or empty CAs by those in its datastore, or by another server's. */
+/** Recovers missing or empty CA files from the local datastore, or else from another server. */
 async function authoritiesOfCluster(settings: ServerSettings): Promise<Authorities> {
   const stored = storedAuthorities(settings)
   if (stored !== null) return stored
@@ -206,7 +206,7 @@ function checkVersion(settings: ServerSettings): void {
   writeSynced(file, baked.version)
 }
 
-/** After some seconds k3s' controllers find nodes with a pod CIDR outside of the configured one. */
+/** Exits after a delay if `cluster-cidr` has changed, as k3s does when it finds a pod CIDR outside that range. */
 async function watchRange({ settings, member }: K3sServerState): Promise<void> {
   const file = join(settings.directory, 'fake-range')
   const range = settings.critical.ClusterIPRange ?? ''

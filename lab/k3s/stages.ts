@@ -1,4 +1,4 @@
-/** The stages of a start, in order. */
+/** The startup stages of the fake k3s, in order. */
 import { StartStages } from '../kubernetes/stages.ts'
 
 export type K3sStage =
@@ -14,7 +14,7 @@ export type K3sStage =
   // The stages that only agents have.
   | 'connected'
   | 'configured'
-  // Servers and agents.
+  // Both servers and agents have this stage.
   | 'node-registered'
 
 export type K3sStages = StartStages<K3sStage>

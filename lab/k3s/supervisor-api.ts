@@ -1,6 +1,6 @@
 /**
- * k3s' supervisor API, on the API server's port. /ping and /cacerts answer everybody at once, the rest needs
- * a password or a certificate.
+ * The k3s supervisor API, which shares the API server's port. Requests need a password or a client certificate, except
+ * for /ping, /cacerts and local requests for /db/info.
  */
 import type { IncomingMessage } from 'node:http'
 import * as z from 'zod'

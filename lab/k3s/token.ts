@@ -3,7 +3,7 @@ import { createHash } from 'node:crypto'
 import { Fatal } from '../kubernetes/log.ts'
 
 export interface K3sToken {
-  /** Empty where the token pins no CA. */
+  /** Empty if the token pins no CA. */
   readonly caHash: string
   readonly password: string
 }

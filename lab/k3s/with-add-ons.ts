@@ -25,7 +25,7 @@ export const CONTAINERD =
 /** This file points to the machine itself. Otherwise CoreDNS would forward to a name server outside the lab. */
 export const RESOLVER_PATH = '/etc/resolv.lab.conf'
 
-/** muster does nothing with the metrics server. */
+/** muster does not use metrics-server, so the lab disables it. */
 export const WITHOUT_METRICS = '--disable=metrics-server'
 export const WITH_ADD_ONS = [
   WITHOUT_METRICS,

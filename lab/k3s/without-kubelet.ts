@@ -5,9 +5,9 @@ import { spawnSync } from 'node:child_process'
 export const WITHOUT_PARTS = '--disable=traefik,coredns,metrics-server,local-storage,servicelb'
 
 interface WithoutKubelet {
-  /** For `k3s server`. */
+  /** The arguments for running `k3s server` directly. */
   readonly serverArguments: readonly string[]
-  /** For `distribution:` of muster's configuration. */
+  /** The equivalent keys for the `distribution:` block of muster's configuration. */
   readonly settings: { readonly flannel: 'none'; readonly args: readonly string[] }
 }
 

@@ -1,4 +1,4 @@
-/** The caller's name and groups, by its client certificate. */
+/** Identifies an API caller's user name and groups from its client certificate. */
 import type { IncomingMessage } from 'node:http'
 import { TLSSocket } from 'node:tls'
 import * as z from 'zod'

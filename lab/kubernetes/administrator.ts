@@ -1,4 +1,4 @@
-/** Requests to a machine's API server, as its administrator. */
+/** Sends requests to a machine's Kubernetes API server with the admin credentials. */
 import type { LabHost } from '../machines/host.ts'
 
 /** The paths of the administrator's credentials on the machine. */

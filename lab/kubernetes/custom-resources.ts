@@ -133,7 +133,7 @@ const ESTABLISHED_MS = 300
 const isEstablished = ({ metadata }: Kube): boolean =>
   Date.now() - Date.parse(metadata.creationTimestamp ?? '') > ESTABLISHED_MS
 
-/** @returns null if the path is no custom resource */
+/** Handles a custom resource request. Returns null for any other request. */
 export async function serveCustom(
   objects: Objects,
   request: IncomingMessage,

@@ -33,7 +33,7 @@ export function objectsIn(text: string): Written[] {
   })
 }
 
-/** The static pods of a directory, by file name. Logs files that are no manifests. */
+/** Reads the static pod manifests in a directory, sorted by file name. Invalid files are logged and skipped. */
 export function manifestsIn(directory: string): Kube[] {
   if (!existsSync(directory)) return []
   const names = readdirSync(directory).filter((name) => /\.(yaml|yml|json)$/.test(name))

@@ -1,4 +1,4 @@
-/** Which kinds the API serves, and the selectors of its lists. */
+/** Implements API discovery, and the label and field selectors of list requests. */
 import { definedKinds } from './custom-resources.ts'
 import { apiVersionOf, KINDS, type Kube, type Objects, type ResourceKind } from './objects.ts'
 

@@ -1,7 +1,7 @@
 /**
- * Evictions under disruption budgets, and the rights of kubelets (Kubernetes:
- * pkg/registry/core/pod/storage/eviction.go, plugin/pkg/admission/noderestriction). There is no scheduler:
- * tests make the pods.
+ * Implements pod eviction with PodDisruptionBudgets, and the restrictions on kubelets. See
+ * pkg/registry/core/pod/storage/eviction.go and plugin/pkg/admission/noderestriction in Kubernetes. There is no
+ * scheduler, so tests assign pods to Nodes themselves.
  */
 import * as z from 'zod'
 import { type Caller, isOneOf, NODE } from './access.ts'

@@ -1,4 +1,4 @@
-/** Makes image archives, like `docker save`, from programs of this machine, without a registry. */
+/** Builds image archives in the `docker save` format from the host's programs, without a registry. */
 import { createHash } from 'node:crypto'
 import { copyFileSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'

@@ -1,11 +1,11 @@
-/** Installs a fake as one file. Versions differ in their checksums, as real builds do. */
+/** Installs a fake k3s or k0s as a single executable. Each version has a different checksum, as real builds do. */
 import { chmodSync, mkdirSync, renameSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { build } from 'esbuild'
 
 export interface Copy {
   readonly version: string
-  /** Factor of all intervals, by default 0.1: ten times as fast as the real program. */
+  /** The multiplier for all intervals. The default of 0.1 runs ten times as fast as the real program. */
   readonly timeScale?: number
   /** The Node.js binary that runs the fake. The default is the current binary. */
   readonly node?: string

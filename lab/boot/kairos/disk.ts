@@ -47,7 +47,7 @@ export async function makeBootableRoot(parts: BootParts, tarball: string): Promi
   return root
 }
 
-/** The system's files without a kernel. @param tarball muster's, from `npm run build` */
+/** Creates the root file system without a kernel. `tarball` is muster's archive from `npm run build`. */
 export async function makeKairosRoot(root: string, tarball: string): Promise<void> {
   for (const at of DIRECTORIES) mkdirSync(join(root, at), { recursive: true })
   await addMusl(root)
@@ -61,14 +61,14 @@ export async function makeKairosRoot(root: string, tarball: string): Promise<voi
     ['reboot.sh', 'sbin/reboot'],
   ] as const)
     await execa('install', ['-m', '755', join(import.meta.dirname, file), join(root, to)])
-  // As in config/kairos/Dockerfile.
+  // Install muster in the same way as config/kairos/Dockerfile.
   await execa('tar', ['-xzf', tarball, '-C', join(root, 'usr'), '--strip-components=1'])
 }
 
 /** Adds musl, the only C library in Kairos. */
 async function addMusl(root: string): Promise<void> {
   const scratch = mkdtempSync(join(tmpdir(), 'muster-musl-'))
-  // apt downloads as a user of its own.
+  // apt downloads as the user _apt, which needs write access.
   chmodSync(scratch, 0o777)
   await execa('apt-get', ['download', '-q', 'musl'], { cwd: scratch })
   const [file = ''] = readdirSync(scratch)

@@ -1,2 +1,2 @@
 #!/bin/sh
-# Nothing starts services at a boot here but muster, which kairos-agent starts.
+# This fake does nothing. The only service that starts at boot is muster, which the Kairos provider starts.

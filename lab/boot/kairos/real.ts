@@ -1,4 +1,4 @@
-/** The real Kairos, from outside the checkout, with muster in it as config/kairos/Dockerfile puts it there. */
+/** Installs muster into a copy of a real Kairos root file system, with the steps of config/kairos/Dockerfile. */
 import { copyFileSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { execa } from 'execa'
@@ -6,13 +6,13 @@ import { makeFileSystem } from '../../../src/host/os/images/file-system.ts'
 import { addMountPoints } from '../../../src/host/os/images/mount-points.ts'
 
 const DOCKERFILE = join(import.meta.dirname, '../../../config/kairos/Dockerfile')
-/** This stage asks the metadata addresses of a dozen clouds at each boot. */
+/** This file is removed, because it makes Kairos query the metadata services of a dozen clouds at each boot. */
 const DATASOURCE = 'system/oem/00_datasource.yaml'
 const JOURNAL = 'usr/lib/systemd/journald.conf.d/serial.conf'
 
 /**
- * Its journal goes to the serial console.
- * @param base the files of a *core* image, which are only read @param tarball muster's, from `npm run build`
+ * Creates a Kairos root file system that contains muster and forwards its journal to the serial console. `base` is an
+ * unpacked Kairos core image, which stays unchanged. `tarball` is muster's archive from `npm run build`.
  */
 export async function makeRealKairosRoot(base: string, tarball: string, root: string): Promise<void> {
   await execa('cp', ['-a', '--reflink=auto', `${base}/.`, root])
@@ -37,7 +37,7 @@ export function setVersion(root: string, version: string): void {
   )
 }
 
-/** The file that `muster upgrade` takes. */
+/** Packs a root directory into an OS image file for `muster upgrade`. */
 export async function makeSlotImage(root: string, path: string): Promise<void> {
   await makeFileSystem(root, path)
   await addMountPoints(path)

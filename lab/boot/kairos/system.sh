@@ -1,7 +1,6 @@
 #!/bin/sh
-# A system like Kairos, after its initrd has mounted the root, /oem and /usr/local, and the machine has a network. It
-# mounts what immucore mounts, and lets kairos-agent tell muster of the cloud-config. Then muster's log goes to standard
-# output.
+# Imitates the Kairos boot after the root, /oem, /usr/local and the network are available. It creates the same mounts as
+# immucore, passes the cloud-config to muster as kairos-agent does, and then prints muster's log.
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin
 mount -t tmpfs tmp /tmp
 
@@ -26,7 +25,7 @@ log=/var/log/muster.log
 [ ! -e $log ] || mv $log $log.1
 touch $log
 
-# kairos-agent gives its providers a long cloud-config in a file.
+# kairos-agent passes large events to its providers in a file.
 text=$(sed 's/\\/\\\\/g; s/"/\\"/g; s/$/\\n/' /oem/90_custom.yaml | tr -d '\n')
 echo "{\"config\": \"$text\"}" >/tmp/event
 echo '{"name": "agent.bootstrap", "data": "", "file": "/tmp/event"}' | agent-provider-muster agent.bootstrap
