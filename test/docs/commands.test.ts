@@ -13,7 +13,7 @@ const TESTED_TEXTS = [...TESTED, ...Object.values(SCENARIO)]
   .flatMap(({ text }) => [text, ...text.split(' && ')])
   .map(withoutSudo)
 
-/** A table may give only the beginning of a command, and words in capitals for its arguments. */
+/** A command in a table of the manual may be only a prefix, and may have upper-case placeholders as arguments. */
 function isTested({ text, place }: DocCommand): boolean {
   if (place === 'block') return TESTED_TEXTS.includes(withoutSudo(text))
   const words = withoutSudo(text).split(' ')

@@ -1,9 +1,9 @@
 /**
- * The commands of the pages that the manual's end-to-end test (test/manual) does not type, each with its reason. A command
- * is named by its beginning, without `sudo`, and that covers it on every page.
+ * The commands in the manual that its end-to-end test (test/manual) does not run, grouped by reason. Each entry is a
+ * command prefix without `sudo`, and applies to every page.
  */
 export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
-  // Other tests take these from the pages, too.
+  // Other tests read these commands from the manual and run them.
   'it needs pods with volumes, and a bucket: test/pods/volumes-with-app.test.ts': [
     'muster volume ',
     'muster --cluster shop volume get',

@@ -1,4 +1,4 @@
-/** The tests build on each other. */
+/** The tests share one cluster, and must run in order. */
 
 import { existsSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'

@@ -107,7 +107,7 @@ export async function viewOf(hosts: readonly LabHost[]): Promise<LabView> {
   return new Map(all.flatMap(([index, status]) => (status === null ? [] : [[index, status] as const])))
 }
 
-/** Gets the status, waiting as long as the daemon needs. */
+/** Waits until the daemon responds, and returns its status. */
 export const statusOf = (host: LabHost): Promise<StatusDocument> =>
   host.untilStatus('it answers', () => true, TIMEOUT_MS)
 
@@ -144,7 +144,7 @@ export function untilReady(hosts: readonly LabHost[], timeoutMs = TIMEOUT_MS): P
   )
 }
 
-/** Waits for a condition outside the status. The timeout error shows every machine. */
+/** Polls for a condition that the status does not show. The timeout error shows every machine. */
 export function untilSeen<T>(hosts: readonly LabHost[], what: string, poll: () => T | Promise<T>) {
   return until(what, poll, {
     timeoutMs: TIMEOUT_MS,
@@ -205,7 +205,7 @@ export async function counted(
 /** An etcd client with the credentials that the daemon created on that host. */
 export const keys = keyValue(() => '/run/muster.run/etcd')
 
-/** Writes through one member, reads through another. */
+/** Checks that a value written through one etcd member can be read through another member. */
 export async function expectServes(hosts: readonly LabHost[], view: LabView, value: string): Promise<void> {
   const servers = hosts.flatMap((host) => {
     const self = view.get(host.index)?.self

@@ -12,7 +12,7 @@ beforeAll(async () => {
     const { stdout } = await execa(process.execPath, [PROGRAM, 'completion', shell])
     writeFileSync(join(directory, shell), stdout)
   }
-  // The scripts ask this command for the names of machines.
+  // The completion scripts get the machine names from this fake `muster` command.
   const nodes = ['name      role    stage', 'node-1    server  ready', '$(reboot) agent   ready'].join('\n')
   writeFileSync(join(directory, 'muster'), `#!/bin/sh\ncat <<'EOF'\n${nodes}\nEOF\n`, { mode: 0o755 })
   writeFileSync(join(directory, 'key-of-shop'), '')

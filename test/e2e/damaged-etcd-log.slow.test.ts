@@ -1,4 +1,4 @@
-/** A server whose etcd log is damaged, which no restart repairs. */
+/** Tests the repair of a server whose etcd write-ahead log is corrupt. A restart does not fix the corruption. */
 import { afterEach, expect, it } from 'vitest'
 import { corruptLog } from '../../lab/machines/etcd-log.ts'
 import { type LabHost, pathOn, succeeded } from '../../lab/machines/host.ts'

@@ -40,7 +40,7 @@ it('`npm run demo` uses a downloaded k3s if its checksum matches, and otherwise 
   expect(await outputWith('0'.repeat(64))).toMatch(/a fake takes the place of k3s: .* has the SHA-256/)
 })
 
-it('`npm run demo` with --keep leaves its cluster running after it exits', async () => {
+it('`npm run demo` with --keep leaves its cluster running after the command exits', async () => {
   const demo = start('--json', '--nodes', '1', '--keep')
   const directory = await until('the demo’s lab exists', () => directoryOf(demo.process.pid))
   try {
@@ -60,6 +60,6 @@ it('every flag of `npm run demo` that docs/compose.md lists has a test', () => {
   const rows = page.split('\n').filter((line) => line.startsWith('| `--'))
   const named = new Set(rows.join('\n').match(/--[a-z][a-z0-9-]*/g))
   const tested = MODES.flatMap(({ mode }) => mode.filter((word) => word.startsWith('--')))
-  // --k3s-bin takes a real program: test/k3s/demo.test.ts.
+  // --k3s-bin needs a real k3s, so test/k3s/demo.test.ts tests it.
   expect([...named].sort()).toEqual([...tested, '--json', '--keep', '--k3s-bin'].sort())
 })

@@ -15,7 +15,7 @@ const Report = z.strictObject({
   timings: z.strictObject({
     firstContactMs: z.number(),
     formedMs: z.number(),
-    /** Loopback addresses have no mesh. */
+    /** With --loopback, the demo creates no mesh. */
     meshMs: z.null(),
     distributionMs: z.number(),
   }),
@@ -45,7 +45,7 @@ describe('`npm run demo` with --loopback', () => {
     await until('a datastore', () =>
       processesNaming('--data-dir=').some((pid) => processesNaming(directory).includes(pid)),
     )
-    // Like a command that a daemon runs: it names the lab's directory, but no host's.
+    // Simulate a child process of a daemon. Its arguments contain the lab's directory, but not a host's directory.
     spawn('tail', ['-f', `${directory}/muster.yaml`], { stdio: 'ignore' })
     demo.process.kill('SIGINT')
     expect(await demo.ended, demo.output()).toBe(130)

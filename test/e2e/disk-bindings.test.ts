@@ -63,7 +63,7 @@ const binderFor = (tang: UnlockServer[] | null) =>
     clusterView: () => ({ self: 'a', others: [], departed: [] }),
     askOffer: () => Promise.reject(new Error('there are no machines')),
   })
-const opens = () => unlockWithServers(places, null, AbortSignal.timeout(25_000))
+const unlocks = () => unlockWithServers(places, null, AbortSignal.timeout(25_000))
 const errors = async () => (await checkDisk(places, signal)).keepers.map(({ fault }) => fault)
 const slots = async () =>
   (await execa('cryptsetup', ['luksDump', places.device])).stdout.match(/: luks2/g)?.length
@@ -76,7 +76,7 @@ async function damage(slot: number) {
   writeFileSync(places.device, readFileSync(places.device).fill(0, at, at + 512))
 }
 
-it('an encrypted disk still unlocks if a power cut interrupts binding it to an unlock server, no matter which step is interrupted', async () => {
+it('an encrypted disk still unlocks after a power cut at each step of binding the disk to an unlock server', async () => {
   for (const server of [await startTang(), await startTang()]) {
     const before = readFileSync(places.device)
     for (const changes of [1, 2, 3]) {
@@ -84,7 +84,7 @@ it('an encrypted disk still unlocks if a power cut interrupts binding it to an u
       power.changes = changes
       await expect(binderFor([server]).reconcile()).rejects.toThrow('no power')
       power.changes = Number.POSITIVE_INFINITY
-      expect(await opens()).toBe(true)
+      expect(await unlocks()).toBe(true)
       expect(await binderFor([server]).reconcile()).toMatchObject({
         hasClearKey: false,
         keepers: [{ id: server.id, opens: true }],
@@ -100,7 +100,7 @@ it('an encrypted disk that is bound to two Tang servers unlocks even if one Tang
   await binderFor([first, second]).reconcile()
   expect((await binderFor(null).reconcile()).keepers).toHaveLength(2)
   first.hang()
-  expect(await opens()).toBe(true)
+  expect(await unlocks()).toBe(true)
 })
 
 it('muster binds an encrypted disk to a Tang server’s new key after a key rotation, and an older copy of the disk stops unlocking once the old key is deleted', async () => {
@@ -145,7 +145,7 @@ it('if the LUKS key slot of the recovery key is damaged, muster reports a proble
   await expect(openByRecoveryKey(places.device, KEY, null)).rejects.toThrow('No key available')
   vi.spyOn(performance, 'now').mockReturnValue(performance.now() + 24 * 3_600_000)
   expect(await problems()).toMatchObject([{ code: 'disk.recovery-fails.a' }])
-  expect(await opens()).toBe(true)
+  expect(await unlocks()).toBe(true)
 })
 
 it('a LUKS header written by an earlier muster release still unlocks with its recovery key', async () => {

@@ -1,6 +1,6 @@
 /**
  * Runs daemons whose disks are LUKS2 files, with the real unlock server and tang. The test simulates
- * muster-disk.service, and test/boot/encrypted-peers.test.ts runs the real one. The tests run in order.
+ * muster-disk.service, and test/boot/encrypted-peers.test.ts runs the real unit. The tests run in order.
  */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -119,7 +119,7 @@ it('a machine’s status reports disk.locked-out if another machine would be una
 })
 
 it('`muster node revoke` warns that another machine’s encrypted disk becomes unprotected if the revoked machine is that disk’s only unlock server', async () => {
-  // With two servers, a majority needs both.
+  // Demote b first, because a cluster of two servers needs both for a majority.
   await onA('demote', 'b')
   await a.untilStatus(
     'b is an agent',

@@ -56,7 +56,7 @@ function receivedEvents(): WebhookEvent[] {
 
 const IN_TIME_MS = 120_000
 
-it('the alert webhook receives one alert per machine within two minutes when a server and an agent go down, and again when both return', async () => {
+it('the alert webhook receives two alerts within two minutes after a server and an agent go down, and two more after both machines return', async () => {
   const view = await untilReady(hosts)
   const off = ['server', 'agent'].map((role) => {
     const host = hosts.find(({ index }) => view.get(index)?.self.role === role)

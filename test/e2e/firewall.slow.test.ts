@@ -8,7 +8,7 @@ async function drop(host: LabHost, rule: string): Promise<void> {
   const { exitCode, stderr } = await host.exec(['nft', '-f', '-'], { input: table })
   expect(exitCode, stderr).toBe(0)
 }
-const open = (host: LabHost) => host.exec(['nft', 'delete', 'table', 'inet', 'guard'])
+const openFirewall = (host: LabHost) => host.exec(['nft', 'delete', 'table', 'inet', 'guard'])
 
 it('if a firewall blocks WireGuard or mesh traffic between two machines, the status of both machines reports a firewall problem', async (test) => {
   // Two machines would bootstrap without the third, so make them wait until the firewall is reported.
@@ -37,13 +37,13 @@ it('if a firewall blocks WireGuard or mesh traffic between two machines, the sta
     [second, 'firewall.udp-here'],
   ])
 
-  await open(second)
+  await openFirewall(second)
   await drop(second, 'iifname "muster0"')
   await startAll([third])
   await untilReported('the closed mesh', [
     [third, 'firewall.mesh'],
     [second, 'firewall.mesh-here'],
   ])
-  await open(second)
+  await openFirewall(second)
   await untilReady(lab.hosts)
 })

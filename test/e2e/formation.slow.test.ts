@@ -25,7 +25,7 @@ async function make({ onTestFinished }: TestContext, options: ClusterOptions): P
 const waitsFor = (status: StatusDocument | undefined, text: string): boolean =>
   status?.waitingFor.some((item) => item.includes(text)) ?? false
 
-/** Returns when the machine started waiting for this, or null if it is not waiting for it. */
+/** Returns the start time of the `waitingFor` entry that contains `text`, or null if there is no such entry. */
 function waitingSince(status: StatusDocument | undefined, text: string): Date | null {
   const item = status?.waitingFor.find((line) => line.includes(text))
   const since = /\(since (\S+)\)/.exec(item ?? '')?.[1]
@@ -124,11 +124,11 @@ describe.concurrent('with five expected machines,', () => {
     await meet([host(1), host(3), host(4)])
     await lab.cut(...sides)
     await startAll([host(2), host(5)])
-    const asked = async (side: readonly LabHost[]): Promise<number> => {
+    const candidacies = async (side: readonly LabHost[]): Promise<number> => {
       const all = await Promise.all(side.map((each) => counted(each, 'founding.candidate')))
       return all.reduce((sum, count) => sum + count, 0)
     }
-    for (const side of sides) await untilSeen(side, 'a candidate', async () => (await asked(side)) > 0)
+    for (const side of sides) await untilSeen(side, 'a candidate', async () => (await candidacies(side)) > 0)
     // A candidate gives up only when its information about the other side has expired.
     const during = await untilView(
       lab.hosts,

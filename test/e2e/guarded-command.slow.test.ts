@@ -38,7 +38,7 @@ describe('in a three-server cluster,', () => {
   const act = (host: LabHost, words: readonly string[], ...options: string[]) =>
     host.muster(['act', 'run', ...options, '--', ...words])
 
-  it('the CLI exits with 5 if the guarded command that the CLI ran exits with 5', async () => {
+  it('`muster act run` passes on the exit code of the guarded command', async () => {
     const a = cluster.host(1)
     const ran = await act(a, ['/bin/sh', '-c', 'exit 5'], '--json')
     expect(ran.exitCode, ran.stderr).toBe(5)

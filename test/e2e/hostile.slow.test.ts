@@ -24,10 +24,10 @@ import {
 
 const BYZANTINE_DAEMON = join(import.meta.dirname, '../../lab/hostile/byzantine-daemon.ts')
 
-/** The rejected message parts, as named in the log. Each must occur. */
+/** The kinds of forged messages, as named in the log. The tests expect a rejection of each kind. */
 const BEFORE_GENESIS = ['promise', 'propose', 'genesis']
 const REFUSED = [...BEFORE_GENESIS, 'frame', 'record', 'poll', 'lead', 'plan', 'join']
-/** Rejections in the network layer. */
+/** The log events for traffic that the network layer rejects. */
 const BROKEN = [
   'network.frame.oversized',
   'network.frame.malformed',
@@ -41,30 +41,30 @@ const wasRefused = (host: LabHost, what: string): boolean =>
 describe('on a LAN with a malicious peer (valid network token) and an outsider (wrong token),', () => {
   let cluster: Cluster
   let founders: readonly LabHost[]
-  let liar: LabHost
-  let stranger: LabHost
+  let maliciousPeer: LabHost
+  let outsider: LabHost
 
   beforeAll(async () => {
     cluster = await createCluster({ name: 'hostile', hosts: 5, expect: 3 })
     const [first, second, third, fourth, fifth] = atLeast(5, atLeast(3, cluster.lab.hosts))
     founders = [first, second, third]
-    liar = fourth
-    stranger = fifth
+    maliciousPeer = fourth
+    outsider = fifth
     const peers = founders.map((host) => host.address)
     cluster.lab.share('token', cluster.token)
     const command = [
       `exec ${process.execPath} ${BYZANTINE_DAEMON} --token ${SHARED_PATH}/token --directory ${DISK_PATH}/liar`,
       `--peers ${peers.join()} > ${DISK_PATH}/liar.log 2>&1`,
     ]
-    liar.spawn(['sh', '-c', command.join(' ')])
-    await until('attacker is seen', async () => (await liarsWords()).includes('lying as'), {
-      describe: liarsWords,
+    maliciousPeer.spawn(['sh', '-c', command.join(' ')])
+    await until('attacker is seen', async () => (await maliciousPeerLog()).includes('lying as'), {
+      describe: maliciousPeerLog,
     })
     const upArguments = cluster.upWith('stranger', {
       token: await newToken(await cachedProgram(), 3),
       discovery: { peers },
     })
-    await stranger.startDaemon({ upArguments })
+    await outsider.startDaemon({ upArguments })
     const two = [first, second]
     // The malicious peer counts as a founder, so two honest machines are enough to ask for its promise.
     await startAll(two)
@@ -76,7 +76,8 @@ describe('on a LAN with a malicious peer (valid network token) and an outsider (
   })
   afterAll(() => cluster.lab.destroy())
 
-  const liarsWords = async (): Promise<string> => (await liar.exec(['cat', `${DISK_PATH}/liar.log`])).stdout
+  const maliciousPeerLog = async (): Promise<string> =>
+    (await maliciousPeer.exec(['cat', `${DISK_PATH}/liar.log`])).stdout
 
   it('three machines form one cluster, and the malicious peer does not become a server', async () => {
     const view = await untilView(
@@ -116,7 +117,7 @@ describe('on a LAN with a malicious peer (valid network token) and an outsider (
   })
 
   it('the outsider discovers no members, and every member logs the outsider’s IP address', async () => {
-    const status = await stranger.untilStatus(
+    const status = await outsider.untilStatus(
       'the outsider reports a token mismatch',
       ({ problems }) => problems.some((problem) => problem.code === 'network.peer-refused'),
       TIMEOUT_MS,
@@ -125,7 +126,7 @@ describe('on a LAN with a malicious peer (valid network token) and an outsider (
     expect(status.cluster).toMatchObject({ id: null, state: 'discovering' })
     for (const host of founders) {
       await untilSeen(founders, 'it is counted', async () => (await counted(host, 'network.stranger')) > 0)
-      expect(logged(host, 'network.stranger').map((line) => line.ip)).toContain(stranger.address)
+      expect(logged(host, 'network.stranger').map((line) => line.ip)).toContain(outsider.address)
       const nodes = (await statusOf(host)).nodes.map((node) => node.id)
       expect(nodes).not.toContain(status.self.id)
     }
@@ -143,7 +144,7 @@ describe('on a LAN with a malicious peer (valid network token) and an outsider (
       expect(logged(host, 'node.started')).toHaveLength(1)
       expect(logged(host, 'daemon.rejection')).toEqual([])
       const history = await historyOf(host)
-      // A machine that missed the bootstrap was admitted earlier.
+      // The history may have earlier admissions, of machines that missed the bootstrap.
       const admitted = history.filter(({ cause }) => cause === 'admitted').map(({ node }) => node)
       expect(admitted.at(-1)).toBe(view.get(late.index)?.self.id)
       const ids = honest.map(({ index }) => view.get(index)?.self.id)

@@ -99,7 +99,7 @@ it('`image serve --dhcp` does not offer a new client an IP address that an earli
     await serving.until(IS_SERVING)
     return await askAsFirmware(host, 0, '$ip', ...more)
   }
-  // That machine answers no ping at this address, and a new client even asks for it.
+  // The first machine does not answer pings at its leased address, and the second client requests that address.
   const first = await offered(installed)
   const second = await offered(asking, '-r', first, '-x', '0x3d:ff0001')
   expect(second).toMatch(/^10\.77\./)

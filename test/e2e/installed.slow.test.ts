@@ -37,7 +37,7 @@ const SLOW_MS = 900_000
 const SYSTEM_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 
 /** Mounts overlays, so that installing packages does not modify the test host. */
-const OWN_SYSTEM = `
+const MOUNT_OVERLAYS = `
 for own in usr var; do
   layer=${DISK_PATH}/$own
   mkdir -p $layer/upper $layer/work
@@ -47,7 +47,7 @@ done
 rm -f /usr/sbin/policy-rc.d`
 
 const BUSYBOX = ['sh', 'env', 'readlink', 'sleep', 'cat', 'grep', 'tee', 'ip', 'tar']
-/** Runs a machine with its own LAN for the duration of the script. */
+/** Sets up mounts and a private network in the root directory $0, and runs SCRIPT there with chroot. */
 const MACHINE = `
 set -e
 cd "$0"
@@ -189,7 +189,9 @@ function execaSyncOf(file: string, path: string): { exitCode: number; stderr: st
 }
 
 describe('muster’s unpacked release tarball', () => {
-  /** A root like that of a Kairos image. It has only one static program, so everything else must come with muster. */
+  /**
+   * A root file system like that of a Kairos image. It has only BusyBox, so the tarball must provide all other tools.
+   */
   let root = ''
   let prefix = ''
   /** Runs an installed program without Node in PATH. */
@@ -293,7 +295,7 @@ describe('installed muster packages:', () => {
   /** Runs a command under the systemd of the first machine. */
   const run = (...argv: string[]): Promise<ExecResult> =>
     host(1).exec([...systemd.within(), ...argv], { timeoutMs: TIMEOUT_MS })
-  const must = async (...argv: string[]): Promise<string> => {
+  const runOrFail = async (...argv: string[]): Promise<string> => {
     const { exitCode, stdout, stderr } = await run(...argv)
     expect(exitCode, `${argv.join(' ')}: ${stdout}${stderr}`).toBe(0)
     return `${stdout}\n${stderr}`.trim()
@@ -307,7 +309,7 @@ describe('installed muster packages:', () => {
         timeoutMs: TIMEOUT_MS,
       }),
       host(3).exec(['sh', '-c', wait], { timeoutMs: TIMEOUT_MS }),
-      must('sh', '-c', wait),
+      runOrFail('sh', '-c', wait),
     ])
     expect([second.exitCode, third.exitCode], second.stdout + third.stdout).toEqual([0, 0])
     // A machine that has just returned is ready slightly before the others notice it.
@@ -317,7 +319,7 @@ describe('installed muster packages:', () => {
       { timeoutMs: TIMEOUT_MS },
     )
   }
-  const apt = (verb: string, what: string): Promise<string> => must('apt-get', '--yes', verb, what)
+  const apt = (verb: string, what: string): Promise<string> => runOrFail('apt-get', '--yes', verb, what)
   const debian = (): string => `${SHARED_PATH}/${basename(made.debian)}`
 
   beforeAll(async () => {
@@ -333,7 +335,7 @@ describe('installed muster packages:', () => {
     const shared = join(lab.directory, 'shared')
     for (const file of [made.debian, made.tarball]) cpSync(file, join(shared, basename(file)))
     for (const each of lab.hosts) {
-      await succeeded(each.exec(['sh', '-ec', OWN_SYSTEM]))
+      await succeeded(each.exec(['sh', '-ec', MOUNT_OVERLAYS]))
     }
     const configure = ['install', '-D', '-m', '600', `${SHARED_PATH}/muster.yaml`, '/etc/muster/muster.yaml']
     for (const each of lab.hosts) await each.exec(configure)
@@ -351,8 +353,8 @@ describe('installed muster packages:', () => {
   it('installing the Debian package leaves the muster service inactive until `systemctl enable --now muster` is run', async () => {
     await apt('install', debian())
     expect((await run('systemctl', 'is-active', 'muster')).stdout).toBe('inactive')
-    await must('systemctl', 'enable', '--now', 'muster')
-    expect(await must('muster', 'status')).toContain('node-1')
+    await runOrFail('systemctl', 'enable', '--now', 'muster')
+    expect(await runOrFail('muster', 'status')).toContain('node-1')
     expect(await pidOf('muster')).toMatch(/^\d+$/)
   })
 
@@ -372,10 +374,10 @@ describe('installed muster packages:', () => {
   it('the etcdctl commands from the `muster kubeconfig` hint and from the manual report a healthy etcd', async () => {
     const output = (await run('muster', 'kubeconfig')).stderr
     const line = /`(ETCDCTL_API=3 [^`]+)`/.exec(output)?.[1] ?? ''
-    expect(await must('sh', '-c', line)).toContain('is healthy')
+    expect(await runOrFail('sh', '-c', line)).toContain('is healthy')
     const page = readFileSync(join(ROOT, 'docs/kubernetes.md'), 'utf8')
     const example = /```sh\n\s*(cd \/run\/muster\.run[^`]+)```/.exec(page)?.[1] ?? ''
-    expect((await must('sh', '-c', example)).match(/is healthy/g)).toHaveLength(3)
+    expect((await runOrFail('sh', '-c', example)).match(/is healthy/g)).toHaveLength(3)
   })
 
   it('`muster bundle make` rebuilds the release tarball from the installed files, and another machine can download that tarball with `muster bundle fetch`', async () => {
@@ -390,13 +392,13 @@ describe('installed muster packages:', () => {
     expect(listed(unpacked)).toEqual(listed(made.tarball).toSorted())
     const output = await third('muster', 'bundle', 'load', carried)
     const [, word = '', file = ''] = /muster bundle fetch ((\S+)@sha256:\S+) && tar/.exec(output) ?? []
-    await must('sh', '-c', `cd ${DISK_PATH} && muster bundle fetch ${word}`)
-    expect(await must('sha256sum', `${DISK_PATH}/${file}`)).toContain(word.slice(-64))
+    await runOrFail('sh', '-c', `cd ${DISK_PATH} && muster bundle fetch ${word}`)
+    expect(await runOrFail('sha256sum', `${DISK_PATH}/${file}`)).toContain(word.slice(-64))
   })
 
   it('a package update restarts the daemon but not etcd', async () => {
     const before = [await pidOf('muster'), await pidOf('etcd')]
-    await must('apt-get', '--yes', '--reinstall', 'install', debian())
+    await runOrFail('apt-get', '--yes', '--reinstall', 'install', debian())
     await until('another daemon', async () => !['', before[0]].includes(await pidOf('muster')), {
       timeoutMs: TIMEOUT_MS,
     })
@@ -408,19 +410,19 @@ describe('installed muster packages:', () => {
     const etcd = await pidOf('etcd')
     expect(await apt('remove', 'muster')).toContain('still a member of its cluster')
     expect([await pidOf('muster'), await pidOf('etcd')]).toEqual(['', etcd])
-    await must('test', '-e', '/etc/default/muster')
+    await runOrFail('test', '-e', '/etc/default/muster')
     expect(await apt('purge', 'muster')).toContain('/var/lib/muster is kept')
-    await must('test', '-e', '/var/lib/muster/etcd')
+    await runOrFail('test', '-e', '/var/lib/muster/etcd')
     // The stored keys are useless without the configuration.
-    await must('sh', '-c', 'test -e /var/lib/muster/configuration-*/muster.yaml')
+    await runOrFail('sh', '-c', 'test -e /var/lib/muster/configuration-*/muster.yaml')
     for (const gone of ['/etc/muster', '/etc/default/muster', '/etc/init.d/muster'])
-      await must('test', '!', '-e', gone)
+      await runOrFail('test', '!', '-e', gone)
   })
 
   it('`muster reset` stops etcd, deletes the mesh interface and moves the node’s data to another directory, even if no daemon is running', async () => {
     await apt('install', debian())
     // Purging removed the configuration.
-    const reset = await must('muster', 'reset', '--yes', '--state', '/var/lib/muster')
+    const reset = await runOrFail('muster', 'reset', '--yes', '--state', '/var/lib/muster')
     expect(reset).toMatch(/^stopped etcd and muster0; moved to /)
     expect(await pidOf('etcd')).toBe('')
     expect((await run('ip', 'link', 'show', 'muster0')).exitCode).not.toBe(0)

@@ -73,7 +73,7 @@ describe('a nine-machine cluster with one configured peer address and no multica
         .map(({ self }) => self.id)
       expect(servers.toSorted()).toEqual(before.toSorted())
     }
-    // A machine that missed the bootstrap was admitted earlier.
+    // The history may have earlier admissions, of machines that missed the bootstrap.
     const admitted = (await historyOf(late)).filter(({ cause }) => cause === 'admitted')
     const own = view.get(late.index)?.self.id
     expect(admitted.filter(({ node }) => node === own)).toHaveLength(1)

@@ -1,6 +1,6 @@
 /**
- * One image like Kairos' official ones: musl and busybox, without iproute2, WireGuard's tools or Node, and
- * with /usr/local covered by the persistent partition.
+ * All machines run an image that resembles the official Kairos images. It has musl and BusyBox, but no iproute2,
+ * WireGuard tools or Node. The persistent partition is mounted over /usr/local.
  */
 import { mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -80,7 +80,7 @@ it('a remote operator reads a guarded command’s output from each machine, with
   expect(output).not.toContain(cluster.token)
 })
 
-it('a remote `muster config set` rejects a too low `max_nodes` with the same error message with and without --dry-run', async () => {
+it('a remote `muster config set` rejects a `max_nodes` below the member count, and --dry-run prints the same error', async () => {
   const [tried, real] = [
     await type('config', 'set', 'max_nodes', '2', '--dry-run'),
     await type('config', 'set', 'max_nodes', '2', '--yes'),
@@ -95,7 +95,7 @@ it('a remote `muster node reset` of a server is refused while another server is 
   await untilReady(members)
 
   await away.stop()
-  // The leader answers the command, so its view counts.
+  // The leader decides whether to refuse the command, so wait until the leader notices the stopped server.
   await untilSeen(members, 'the leader sees a machine as unreachable', async () =>
     (await Promise.all([witness, target].map(statusOf))).some(
       ({ self, cluster, nodes }) => cluster.leader === self.id && nodes.some(({ alive }) => !alive),

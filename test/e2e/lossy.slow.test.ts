@@ -7,12 +7,12 @@ it('three sites with high latency and 10% packet loss form a cluster with a work
   onTestFinished,
 }) => {
   // Each path crosses two routers, and each router drops 5%.
-  const line = { nat: 'port-restricted', delayMs: 40, lossPercent: 5 } as const
+  const uplink = { nat: 'port-restricted', delayMs: 40, lossPercent: 5 } as const
   const sites = await createSites([
     { nat: null, machines: [1] },
-    { ...line, machines: [2] },
-    { ...line, machines: [3] },
-    { ...line, machines: [4] },
+    { ...uplink, machines: [2] },
+    { ...uplink, machines: [3] },
+    { ...uplink, machines: [4] },
   ])
   const discovery = { peers: [sites.addressOf(1)] }
   const cluster = await createCluster({

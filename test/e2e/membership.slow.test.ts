@@ -83,7 +83,7 @@ describe('in a cluster of three servers and an agent,', () => {
     expect(causes).toEqual(expect.arrayContaining(['datastore-left', 'left', 'promote', 'joined']))
   })
 
-  it('a revoked node is disconnected within ten seconds and cannot rejoin', async () => {
+  it('a revoked node is disconnected from the mesh, and is not readmitted automatically after `muster reset`', async () => {
     const [out, ...others] = atLeast(
       1,
       hosts.filter((host) => host !== server(0)),
@@ -98,7 +98,7 @@ describe('in a cluster of three servers and an agent,', () => {
       ),
     )
     for (const host of others) {
-      // The mesh follows the plan a moment later.
+      // The daemon updates the mesh shortly after the plan changes.
       await untilSeen([host], `${out.name} answers ${host.name} no more`, async () => {
         const { exitCode } = await host.exec(['ping', '-c', '1', '-W', '1', address])
         return exitCode !== 0

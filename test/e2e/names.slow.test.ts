@@ -40,7 +40,7 @@ describe.each([
     }
   })
 
-  it('resolve a member’s host name even while the daemon is stopped, but not after that member is removed', async () => {
+  it('keep resolving a member’s name while the daemon is stopped, and stop resolving the name once the member is removed', async () => {
     const [one, two, three] = [1, 2, 3].map((index) => cluster.host(index)) as [LabHost, LabHost, LabHost]
     await one.kill9()
     expect(await lookUp(one, `${three.name}.lab.muster`)).not.toBe('')

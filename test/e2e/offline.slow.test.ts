@@ -75,7 +75,7 @@ it('machines without internet access start their datastore after `muster bundle 
     expect(stdout).toMatch(/^etcd\netcdctl\netcdctl version: 3/)
   }
   const fetched = hosts.flatMap((each) => logged(each, 'content.fetched'))
-  // The first one may have asked the others just before.
+  // Both other machines download the archive from peers. The machine that loads the bundle may log a download too.
   expect(fetched.length).toBeGreaterThanOrEqual(2)
   expect(fetched.filter(({ fromOrigin }) => fromOrigin !== 0)).toEqual([])
 })

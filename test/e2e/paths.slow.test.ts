@@ -12,7 +12,7 @@ import {
   untilView,
 } from './cluster.ts'
 
-/** Each site's last machine. */
+/** The indexes of the machines behind NAT, named after their site's type of router. */
 const [FULL_CONE, DOUBLE, SYMMETRIC, TCP_ONLY] = [3, 4, 5, 6] as const
 
 describe('machines behind NAT routers', () => {

@@ -101,7 +101,7 @@ describe('a real Prometheus', () => {
     for (const close of closing.reverse()) await close()
   })
 
-  it('accepts muster’s metrics in `promtool check metrics`', async () => {
+  it('finds no errors in muster’s metrics with `promtool check metrics`', async () => {
     const metrics = await new UnhealthyDaemon(busyStatus()).metrics()
     const { exitCode, stdout, stderr } = await execa('promtool', ['check', 'metrics'], {
       input: metrics,
@@ -178,7 +178,7 @@ describe('a real Prometheus', () => {
   })
 
   it('returns data for every query of the Grafana dashboard', async () => {
-    // A rate takes two samples.
+    // rate() returns no data until Prometheus has scraped twice.
     await eventually(async () => {
       for (const { title, targets } of panels) {
         for (const { expr: asked } of targets) {

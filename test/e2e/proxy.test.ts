@@ -1,4 +1,4 @@
-/** Real daemons and an operator whose firewalls allow no connection except to a real tinyproxy. */
+/** The firewalls of the machines and of the operator's computer allow connections only to a real tinyproxy. */
 import { expect, it } from 'vitest'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { outputOf } from '../../lab/machines/remote-site.ts'

@@ -1,10 +1,10 @@
-/** One address is configured, the others are not. */
+/** Only the first machine's address is in `discovery.peers`. The other two machines discover each other through it. */
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { commonLeader } from '../../lab/machines/view.ts'
 import { type Cluster, createCluster, statusOf, untilReady, untilView } from './cluster.ts'
 
-/** libp2p treats documentation ranges as private. No traffic leaves the lab. */
+/** Uses a public range, because libp2p treats documentation ranges as private. No traffic leaves the lab. */
 const publicAddress = ({ index }: LabHost): string => `44.0.0.${index}`
 
 let cluster: Cluster
@@ -25,9 +25,9 @@ beforeAll(async () => {
 afterAll(() => cluster.lab.destroy())
 
 it('two machines with public IP addresses still agree on a leader if the third machine, through which they discovered each other, loses power', async () => {
-  const written = cluster.host(1)
-  const { name } = (await statusOf(written)).self
-  await cluster.lab.powerOff(written)
+  const configuredPeer = cluster.host(1)
+  const { name } = (await statusOf(configuredPeer)).self
+  await cluster.lab.powerOff(configuredPeer)
   await untilView(
     [2, 3].map(cluster.host),
     'a leader sees it as unreachable',

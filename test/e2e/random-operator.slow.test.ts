@@ -1,6 +1,6 @@
 /**
- * TEST_SEED=N selects another seed, and TEST_LONG=1 makes it longer. TEST_TRACE=1 prints each step
- * as it is taken. lab/operator/steps.ts says what a seed means.
+ * TEST_SEED=N selects another random sequence, TEST_LONG=1 runs three rounds instead of one, and TEST_TRACE=1 prints
+ * each step. lab/operator/steps.ts generates the steps from the seed.
  */
 import { expect, it } from 'vitest'
 import { RandomOperator } from '../../lab/operator/run.ts'

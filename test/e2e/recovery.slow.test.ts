@@ -1,4 +1,4 @@
-/** `muster snapshot recover` with complete daemons, the real etcd and a fake bucket. The tests build on each other. */
+/** Tests `muster snapshot recover` with real daemons, the real etcd and a fake bucket. The tests must run in order. */
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { newToken } from '../../lab/machines/configuration.ts'

@@ -22,7 +22,7 @@ import { useSharedDirectory } from '../directories.ts'
 import { by } from '../host/os/engines/fake.ts'
 import { bootableTree, containerOf, indexOf, tarOf, writeLayout } from '../host/os/images/containers.ts'
 
-/** `sesame` in bcrypt, the only form that the registry takes. */
+/** An htpasswd file with the password `sesame`. The registry accepts only bcrypt hashes. */
 const PASSWORDS = 'robot:$2b$04$lnyJxHhHWqrC6y7PEv6mKOs25kcO9UoNH7SXmSzrh7eN0LTJICdna\n'
 const { signal } = new AbortController()
 

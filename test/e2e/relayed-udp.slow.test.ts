@@ -24,8 +24,8 @@ const STRICT = `table inet strict {
     oifname muster0 accept; tcp dport 7946 accept; udp dport { 7946, 51871 } accept; }
 }`
 
-/** Rules that a killed daemon of release b34da5e0 leaves behind. They divert datagrams from the next daemon. */
-const LEFT = ['muster-relay-7946', 'muster-muster0'].map(
+/** nftables tables that a killed daemon of an older release leaves behind. They block the next daemon's UDP port. */
+const STALE_TABLES = ['muster-relay-7946', 'muster-muster0'].map(
   (name) => `table ip ${name} { chain in { type filter hook input priority 0; udp dport 7946 drop; }; }`,
 )
 
@@ -63,7 +63,7 @@ describe('a member that relays mesh traffic for other machines', () => {
 
   it('relays UDP on an IP address that was added after its daemon started', async () => {
     const relay = cluster.host(RELAY)
-    await run(relay, ['nft', '-f', '-'], LEFT.join('\n'))
+    await run(relay, ['nft', '-f', '-'], STALE_TABLES.join('\n'))
     await relay.startDaemon()
     await run(relay, ['ip', 'address', 'add', `${LATE_ADDRESS}/24`, 'dev', 'eth0'])
     await startAll([cluster.host(ONE), cluster.host(OTHER)])

@@ -47,7 +47,7 @@ it('two machines that lose their direct connection relay their mesh UDP traffic 
   await startAll(lab.hosts)
   const view = await untilReady(lab.hosts)
   const [one, two] = [host(1), host(2)]
-  // Traffic makes a dead path noticeable.
+  // Send traffic, so that the daemons notice when the direct path fails.
   one.spawn(['ping', '-i', '0.5', view.get(2)?.self.address ?? ''])
   for (const [here, there] of [
     [one, two],

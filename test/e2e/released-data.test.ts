@@ -1,4 +1,4 @@
-/** Opens released volume repositories and a LUKS2 header with the real restic, cryptsetup, clevis and tang. */
+/** Opens volume backups and a LUKS2 header of earlier releases with the real restic, cryptsetup, clevis and tang. */
 import { cpSync, readdirSync, readFileSync, readlinkSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
@@ -75,7 +75,7 @@ it('a disk encrypted by muster 0.3.0 can still be unlocked with its recovery key
   const { key } = await new TangKeys(places).offerFor('a')
   expect((await new Luks(places.device).read()).bindings).toMatchObject([{ owner: 'a', key }])
 
-  // The binding fixes the port, so each test process uses a loopback address of its own.
+  // The port is stored in the binding and cannot vary, so each test process uses its own loopback address.
   const host = [127, 64 + (process.pid >> 16), (process.pid >> 8) & 255, process.pid & 255].join('.')
   const address = `${host}:${UNLOCK_SERVER_PORT}`
   const tang = execa(

@@ -1,4 +1,4 @@
-/** An office manages three real daemons behind a symmetric NAT through a rendezvous. */
+/** A remote operator manages three real daemons behind a symmetric NAT through a rendezvous. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { assert, expect, it } from 'vitest'

@@ -40,13 +40,13 @@ beforeAll(async () => {
 })
 afterAll(() => cluster.lab.destroy())
 
-it('an operator key can run remote commands only after it is added to the cluster, and until it is removed', async () => {
+it('remote commands are accepted only while the operator’s key is in the cluster’s list of operator keys', async () => {
   const [first, second] = members
   if (first === undefined || second === undefined) throw new Error('there are three')
   const [operator, guest] = [await newKey('boss.pem'), await newKey('guest.pem')]
 
-  const stranger = await addContext('shop', 'boss.pem', ['--yes'])
-  expect([stranger.exitCode, stranger.stderr]).toEqual([
+  const unauthorized = await addContext('shop', 'boss.pem', ['--yes'])
+  expect([unauthorized.exitCode, unauthorized.stderr]).toEqual([
     1,
     expect.stringContaining('is not authorized for the cluster'),
   ])

@@ -1,6 +1,6 @@
 /**
- * The configured address is that of muster's rendezvous server or of a go-libp2p DHT. For the latter, set
- * MUSTER_GO_DHT to the binary built from the go-dht folder.
+ * Machines discover each other through muster's rendezvous server or through a go-libp2p DHT server. To test the DHT
+ * server, set MUSTER_GO_DHT to the binary built from the go-dht folder.
  */
 
 import { existsSync, readFileSync } from 'node:fs'
@@ -25,7 +25,7 @@ import {
 
 const run = (host: LabHost, script: string) => succeeded(host.exec(['sh', '-ec', script]))
 
-/** Each machine has its own LAN, with this router in it. No multicast leaves a LAN. */
+/** Puts each machine in its own LAN, and connects the LANs through `router`, which does not forward multicast. */
 async function routed(lab: Lab, router: LabHost, machines: readonly LabHost[]): Promise<void> {
   const lanOf = ({ index }: LabHost): string => `10.${100 + index}.0`
   await run(
@@ -47,8 +47,8 @@ async function routed(lab: Lab, router: LabHost, machines: readonly LabHost[]): 
   await lab.cut(...machines.map((host) => [host]))
 }
 
-/** The program prints its addresses first. */
-async function served(host: LabHost, argv: readonly string[]): Promise<string> {
+/** Starts a discovery server on the host, and returns the address that the server prints at start-up. */
+async function startDiscoveryServer(host: LabHost, argv: readonly string[]): Promise<string> {
   const file = `${DISK_PATH}/addresses`
   const started = host.spawn(['sh', '-c', `exec "$@" > ${file}`, 'sh', ...argv])
   expect(started.pid).toBeDefined()
@@ -68,14 +68,14 @@ const rendezvousServer = async (): Promise<readonly string[]> => [
 ]
 const otherDht = process.env.MUSTER_GO_DHT
 if (otherDht === undefined) leaveOut('three machines meet at another program’s DHT', 'MUSTER_GO_DHT')
-const PLACES: Readonly<Record<string, () => Promise<readonly string[]>>> = {
+const DISCOVERY_SERVERS: Readonly<Record<string, () => Promise<readonly string[]>>> = {
   'muster’s rendezvous': rendezvousServer,
   ...(otherDht === undefined
     ? {}
     : { 'another program’s DHT': () => Promise.resolve([otherDht, '/ip4/0.0.0.0/tcp/4001']) }),
 }
 
-describe.each(Object.entries(PLACES))(
+describe.each(Object.entries(DISCOVERY_SERVERS))(
   'three machines on separate LANs that know the address of %s',
   (_name, argv) => {
     let cluster: Cluster
@@ -88,7 +88,7 @@ describe.each(Object.entries(PLACES))(
       if (router === undefined) throw new Error('the lab has no host')
       machines = others
       await routed(cluster.lab, router, machines)
-      const address = await served(router, await argv())
+      const address = await startDiscoveryServer(router, await argv())
       upArguments = cluster.upWith('afar', { discovery: { mdns: true, rendezvous: [address] } })
     })
     afterAll(() => cluster.lab.destroy())
@@ -111,7 +111,7 @@ it('three sites behind NAT form one cluster through a rendezvous', async ({ onTe
   const cluster = await createCluster({ name: 'homes', hosts: 4, expect: 3, topology: sites })
   onTestFinished(() => cluster.lab.destroy())
   const homes = [ONE, OTHER, SYMMETRIC].map(cluster.host)
-  const address = await served(cluster.host(POINT), await rendezvousServer())
+  const address = await startDiscoveryServer(cluster.host(POINT), await rendezvousServer())
   const upArguments = cluster.upWith('homes', { discovery: { mdns: true, rendezvous: [address] } })
   await Promise.all(homes.map((host) => host.startDaemon({ upArguments })))
   genesisOf(await untilReady(homes))
@@ -138,7 +138,7 @@ it('two sites whose NATs rewrite source ports get a direct mesh connection with 
   const cluster = await createCluster({ name: 'ports', hosts: 3, expect: 2, topology: sites })
   onTestFinished(() => cluster.lab.destroy())
   const homes = [ONE, OTHER].map(cluster.host)
-  const address = await served(cluster.host(POINT), await rendezvousServer())
+  const address = await startDiscoveryServer(cluster.host(POINT), await rendezvousServer())
   const upArguments = cluster.upWith('ports', { discovery: { mdns: true, rendezvous: [address] } })
   await Promise.all(homes.map((host) => host.startDaemon({ upArguments })))
   await untilReady(homes)

@@ -1,4 +1,4 @@
-/** Reboots are power cycles that end the datastore's members, too. Five machines; ten with TEST_LONG=1. */
+/** A reboot is a power cycle, which also stops etcd. The tests use five machines, or ten with TEST_LONG=1. */
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
@@ -16,7 +16,7 @@ import { TEST_LONG } from '../options.ts'
 import { type Cluster, createCluster, historyOf, keys, TIMEOUT_MS, untilReady } from './cluster.ts'
 
 const HOSTS = TEST_LONG ? 10 : 5
-/** Each machine reboots once, and proves healthy for ten seconds. */
+/** The timeout of a rollout, in which each machine reboots once and must then stay healthy for ten seconds. */
 const ROLLOUT_MS = HOSTS * 60_000
 
 describe('a rollout of the operating system', () => {
@@ -44,7 +44,7 @@ describe('a rollout of the operating system', () => {
     ]
     await succeeded(first().host.muster(['upgrade', ...words, '--yes', '--why', 'a test']))
   }
-  const goBack = (why: string) => succeeded(first().host.muster(['rollout', 'rollback', '--why', why]))
+  const rollBack = (why: string) => succeeded(first().host.muster(['rollout', 'rollback', '--why', why]))
   const versions = (): (string | null)[] => hosts.map((host) => machines.running(host))
   const first = (): DatastoreServer => defined(servers[0])
   const isServer = (host: LabHost): boolean => servers.some((server) => server.host === host)
@@ -83,8 +83,8 @@ describe('a rollout of the operating system', () => {
   }, async () => {
     const writer = new DatastoreWriter(servers, keys, 'rollout')
     await upgrade(make('v2'))
-    // Cut the leader's power before the first server reboots, so that the state in which the lock was granted no
-    // longer holds.
+    // Cut the leader's power after the first server gets the disruption lock, but before that server reboots. The
+    // health check that allowed the reboot is then out of date.
     const holder = await until('a server is mid-step', () => holderIn(watch.view), {
       timeoutMs: ROLLOUT_MS,
     })
@@ -112,7 +112,7 @@ describe('a rollout of the operating system', () => {
   }, async () => {
     await untilReady(hosts)
     const writer = new DatastoreWriter(servers, keys, 'back')
-    await goBack('v2 loses the till')
+    await rollBack('v2 loses the till')
     expect(await ended(2)).toBe('done')
     expect(versions()).toEqual(hosts.map(() => 'v1'))
     expect(downs.most.servers).toBe(1)
@@ -148,7 +148,7 @@ describe('a rollout of the operating system', () => {
     const { problems = [] } = watch.view.get(victim.index) ?? {}
     expect(problems.map(({ code }) => code)).toEqual(expect.arrayContaining(['os.halted', 'os.fell-back']))
 
-    await goBack('v3 dies')
+    await rollBack('v3 dies')
     expect(await ended(4)).toBe('done')
     expect(versions()).toEqual(hosts.map(() => 'v1'))
     expect(downs.most.servers).toBe(1)

@@ -11,8 +11,8 @@ const WAIT_MS = 180_000
 let cluster: Cluster
 afterEach(() => cluster.lab.destroy())
 
-/** As if the disk had moved into another machine. */
-function becomeAnother(host: LabHost): void {
+/** Changes the machine ID and the product UUID, to simulate moving the disk to other hardware. */
+function changeHardwareIds(host: LabHost): void {
   const home = join(host.place.stateDirectory, '../..')
   for (const [file, id] of [
     ['machine-id', 'd'.repeat(31)],
@@ -24,7 +24,7 @@ function becomeAnother(host: LabHost): void {
 describe('the previous network token after a token rotation', () => {
   it('does not let a new machine join, even if the cluster’s only server has since been moved to other hardware', async () => {
     cluster = await createCluster({ name: 'rotated', hosts: 2, expect: 1 })
-    const [server, stranger] = [cluster.host(1), cluster.host(2)]
+    const [server, outsider] = [cluster.host(1), cluster.host(2)]
     await server.startDaemon()
     await untilReady([server])
     const { stdout: pinned } = await server.muster(['token', 'pin', '--config', CONFIG_PATH])
@@ -32,17 +32,17 @@ describe('the previous network token after a token rotation', () => {
 
     await server.stop()
     await cluster.lab.powerOff(server)
-    becomeAnother(server)
+    changeHardwareIds(server)
     await cluster.lab.powerOn(server)
     await server.startDaemon()
     await server.untilStatus('the node is blocked', ({ self }) => self.stage === 'blocked', WAIT_MS)
-    await stranger.startDaemon({ upArguments: cluster.upWith('pinned', { token: pinned.trim() }) })
+    await outsider.startDaemon({ upArguments: cluster.upWith('pinned', { token: pinned.trim() }) })
     // The machines discover each other, and the server rejects the outsider.
-    await untilSeen([server, stranger], 'they met', () => logged(stranger, 'network.stranger').length > 0)
+    await untilSeen([server, outsider], 'they met', () => logged(outsider, 'network.stranger').length > 0)
     await succeeded(server.muster(['adopt']))
     const ready = await server.untilStatus('it is ready', ({ self }) => self.stage === 'ready', WAIT_MS)
     expect(ready.nodes.map(({ name }) => name)).toEqual(['node-1'])
-    expect((await statusOf(stranger)).cluster.id).toBeNull()
+    expect((await statusOf(outsider)).cluster.id).toBeNull()
   })
 
   it('still admits a member that was offline during the rotation', async () => {
@@ -51,15 +51,15 @@ describe('the previous network token after a token rotation', () => {
     for (const host of both) await host.startDaemon()
     await untilReady(both)
     const isFirst = (await statusOf(both[0])).self.role === 'server'
-    const [server, sleeper] = isFirst ? both : [both[1], both[0]]
-    await cluster.lab.powerOff(sleeper)
+    const [server, offlineMember] = isFirst ? both : [both[1], both[0]]
+    await cluster.lab.powerOff(offlineMember)
     await succeeded(server.muster(['token', 'rotate', '--yes']))
     const { stdout: pinned } = await server.muster(['token', 'pin'])
     await server.stop()
     await server.startDaemon({ upArguments: cluster.upWith('new', { token: pinned.trim() }) })
     await server.untilStatus('it is ready', ({ self }) => self.stage === 'ready', WAIT_MS)
-    await cluster.lab.powerOn(sleeper)
-    await sleeper.startDaemon()
-    await untilReady([server, sleeper])
+    await cluster.lab.powerOn(offlineMember)
+    await offlineMember.startDaemon()
+    await untilReady([server, offlineMember])
   })
 })

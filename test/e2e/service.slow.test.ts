@@ -1,4 +1,4 @@
-/** Writes the slot partition under the unit's restrictions, as far as they can be reproduced without systemd. */
+/** Tests muster's systemd units. setpriv reproduces a unit's restrictions, so that the tests need no systemd. */
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'

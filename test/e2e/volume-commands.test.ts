@@ -34,7 +34,7 @@ const fails = async (line: string, message: string) =>
   expect(await muster(line)).toMatchObject({ code: 1, stderr: expect.stringContaining(message) })
 const sh = async (script: string) => (await execa('sh', ['-ec', script], { cwd: lab().directory })).stdout
 
-/** Returns a kubeconfig. */
+/** Serves the fake Kubernetes API over HTTPS, and returns a kubeconfig for it. */
 async function serve(kubernetes: FakeKubernetes): Promise<string> {
   const authority = await createAuthority('volumes')
   const { crt, key } = await sign(authority, {
@@ -60,7 +60,7 @@ async function serve(kubernetes: FakeKubernetes): Promise<string> {
   return JSON.stringify({ clusters: [{ cluster }], users: [{ user }] })
 }
 
-/** Starts the servers `a` and `b`, and returns `a`, to which the commands go. With `s3`, they are a recovery drill. */
+/** Starts the servers `a` and `b`, and returns `a`, which receives the commands. `s3` enables a recovery drill. */
 async function startServers(
   kubernetes: FakeKubernetes,
   kind = 'k3s',

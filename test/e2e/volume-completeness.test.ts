@@ -43,7 +43,7 @@ it('a volume backup includes btrfs subvolumes and file systems mounted inside th
   )
 })
 
-it('a volume restore recreates the holes of a sparse file, and needs disk space for the file’s full size only with restic before 0.15 (volume.sparse)', async () => {
+it('a volume restore keeps a sparse file sparse, but restic before 0.15 needs free space for the file’s full size (volume.sparse)', async () => {
   await using rig = await createRig({ size: '32M' })
   await rig.sh('yes | head -c 3M >0; for n in $(seq 20); do ln 0 $n; done; truncate -s 33M index', rig.path)
   const { restoresSparse } = await requireRestic(PACE)

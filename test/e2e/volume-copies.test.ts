@@ -14,7 +14,7 @@ import { parseMountInfo } from '../../src/host/base/files/mounts.ts'
 
 const soon = { timeout: 120_000, interval: 100 }
 const started = (rig: Rig) => expect.poll(() => writersOf(rig.path, rig.cgroups), soon).toHaveLength(1)
-/** Waits until the files are old enough for the mirror to trust their timestamps. */
+/** Waits until the files are old enough that a backup relies on their timestamps to detect changes. */
 const settled = (rig: Rig) =>
   expect
     .poll(() => rig.sh('find . -newerct "4 seconds ago"', rig.path), { ...soon, interval: 1_000 })

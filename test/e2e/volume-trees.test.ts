@@ -1,4 +1,4 @@
-/** A seeded property test: after random changes, the mirror and each restored backup equal the volume. */
+/** A seeded property test: after random changes, the staging copy and each restored backup equal the volume. */
 import { randomUUID } from 'node:crypto'
 import { mkdirSync, realpathSync, symlinkSync } from 'node:fs'
 import { execa } from 'execa'
@@ -12,7 +12,7 @@ import { TEST_SEED } from '../options.ts'
 const SEEDS = [TEST_SEED]
 const ROUNDS = 9
 
-/** Applies changes of the form [operation, a, b], where the numbers select the paths. Then describes the trees. */
+/** Applies changes of the form [operation, a, b], where a and b select paths. Then prints each file's attributes. */
 const SCRIPT = String.raw`
 import errno, json, os, random, shutil, stat, sys, zlib
 M = 2**20
@@ -73,7 +73,7 @@ const CP = { GNU: '/bin/cp', Rust: process.env.RUST_CP ?? '/usr/lib/cargo/bin/co
 it.each(SEEDS.flatMap((seed) => Object.entries(CP).map(([name, cp]) => [seed, name, cp] as const)))(
   'volume backups preserve contents, links, holes, owners, modes, times and xattrs (random seed %i, cp implementation: %s)',
   async (seed, _, cp) => {
-    // This clock is ahead, so the mirror trusts recent timestamps and copies only the changes.
+    // This clock is ahead, so that even new files look old enough for change detection by timestamp.
     const clock = { ...SYSTEM_CLOCK, now: () => Date.now() + 60_000 }
     await using rig = await createRig({ clock, type: seed % 2 === 1 ? 'ext4' : 'btrfs' })
     mkdirSync(`${rig.scratch}/bin`)

@@ -15,7 +15,7 @@ beforeAll(async () => {
 const configOf = (keys: string) =>
   read([files.write('muster.yaml', `muster: {token: ${TOKEN}, ${keys}}`)], { mayBeMember: true })
 
-function told(keys: string, settings: ClusterSettings): string[] {
+function mismatches(keys: string, settings: ClusterSettings): string[] {
   const own = configOf(keys)
   return configDiffers({ ...own.settings, unsaid: own.unsaid }, { ...plan, settings }).flatMap(
     ({ message }) => message.replace(/^.*?: /, '').split('; '),
@@ -28,12 +28,12 @@ const LATER = `address: 192.0.2.10, admission: approve, replace_after: never, di
   agent: {args: [--debug]}, registry: true, manifests: [{name: shop, checksum: ${SUM}}]}`
 
 test('no configuration mismatch is reported for a setting that the cluster has but a machine’s configuration file omits', () => {
-  expect(told('', configOf(LATER).settings.cluster)).toEqual([])
+  expect(mismatches('', configOf(LATER).settings.cluster)).toEqual([])
 })
 
 test('the report of a mismatch between a machine’s configuration file and the cluster’s settings names each key that differs', () => {
   const keys = 'replace_after: 10m, distribution: {version: v1.36.3+k3s1, args: [], env: {A: b}}'
-  expect(told(keys, configOf(LATER).settings.cluster)).toEqual([
+  expect(mismatches(keys, configOf(LATER).settings.cluster)).toEqual([
     'replace_after is 600s here, never in the cluster',
     'distribution.version is v1.36.3+k3s1 here, v1.36.4+k3s1 in the cluster',
     'different distribution.args',
@@ -41,7 +41,7 @@ test('the report of a mismatch between a machine’s configuration file and the 
 })
 
 test('a configuration mismatch is reported if a machine’s configuration file sets an optional key, such as `address`, that is unset in the cluster', () => {
-  expect(told(LATER, configOf('').settings.cluster)).toEqual(
+  expect(mismatches(LATER, configOf('').settings.cluster)).toEqual(
     expect.arrayContaining([
       'address is 192.0.2.10 here, none in the cluster',
       'different distribution.manifests',
@@ -50,5 +50,5 @@ test('a configuration mismatch is reported if a machine’s configuration file s
 })
 
 test('a missing file in a member’s `distribution.manifests` causes neither an error nor a report of a configuration mismatch', () => {
-  expect(told('distribution: {manifests: [gone.yaml]}', configOf(LATER).settings.cluster)).toEqual([])
+  expect(mismatches('distribution: {manifests: [gone.yaml]}', configOf(LATER).settings.cluster)).toEqual([])
 })

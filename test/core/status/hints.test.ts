@@ -15,7 +15,7 @@ import {
   type TestWorld,
 } from '../harness.ts'
 
-const found = (world: TestWorld, actor: Actor, code: string) =>
+const findProblem = (world: TestWorld, actor: Actor, code: string) =>
   statusIn(world, actor).problems.find((problem) => problem.code === code)
 
 /** Runs the command from a hint on a server. */
@@ -46,16 +46,16 @@ describe('the hint in the status', () => {
     expect(statusIn(world, newcomer).problems).toEqual([])
     expect(statusIn(world, newcomer).cluster.state).toBe('formed')
     expect(statusIn(world, newcomer).waitingFor[0]).toContain('an operator to approve this node')
-    follow(world, found(world, server, 'node.pending')?.hint ?? '')
+    follow(world, findProblem(world, server, 'node.pending')?.hint ?? '')
     world.until(() => statusIn(world, newcomer).self.stage === 'ready')
-    expect(found(world, server, 'node.pending')).toBeUndefined()
+    expect(findProblem(world, server, 'node.pending')).toBeUndefined()
   })
 
   test('gives a command that makes an agent eligible for promotion if no agent may replace a failed server', async () => {
     const cluster = { ...NONE, promote: 'founders' } as const
     const world = await formed({ count: 4, expect: 3, off: (i) => i === 3, cluster })
     const lost = defined(followersOf(world)[0])
-    const hint = () => found(world, leaderOf(world), 'server.no-spare')?.hint
+    const hint = () => findProblem(world, leaderOf(world), 'server.no-spare')?.hint
     world.switchOff(lost)
     world.until(() => hint() !== undefined)
     expect(hint()).toMatch(/server back.*add a machine/)
@@ -67,7 +67,7 @@ describe('the hint in the status', () => {
     world.until(() => hint() === undefined)
   })
 
-  test('gives a command that lowers the severity of secrets.exposed, the warning about a revoked server, to "info"', async () => {
+  test('for secrets.exposed suggests rotating the token after a server is revoked, and the rotation lowers the severity to "info"', async () => {
     const world = await formed({ count: 4, cluster: NONE })
     const server = world.actors.find(
       (actor) => actor !== leaderOf(world) && planIn(actor).plan.voters.includes(actor.id),
@@ -76,11 +76,11 @@ describe('the hint in the status', () => {
     const command = { verb: 'revoke', node: server.id } as const
     sendCommand(world, leaderOf(world), command, { request: 'out' })
     world.until(() => planIn(leaderOf(world)).plan.act === null && server.state.blocked !== null)
-    const exposed = found(world, leaderOf(world), 'secrets.exposed')
+    const exposed = findProblem(world, leaderOf(world), 'secrets.exposed')
     expect(exposed?.severity).toBe('warning')
     follow(world, exposed?.hint ?? '')
     world.pass(2_000)
-    expect(found(world, leaderOf(world), 'secrets.exposed')?.severity).toBe('info')
+    expect(findProblem(world, leaderOf(world), 'secrets.exposed')?.severity).toBe('info')
   })
 
   test('suggests `muster token pin` and then `muster reset` if this machine was removed from the cluster', async () => {
@@ -102,7 +102,7 @@ describe('the hint in the status', () => {
     world.pass(10_000)
     const wrong = world.actor(2)
     for (const actor of world.actors)
-      expect(found(world, actor, 'founding.expect-differs')?.hint).toContain('the same `muster.expect`')
+      expect(findProblem(world, actor, 'founding.expect-differs')?.hint).toContain('the same `muster.expect`')
     world.switchOff(wrong)
     Object.assign(wrong.settings, { expect: 3 })
     world.switchOn(wrong)
@@ -119,11 +119,13 @@ describe('the hint in the status', () => {
     })
     world.pass(10_000)
     const holder = world.actor(2)
-    expect(found(world, world.actor(0), 'founding.datastore-found')?.hint).toContain('`muster reset` there')
-    expect(found(world, world.actor(0), 'founding.datastore-found')?.message).toContain(
+    expect(findProblem(world, world.actor(0), 'founding.datastore-found')?.hint).toContain(
+      '`muster reset` there',
+    )
+    expect(findProblem(world, world.actor(0), 'founding.datastore-found')?.message).toContain(
       'unknown cluster on host-2',
     )
-    expect(found(world, holder, 'datastore.orphan')?.hint).toContain('`muster reset`')
+    expect(findProblem(world, holder, 'datastore.orphan')?.hint).toContain('`muster reset`')
     world.switchOff(holder)
     data = NO_DATASTORE as typeof data
     world.switchOn(holder)
@@ -136,7 +138,9 @@ describe('the hint in the status', () => {
     const [left, ...off] = atLeast(1, world.actors)
     for (const actor of off) world.switchOff(actor)
     world.pass(30_000)
-    expect(found(world, left, 'leader.none')?.hint).toContain('power on or reconnect the unreachable servers')
+    expect(findProblem(world, left, 'leader.none')?.hint).toContain(
+      'power on or reconnect the unreachable servers',
+    )
     for (const actor of off) world.switchOn(actor)
     world.pass(60_000)
     expect(statusIn(world, left).problems).toEqual([])
@@ -149,7 +153,7 @@ describe('the hint in the status', () => {
     if (moved.disk === null) throw new Error('no disk')
     moved.disk = { ...moved.disk, fingerprint: moved.keys.crypto.hash(Uint8Array.of(1)) as never }
     world.switchOn(moved)
-    expect(found(world, moved, 'state.other-machine')?.hint).toContain(
+    expect(findProblem(world, moved, 'state.other-machine')?.hint).toContain(
       'if the disk was moved, run `muster adopt`',
     )
     world.tell(moved, { kind: 'adopt' })

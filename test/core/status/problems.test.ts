@@ -84,7 +84,7 @@ describe('the problem list in the status', () => {
     expect(statusIn(world, leader).cluster.state).toBe('formed')
   })
 
-  test('does not report powered-off peers as unreachable immediately after this node starts', async () => {
+  test('includes no unreachable peers right after this node starts, even if all peers are powered off', async () => {
     const world = await formed({ count: 3 })
     const [restarted] = atLeast(1, followersOf(world))
     for (const actor of world.actors) world.switchOff(actor)
@@ -195,7 +195,7 @@ describe('the problem list in the status', () => {
       )
   })
 
-  test('reports that a machine’s configured operator keys differ from the cluster’s only if that machine configures at least one operator key', async () => {
+  test('includes config.differs for operator keys only on a machine whose own configuration lists operator keys', async () => {
     const [added, named] = atLeast(
       2,
       ['A', 'B'].map((letter) => nodeId(`12D3KooW${letter.repeat(44)}`)),

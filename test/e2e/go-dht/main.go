@@ -2,7 +2,7 @@
 //
 //	go-dht /ip4/0.0.0.0/tcp/4001 [MULTIADDR…]
 //
-// It listens at the first address, connects with the others of its kind that are named, prints its own addresses with the
+// It listens on the first address, connects to the DHT servers at the other addresses, prints its addresses with the
 // peer ID, and serves until it is killed.
 package main
 
@@ -32,7 +32,7 @@ func serve(ctx context.Context, listen string, others []string) error {
 	if err != nil {
 		return err
 	}
-	// As on a public server of IPFS: `auto` would wait until a peer confirms that this node is reachable.
+	// Use server mode, as public IPFS nodes do. Auto mode would wait until a peer confirms that this node is reachable.
 	table, err := dht.New(node, dht.Mode(dht.ModeServer))
 	if err != nil {
 		return err

@@ -11,14 +11,14 @@ const directory = useSharedDirectory()
 const sysroot = join(directory, 'sysroot')
 const options = [`--sysroot=${sysroot}`]
 afterAll(() => {
-  // Deployments are immutable.
+  // ostree sets the immutable attribute on deployments, which would prevent the removal of the directory.
   execFileSync('sh', ['-c', `chattr -R -i '${sysroot}/ostree/deploy' 2>/dev/null; exit 0`])
 })
 
 const ostree = (...args: string[]): string =>
   execFileSync('ostree', args, { encoding: 'utf8', stdio: ['ignore', 'pipe', 'pipe'] }).trim()
 
-/** A commit of a tree with a kernel. */
+/** Commits a minimal OS tree with a kernel, and returns the commit's checksum. */
 function commit(version: string): string {
   const tree = join(directory, `tree-${version}`)
   const modules = join(tree, 'usr/lib/modules/6.1.0')
@@ -66,7 +66,7 @@ it('muster stages an OS deployment with the real ostree, selects it for the next
   expect((await tool.facts()).next.slot).toBe(v2)
   await tool.rollback(armed)
   expect((await tool.facts()).next.slot).toBe(v1)
-  // Pull from a remote, as a plan would: the current commit of the branch, and its parent.
+  // Stage from a remote repository, both by branch name and by a specific commit, as a rollout does.
   const remote = join(directory, 'remote')
   ostree(`--repo=${remote}`, 'init', '--mode=archive')
   ostree(`--repo=${remote}`, 'pull-local', join(sysroot, 'ostree/repo'), 'test')

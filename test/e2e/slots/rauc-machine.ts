@@ -19,10 +19,10 @@ import { named } from '../../host/os/engines/fake.ts'
 import type { TestMachine, Version } from '../../host/os/slot-engine.ts'
 
 const SLOT_BYTES = 1024 * 1024
-/** It takes less than a second on a quiet machine. */
+/** The timeout for starting the RAUC service, which needs less than a second on an idle machine. */
 const START_MS = 30_000
 
-/** Made once for all machines, with key and certificate. */
+/** Creates a signing key, a certificate and the signed RAUC bundles that all test machines share. */
 export function makeBundles(directory: string): void {
   const at = (name: string): string => join(directory, name)
   const key = ['-newkey', 'rsa:2048', '-nodes', '-keyout', at('key.pem'), '-out', at('cert.pem')]
@@ -43,7 +43,7 @@ export function makeBundles(directory: string): void {
   }
 }
 
-/** RAUC's custom backend (rauc: docs/integration.rst). */
+/** A custom boot loader backend, as described in RAUC's docs/integration.rst. */
 const BACKEND = `#!/bin/sh
 cd "$(dirname "$0")" || exit 1
 case $1 in

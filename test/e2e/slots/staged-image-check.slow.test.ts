@@ -38,7 +38,7 @@ function rootWith(script: string | null, isStarted = true): string {
 
 const put = (root: string, file: string, text: string): string => putFile(join(root, file), text)
 
-/** @param here what is wrong with the running system */
+/** Returns why the image is rejected, or null. `here` fakes the output of the same inspection on the running OS. */
 async function check(
   path: string,
   { tool = null as string | null, here = '', level = 15 } = {},
@@ -155,7 +155,7 @@ it('an OS image is rejected if it lacks the OS update tool that muster needs to 
   expect(await check(root, { tool: 'cat' })).toBeNull()
 })
 
-it('the pre-upgrade inspection does not reject an OS image for failing to start muster if the same check also fails on the running OS', async () => {
+it('the pre-upgrade inspection of an OS image ignores a failed check if the same check also fails on the running OS', async () => {
   const root = rootWith('exit 1', false)
   expect(await check(root, { here: 'idle\n' })).toMatch(/does not start/)
   expect(await check(root, { here: 'idle\nends\n' })).toBeNull()

@@ -40,7 +40,7 @@ const pod = (containerPort: number, status: string): object => ({
   status: { podIP: '127.0.0.1', conditions: [{ type: 'Ready', status }] },
 })
 
-it('`muster forward` delivers an 8 MiB reply after the client half-closes the connection, and the daemon logs the ID of the operator key that opened the tunnel', async () => {
+it('`muster forward` delivers an 8 MiB reply after the client half-closes the connection, and the daemon logs who opened the tunnel', async () => {
   const site = await startSite()
   const port = await serve((socket) => {
     const chunks: Buffer[] = []

@@ -78,7 +78,7 @@ it('a reader key gets access to pod logs outside kube-system, unless the muster:
   })
 })
 
-it('`muster exec-credential` issues a Kubernetes client certificate even while the API server is down, unless the caller’s key was removed from the cluster', async () => {
+it('`muster exec-credential` works while the Kubernetes API is down, but fails once the caller’s key is removed from the cluster', async () => {
   const site = await startSite()
   site.objects.set(`${BINDINGS}/muster:readers`, { subjects: [] })
   await credentialOf(site, 'reader')

@@ -1,4 +1,4 @@
-/** A server on loopback with the real remote API and access feature, a small Kubernetes API, and a laptop. */
+/** Starts a server with the real remote API and access feature, a fake Kubernetes API, and a remote CLI client. */
 
 import { createServer } from 'node:https'
 import { join } from 'node:path'
@@ -16,7 +16,7 @@ import { testDirectory } from '../../directories.ts'
 import { membersIn, node } from '../../host/api/fixtures.ts'
 import { listen } from '../../host/base/outbound/tinyproxy.ts'
 
-/** The laptop has the contexts `operator` and `reader`. Only rack-2 has the address on which `listen` listens. */
+/** The client has the contexts `operator` and `reader`. Only rack-2 has 127.0.0.1, where test servers listen. */
 export async function startSite(kind: 'k3s' | 'k0s' = 'k3s') {
   const directory = testDirectory()
   const ca = await createAuthority('ca')

@@ -83,13 +83,13 @@ it.each<[string, string[]]>([
     const [key, member] = [await newKey('me.pem'), await startMember()]
     const { daemon, address } = member
     member.lets({ readers: [key.id] })
-    const line = createServer((socket) => {
+    const slowProxy = createServer((socket) => {
       const behind = connect(Number(address.split(':')[1]), '127.0.0.1')
       for (const end of [socket, behind]) end.on('error', () => undefined).on('close', () => socket.destroy())
       socket.on('data', (bytes) => setTimeout(() => behind.write(bytes), 50))
       behind.pipe(socket)
     })
-    const port = await listenOnLoopback(line)
+    const port = await listenOnLoopback(slowProxy)
     const add = ['context', 'add', 'shop', `127.0.0.1:${port}`, '--key', key.file, '--yes']
     expect((await type(add)).code).toBe(0)
     const others = Array.from({ length: 99 }, (_, index) => node(index + 1))
@@ -98,7 +98,7 @@ it.each<[string, string[]]>([
     const ran = await type(['--cluster', 'shop', 'events', '--all', ...follow, '--json'])
     expect(ran.stderr).toBe('')
     for (const { id } of daemon.current.nodes) expect(ran.stdout).toContain(`"${id}"`)
-    line.close()
+    slowProxy.close()
   },
 )
 

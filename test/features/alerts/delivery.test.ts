@@ -103,8 +103,8 @@ function start(
   return delivery
 }
 const messages = (): string[] => received.map(({ body }) => JSON.parse(body).message)
-/** Waits for the first check, which sets the baseline and reports no past events. */
-const hasLooked = (delivery: EventDelivery, cluster: Cluster, name: string): Promise<void> =>
+/** Adds rollout halts until one becomes an event. The first poll only sets the baseline, and creates no events. */
+const untilFirstEvent = (delivery: EventDelivery, cluster: Cluster, name: string): Promise<void> =>
   eventually(() => {
     if (delivery.recent().length === 0) cluster.halt(name)
     expect(delivery.recent().length).toBeGreaterThan(0)
@@ -117,7 +117,7 @@ describe('the alert webhook', () => {
     ...['not-copied', 'not-off-site', 'damaged'].map((kind) => `volume.${kind}.shop/till`),
   ])('gets an alert for the backup warning %s, and another when it is resolved', async (code) => {
     const cluster = new Cluster()
-    await hasLooked(start(cluster), cluster, 'rack-1')
+    await untilFirstEvent(start(cluster), cluster, 'rack-1')
     const { status } = cluster
     const since = new Date(Date.now() - 3_600_000).toISOString()
     const last = () => JSON.parse(received.at(-1)?.body ?? '{}')
@@ -136,14 +136,14 @@ describe('the alert webhook', () => {
     const delivery = start(cluster)
     await eventually(() => expect(cluster.bugs).toContain('events.making'))
     cluster.status = status
-    await hasLooked(delivery, cluster, 'rack-1')
+    await untilFirstEvent(delivery, cluster, 'rack-1')
     await eventually(() => expect(messages()).toContain('rack-1 failed with the new settings'))
   })
 
   it('receives a generic text in place of an event’s message after rejecting that message three times with HTTP 400', async () => {
     const cluster = new Cluster()
     const delivery = start(cluster)
-    await hasLooked(delivery, cluster, 'rack-1')
+    await untilFirstEvent(delivery, cluster, 'rack-1')
     await eventually(() => expect(received).toHaveLength(delivery.recent().length))
     answers.push(400, 400, 400)
     cluster.halt('rack-2')
@@ -156,7 +156,7 @@ describe('the alert webhook', () => {
     const cluster = new Cluster()
     answers.push(500, 503, 302)
     const delivery = start(cluster)
-    await hasLooked(delivery, cluster, 'rack-1')
+    await untilFirstEvent(delivery, cluster, 'rack-1')
     cluster.halt('rack-2')
     cluster.halt('rack-3')
     await eventually(() => expect(messages().at(-1)).toBe('rack-3 failed with the new settings'))
@@ -181,24 +181,24 @@ describe('the alert webhook', () => {
     const cluster = new Cluster()
     isFull = true
     const first = start(cluster)
-    await hasLooked(first, cluster, 'rack-1')
+    await untilFirstEvent(first, cluster, 'rack-1')
     await first.stop()
     running.pop()
-    const [untold] = first.recent()
+    const [undelivered] = first.recent()
     isFull = false
     cluster.halt('rack-2')
     const second = start(cluster)
     await eventually(() => expect(messages()).toContain('rack-2 failed with the new settings'))
-    expect(messages()[0]).toBe(untold?.message)
+    expect(messages()[0]).toBe(undelivered?.message)
     // An event is sent again if the daemon never read the answer.
     const ids = second.recent().map(({ id }) => id)
     await eventually(() => expect(second.delivered(ids)).toEqual(ids))
     await second.stop()
     running.pop()
-    const heard = received.length
+    const receivedBefore = received.length
     cluster.halt('rack-3')
     start(cluster)
-    await eventually(() => expect(received).toHaveLength(heard + 1))
+    await eventually(() => expect(received).toHaveLength(receivedBefore + 1))
     expect(new Set(messages()).size).toBe(new Set(first.recent().map(({ message }) => message)).size + 2)
   })
 
@@ -207,11 +207,11 @@ describe('the alert webhook', () => {
     cluster.status = { ...cluster.status, cluster: { ...cluster.status.cluster, leader: 'another' } }
     const others = new Set<string>()
     const delivery = start(cluster, { others, leaderMs: 60 * 60_000 })
-    await hasLooked(delivery, cluster, 'rack-1')
+    await untilFirstEvent(delivery, cluster, 'rack-1')
     for (const { id } of delivery.recent()) others.add(id)
     await eventually(() => expect(delivery.delivered([...others])).toEqual([...others]))
     expect(received).toEqual([])
-    // The leader is gone: another member delivers.
+    // Without a leader, this machine delivers the event itself.
     cluster.halt('rack-2')
     cluster.status = { ...cluster.status, cluster: { ...cluster.status.cluster, leader: null } }
     await eventually(() => expect(messages()).toEqual(['rack-2 failed with the new settings']))
@@ -244,7 +244,7 @@ describe('the alert webhook', () => {
     isFull = true
     const delivery = start(cluster)
     await eventually(() => expect(delivery.recent()).toMatchObject([{ event: 'quorum.lost' }]))
-    // The election took longer than the timeout: the quorum is back.
+    // A late election restores the quorum before the first alert is delivered.
     const index = cluster.history.length
     const { term } = status.cluster
     const at = new Date().toISOString()
@@ -256,22 +256,22 @@ describe('the alert webhook', () => {
     await eventually(() => expect(messages()).toEqual(['rack-2 failed with the new settings']))
   })
 
-  it('causes no repeated "was this alert delivered?" requests between machines while the leader still has time to send the alert', async () => {
+  it('is left to the leader at first, so a non-leader does not keep asking its peers whether an alert was delivered', async () => {
     const cluster = new Cluster()
     cluster.status = { ...cluster.status, cluster: { ...cluster.status.cluster, leader: 'another' } }
     const delivery = start(cluster, { leaderMs: 60 * 60_000, othersMs: 60 * 60_000 })
-    await hasLooked(delivery, cluster, 'rack-1')
+    await untilFirstEvent(delivery, cluster, 'rack-1')
     const { looks } = cluster
     await eventually(() => expect(cluster.looks).toBeGreaterThan(looks + 10))
     expect(cluster.asked).toBeLessThan(2)
   })
 
-  it('is named only by host and port, not by its full URL, in the problem events.untold that a refused connection causes', async () => {
+  it('causes the problem events.untold if it refuses connections, and the message shows only its host and port', async () => {
     const cluster = new Cluster()
     const to = url()
     receiver.close()
     const delivery = start(cluster, { to })
-    await hasLooked(delivery, cluster, 'rack-1')
+    await untilFirstEvent(delivery, cluster, 'rack-1')
     await eventually(() => expect(delivery.problems()).toMatchObject([{ code: 'events.untold' }]))
     const [problem] = delivery.problems()
     expect(problem?.message).toMatch(/^cannot send events to 127\.0\.0\.1:\d+: connection refused$/)

@@ -16,7 +16,7 @@ import { STOCK, TILL_DOWN } from '../../host/observe/health/fixtures.ts'
 class Servers {
   readonly directory = mkdtempSync(join(tmpdir(), 'muster-outages-'))
   readonly running = new Map<string, { readonly delivery: EventDelivery; readonly watch: OutageWatch }>()
-  /** Null while Kubernetes does not answer. */
+  /** The apps that Kubernetes reports, or null while Kubernetes does not respond. */
   apps: AppHealth[] | null = [TILL_DOWN]
   leader = 0
   term = 1

@@ -116,7 +116,7 @@ describe('when it prepares a Helm chart for upload, muster', () => {
     ['contains only a boolean', 'debug: no', '"debug": false\n'],
     ['contains only a comment', '# none', '"global": {}\n'],
   ] as const)(
-    'generates non-empty values that change no default, to stop Helm from reusing old values, if values.yaml %s',
+    'generates placeholder values that change none of the chart’s defaults if values.yaml %s',
     async ([, defaults, neutral]) => {
       expect(await neutralValues(await packChart(filesOf({ 'values.yaml': defaults })))).toBe(neutral)
     },

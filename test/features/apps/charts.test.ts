@@ -253,7 +253,7 @@ describe('a Helm chart in a cloud-config', () => {
     expect(text).not.toContain('values')
   })
 
-  it('always produces a manifest with the same checksum, so that machines with different muster releases agree on their settings', () => {
+  it('produces a manifest with a fixed checksum, so that different muster releases generate the same manifest', () => {
     const [manifest] = read(config('{chart: till, repo: "https://charts.example", version: 1.5.0}')).manifests
     expect(valuesOf(manifest?.text ?? '')[1]).toMatchObject({
       spec: { chart: 'till', version: '1.5.0', failurePolicy: 'retry' },

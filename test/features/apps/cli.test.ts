@@ -41,7 +41,7 @@ async function served(body: string | Buffer): Promise<string> {
 }
 
 /** Sets the state that the fake daemon reports for the next manifest. */
-function becomes(state: AppReport['state'], reason: string | null = null, isStalled?: true): void {
+function setNextState(state: AppReport['state'], reason: string | null = null, isStalled?: true): void {
   const { daemon } = lab()
   daemon.onOrder = () => {
     if (daemon.manifestsTaken.length === 0) return
@@ -52,7 +52,7 @@ function becomes(state: AppReport['state'], reason: string | null = null, isStal
 
 beforeEach(async () => {
   lab().daemon.planSettings = { index: 4, settings }
-  becomes('applied')
+  setNextState('applied')
   await lab().start()
 })
 
@@ -92,7 +92,7 @@ describe('muster app apply', () => {
   })
 
   it('exits with 1 and suggests checking the machines if the daemon reports that a stuck pod blocks the installation', async () => {
-    becomes('refused', 'pod helm on rack-2', true)
+    setNextState('refused', 'pod helm on rack-2', true)
     const { code, stderr } = await app(['apply', fileWith('shop.yaml', HOURS)])
     expect([code, stderr]).toEqual([1, expect.stringMatching(/on rack-2.*check the machines/s)])
   })
@@ -125,7 +125,7 @@ describe('muster app apply', () => {
     expect(lab().daemon.orders).toEqual([])
   })
 
-  it('lists the objects that it would delete, volumes first, and changes nothing if the user declines', async () => {
+  it('lists the objects that it would delete, with Namespaces and PVCs first, and changes nothing if the user declines', async () => {
     lab().daemon.appsNow = [
       appWith('shop', [{ ...hours, name: 'old' }, hours, space, stock]),
       appWith('till', [{ ...hours, name: 'till' }]),
@@ -174,7 +174,7 @@ describe('muster app apply', () => {
   it('suggests --namespace if the manifest’s namespace does not exist, and succeeds when rerun with that option', async () => {
     const { daemon } = lab()
     const words = ['apply', fileWith('shop.yaml', HOURS)]
-    becomes('refused', 'namespaces "shop" not found')
+    setNextState('refused', 'namespaces "shop" not found')
     expect((await app(words)).stderr).toContain('pass `--namespace shop`')
     const createNamespace = vi
       .fn(() => ({ isNew: true }))
@@ -233,7 +233,7 @@ describe('muster app apply', () => {
   })
 
   it('exits with 1 and prints why the app is pending if Kubernetes has not applied the manifest before the timeout', async () => {
-    becomes('pending', 'failed calling webhook')
+    setNextState('pending', 'failed calling webhook')
     const over = new AbortController()
     const stderr = new Screen()
     const ran = app(['apply', fileWith('shop.yaml', HOURS)], { timeout: over.signal, stderr })

@@ -21,7 +21,7 @@ const upload = (image: string, build = ''): AppArchive => ({
   images: [image],
   architectures: ['amd64'],
 })
-/** Observes a plan in which the manifest of the app "shop" is just the name of its image. Null means that it is removed. */
+/** Builds a plan with the app "shop", whose manifest is only an image name. A null `image` removes the app. */
 const plan = (
   index: number,
   image: string | null,

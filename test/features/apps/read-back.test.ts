@@ -18,8 +18,8 @@ const EVENTS = 'GET /api/v1/namespaces/kube-system/events'
 const CREATE = 'POST /api/v1/namespaces/shop/configmaps'
 
 /**
- * Creates a server with this manifest installed. In the fake Kubernetes responses, a string is an error, and other
- * paths do not exist.
+ * Creates a server with this manifest installed. `given` maps Kubernetes API requests to responses. A string response
+ * is an error message, and an unlisted request gets a 404.
  */
 function serverWith(kind: KubernetesKind, text: string | Buffer, given: Record<string, object | string>) {
   const directory = testDirectory()

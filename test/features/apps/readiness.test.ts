@@ -39,7 +39,7 @@ describe('the readiness check of an app', () => {
     expect(await reasons({ deployments: [TILL, workload('other')] })).toBe('')
   })
 
-  it('counts the app’s time in the ready state from the last container restart or plan change, whichever is later', async () => {
+  it('measures how long the app has been ready since the last container restart or plan change, whichever is later', async () => {
     const at = (second: number): string => `2001-01-01T00:00:${second}Z`
     const status = {
       conditions: [{ type: 'Ready', status: 'True', lastTransitionTime: at(10) }],

@@ -1,4 +1,4 @@
-/** The AWS SDK searches many places for settings that it is not given. */
+/** By default, the AWS SDK reads settings from environment variables and files. muster must prevent those lookups. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'

@@ -15,7 +15,7 @@ import { GENESIS, SECRETS, snapshotIn, token } from './fixtures.ts'
 
 const SELF = { id: nodeId('12D3KooWAlpha'), name: 'rack-1', alive: true }
 
-interface DemoEnvironment {
+interface TestServer {
   readonly directory: string
   readonly backups: Backups
   /** The opened backups that the distribution has verified. */
@@ -33,7 +33,7 @@ function setUp(
   kind: 'etcd' | 'k3s' = 'k3s',
   directory = testDirectory(),
   { isNew = false, isOwnDatastore = true, shop = 'the shop', id = GENESIS, images = [] as string[] } = {},
-): DemoEnvironment {
+): TestServer {
   const snapshot = snapshotIn(directory)
   const checked: string[] = []
   const adopted: string[] = []
@@ -172,7 +172,7 @@ describe('a server’s datastore backups', () => {
     await eventually(() => expect(existsSync(join(folder, 'first.backup.verified'))).toBe(true))
   })
 
-  it('cannot be restored if the temporary copy that was decrypted for the restore has been deleted', async () => {
+  it('cannot be restored if the decrypted temporary copy is deleted before the restore starts', async () => {
     const { backups, directory } = setUp()
     await backups.save('first')
     const { id } = await backups.open('first', null)
@@ -243,16 +243,16 @@ describe('a server’s datastore backups', () => {
 })
 
 it('scheduled datastore backups are on by default only in a new cluster; a cluster formed by an older release makes none and reports backup.unscheduled', async () => {
-  const unsaid = { usesDefault: true }
-  const founded = setUp(unsaid, 'k3s', testDirectory(), { isNew: true }).backups
-  const older = setUp(unsaid).backups
+  const defaultSchedule = { usesDefault: true }
+  const newCluster = setUp(defaultSchedule, 'k3s', testDirectory(), { isNew: true }).backups
+  const older = setUp(defaultSchedule).backups
   const others = [
     // The datastore is external, or the configuration says `every: 0s`.
-    setUp(unsaid, 'k3s', testDirectory(), { isNew: true, isOwnDatastore: false }).backups,
+    setUp(defaultSchedule, 'k3s', testDirectory(), { isNew: true, isOwnDatastore: false }).backups,
     setUp({}, 'k3s', testDirectory(), { isNew: true }).backups,
   ]
-  await eventually(async () => expect((await founded.list()).backups).toHaveLength(1))
-  expect((await founded.list()).backups[0]?.about.isScheduled).toBe(true)
+  await eventually(async () => expect((await newCluster.list()).backups).toHaveLength(1))
+  expect((await newCluster.list()).backups[0]?.about.isScheduled).toBe(true)
   await eventually(() =>
     expect(older.problems()).toMatchObject([{ code: 'backup.unscheduled', severity: 'info' }]),
   )
@@ -261,7 +261,7 @@ it('scheduled datastore backups are on by default only in a new cluster; a clust
     expect(backups.problems()).toEqual([])
   }
   for (const backups of [older, ...others]) expect((await backups.list()).backups).toEqual([])
-  expect(founded.problems()).toEqual([])
+  expect(newCluster.problems()).toEqual([])
 })
 
 describe('a server’s status', () => {
@@ -302,7 +302,7 @@ describe('backups of uploaded container images', () => {
     expect(storedIn(folder)).not.toEqual(stored)
   })
 
-  it('must be in an off-site folder before that folder counts as having a complete copy of the datastore backup', async () => {
+  it('are required for an off-site copy of a datastore backup to count as complete', async () => {
     const folder = testDirectory()
     const { backups } = setUp({ folder }, 'k3s', testDirectory(), { images: ['image:1'] })
     writeFileSync(join(folder, 'images'), 'a file in place of the directory')
