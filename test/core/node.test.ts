@@ -28,19 +28,19 @@ describe('a muster node', () => {
   test('goes through the start-up stages discovery, bootstrap and ready, in that order, when a new cluster forms', async () => {
     const world = await createWorld({ count: 3, off: () => true })
     const seen: string[] = []
-    const look = (): void => {
+    const recordStage = (): void => {
       const now = stageOf(world.actor(0).state, world.now)
       if (seen.at(-1) !== now) seen.push(now)
     }
     world.switchOn(world.actor(0))
-    look()
+    recordStage()
     world.drop = (_from, _to, message) => message.kind === 'prepare'
     world.switchOn(world.actor(1))
     world.switchOn(world.actor(2))
-    look()
+    recordStage()
     world.drop = () => false
     world.until(() => {
-      look()
+      recordStage()
       return seen.at(-1) === 'ready'
     })
     expect(seen).toEqual(['discovering', 'founding', 'ready'])
@@ -152,25 +152,28 @@ describe('a node whose disk was moved or copied to another machine', () => {
   test('detects the move from the changed hardware IDs, even if the machine ID is unchanged', async () => {
     const world = await formed({ count: 1 })
     const a = world.actor(0)
-    const signsOf = (part: string): HardwareIds => ({ ...NO_HARDWARE_IDS, board: digest(part.repeat(64)) })
+    const hardwareIdsOf = (part: string): HardwareIds => ({
+      ...NO_HARDWARE_IDS,
+      board: digest(part.repeat(64)),
+    })
     const startWith = (knownSigns: HardwareIds | null) => {
       const fingerprint = a.disk?.fingerprint ?? null
-      const more = { signs: signsOf('b'), knownSigns, fingerprint }
+      const more = { signs: hardwareIdsOf('b'), knownSigns, fingerprint }
       return start(a.keys.crypto, world.now, { ...startOf(a), ...more })
     }
     // Before bootstrap, and at format level 15, the hardware IDs are stored outside the state file.
-    const fresh = start(a.keys.crypto, world.now, { ...startOf(a), durable: null, signs: signsOf('b') })
-    expect(fresh.effects).toContainEqual({ kind: 'signs', signs: signsOf('b') })
+    const fresh = start(a.keys.crypto, world.now, { ...startOf(a), durable: null, signs: hardwareIdsOf('b') })
+    expect(fresh.effects).toContainEqual({ kind: 'signs', signs: hardwareIdsOf('b') })
     expect(fresh.state.durable).not.toHaveProperty('hardware')
-    expect(startWith(null).state.durable.hardware).toEqual(signsOf('b'))
-    const moved = startWith(signsOf('a')).state
+    expect(startWith(null).state.durable.hardware).toEqual(hardwareIdsOf('b'))
+    const moved = startWith(hardwareIdsOf('a')).state
     expect(moved.blocked?.code).toBe('state.other-machine')
     // From now on, the state file contains the hardware IDs.
     a.disk = moved.durable
     const { state } = startWith(null)
     expect(state.blocked?.code).toBe('state.other-machine')
     step(a.keys.crypto, state, world.now, { kind: 'adopt' })
-    expect(state.durable.hardware).toEqual(signsOf('b'))
+    expect(state.durable.hardware).toEqual(hardwareIdsOf('b'))
     expect(state.blocked).toBeNull()
   })
 

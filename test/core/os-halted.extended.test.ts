@@ -35,13 +35,13 @@ describe('an agent that does not come back from its reboot in an OS rollout', ()
     world.switchOff(agent)
     world.pass(LOST_MS)
     const server = leaderOf(world)
-    const wayOut = `\`muster lock break ${attempt}\``
+    const breakCommand = `\`muster lock break ${attempt}\``
     const { problems, turns } = statusIn(world, server)
-    expect(problems.find(({ code }) => code === 'os.halted')?.hint).toContain(wayOut)
+    expect(problems.find(({ code }) => code === 'os.halted')?.hint).toContain(breakCommand)
     expect(turns).toMatchObject([{ kind: 'reboot', node: agent.claim.name, attempt }])
-    expect(steer(world, 'rollback')).toContain(wayOut)
+    expect(steer(world, 'rollback')).toContain(breakCommand)
     const guarded = { verb: 'act-run', node: server.id, acceptDowntime: false } as const
-    expect(answerTo(world, server, guarded).hint).toContain(wayOut)
+    expect(answerTo(world, server, guarded).hint).toContain(breakCommand)
     expect(command(world, server, { verb: 'act-break', attempt })).toBe('ok')
     expect(osIn(world)).toMatchObject({ state: 'halted', under: [] })
     expect(command(world, server, { verb: 'act-break', attempt })).toMatch(/not held/)
@@ -293,11 +293,11 @@ describe('an OS rollout that upgrades agents in parallel', () => {
     const leader = leaderOf(world)
     const agent = defined(world.actors.find(({ id }) => !planIn(leader).plan.voters.includes(id)))
     const guarded = { verb: 'act-run', node: server.id, acceptDowntime: false } as const
-    const told = `has the image, and waits for ${server.claim.name} to run its command`
+    const expectedDetail = `has the image, and waits for ${server.claim.name} to run its command`
     world.workUntil(() => {
       command(world, server, guarded)
       return [leader, server, agent].every((actor) =>
-        statusIn(world, actor).rollout?.nodes.some(({ detail }) => detail === told),
+        statusIn(world, actor).rollout?.nodes.some(({ detail }) => detail === expectedDetail),
       )
     })
   })
@@ -323,9 +323,9 @@ describe.for(['server', 'agent'] as const)(
   (role) => {
     test('resuming the rollout gives that machine another 30 minutes to come back', async () => {
       const world = await upgrading({ count: 5 })
-      const turn = () => (role === 'server' ? planIn(leaderOf(world)).plan.act : osIn(world)?.under[0])
-      world.workUntil(() => turn() != null)
-      const lost = actorOf(world, turn()?.node)
+      const currentStep = () => (role === 'server' ? planIn(leaderOf(world)).plan.act : osIn(world)?.under[0])
+      world.workUntil(() => currentStep() != null)
+      const lost = actorOf(world, currentStep()?.node)
       world.switchOff(lost)
       world.pass(2 * LOST_MS)
       expect(osIn(world)?.state).toBe('halted')

@@ -52,7 +52,7 @@ export interface SlotWorld extends TestWorld {
   readonly deaf: Set<Actor>
   /** Machines that keep failing to arm a trial boot, with the reason. */
   readonly failing: Map<Actor, string>
-  /** All hosts carry out their last orders. */
+  /** Makes every machine carry out its most recently requested OS action. */
   work(): void
   workUntil(isTrue: () => boolean): void
   readonly boots: Actor[]

@@ -7,7 +7,7 @@ const planOf = (world: SlotWorld) => planIn(leaderOf(world)).plan
 const WINDOW = '02:00-05:00'
 
 /** Opens or closes the maintenance window on every machine. */
-function become(world: SlotWorld, isOpen: boolean): void {
+function setWindowOpen(world: SlotWorld, isOpen: boolean): void {
   for (const [actor, slot] of world.slots) {
     slot.facts = { ...slot.facts, isOpen }
     if (actor.isOn) world.tell(actor, { kind: 'os', facts: slot.facts })
@@ -43,7 +43,7 @@ describe.for(['server', 'agent'] as const)(
   (role) => {
     test('that machine stays in service, and is upgraded when the window opens again', async () => {
       const { world, holder, boots } = await inStep(role, 'drain')
-      become(world, false)
+      setWindowOpen(world, false)
       world.pass(1_000)
       expect(osOrderOf(holder)?.step).toEqual({ kind: 'stage' })
       expect(holderOf(world, role)).toBe(holder)
@@ -57,14 +57,14 @@ describe.for(['server', 'agent'] as const)(
         world.pass(5_000)
       }
       expect(world.boots).toHaveLength(boots)
-      become(world, true)
+      setWindowOpen(world, true)
       world.workUntil(() => planOf(world).os?.moved.length === 5)
       expect(world.boots).toHaveLength(5)
     })
 
     test('that machine does not reboot, even if it is already drained', async () => {
       const { world, holder, boots } = await inStep(role, 'drain')
-      become(world, false)
+      setWindowOpen(world, false)
       const slot = world.slots.get(holder)
       const { attempt } = planOf(world).act ?? planOf(world).os?.under[0] ?? {}
       if (slot === undefined || attempt === undefined) throw new Error('nobody is mid-step')
@@ -76,12 +76,12 @@ describe.for(['server', 'agent'] as const)(
 
     test('muster withdraws an already issued reboot request if the machine has not rebooted within a timeout', async () => {
       const { world, holder } = await inStep(role, 'reboot')
-      become(world, false)
+      setWindowOpen(world, false)
       world.pass(5_000)
       expect(osOrderOf(holder)?.step.kind).toBe('reboot')
       world.pass(DECLINE_MS)
       expect(osOrderOf(holder)?.step.kind).toBe('stage')
-      // The step is held until the trial boot is disarmed.
+      // The machine keeps its rollout step until it has cancelled the scheduled trial boot.
       world.pass(DECLINE_MS + 10_000)
       expect(holderOf(world, role)).toBe(holder)
       world.work()
@@ -91,7 +91,7 @@ describe.for(['server', 'agent'] as const)(
 
     test('that machine still reboots if the rollout is set to ignore maintenance windows', async () => {
       const { world, holder } = await inStep(role, 'reboot', null)
-      become(world, false)
+      setWindowOpen(world, false)
       world.pass(1_000)
       expect(osOrderOf(holder)?.step.kind).toBe('reboot')
       world.pass(3 * DECLINE_MS)

@@ -17,7 +17,7 @@ import {
 import { defined } from '../defined.ts'
 import { formed, planIn } from './harness.ts'
 
-let heard: Message[] = []
+let messages: Message[] = []
 let plan: CertifiedPlan
 let record: SignedRecord
 
@@ -29,7 +29,7 @@ beforeAll(async () => {
   const leader = world.actors.find(({ state }) => state.replication.leadership !== null)
   if (leader !== undefined) world.switchOff(leader)
   world.pass(10_000)
-  heard = world.actors.flatMap((actor) => actor.outbox.map(({ message }) => message))
+  messages = world.actors.flatMap((actor) => actor.outbox.map(({ message }) => message))
   plan = planIn(world.actor(0))
   const signed = defined(world.actor(0).state.gossip.records.get(world.actor(0).id)?.signed)
   record = signed
@@ -46,10 +46,10 @@ function read(bytes: Uint8Array): Message | null {
 }
 
 describe('decoding a peer message', () => {
-  test('gives back the message that was encoded, for every message type', () => {
-    const kinds = new Map(heard.map((message) => [message.kind, message]))
+  test('gives back the message that was encoded, for every message sent during a bootstrap, a join and a leader crash', () => {
+    const kinds = new Map(messages.map((message) => [message.kind, message]))
     expect(kinds.size).toBeGreaterThan(20)
-    for (const message of heard) expect(decodeMessage(encodeMessage(message))).toEqual(message)
+    for (const message of messages) expect(decodeMessage(encodeMessage(message))).toEqual(message)
   })
 
   test('either succeeds or throws ProtocolError, never another error, if the input is random bytes', () => {
@@ -67,7 +67,7 @@ describe('decoding a peer message', () => {
       maxDepth: 3,
       values: [fc.string(), fc.integer(), fc.boolean(), fc.constant(null), fc.uint8Array()],
     })
-    const kinds = fc.constantFrom(...new Set(heard.map(({ kind }) => kind)))
+    const kinds = fc.constantFrom(...new Set(messages.map(({ kind }) => kind)))
     fc.assert(
       fc.property(kinds, fc.dictionary(fc.string(), anything), (kind, fields) => {
         let bytes: Uint8Array
@@ -85,7 +85,7 @@ describe('decoding a peer message', () => {
   test('either succeeds or throws ProtocolError, never another error, if one byte of a valid message is changed', () => {
     fc.assert(
       fc.property(fc.nat(), fc.nat(), fc.integer({ min: 1, max: 255 }), (which, at, by) => {
-        const message = heard[which % heard.length]
+        const message = messages[which % messages.length]
         if (message === undefined) return
         const bytes = encodeMessage(message)
         const place = at % bytes.length
@@ -99,7 +99,7 @@ describe('decoding a peer message', () => {
   test('throws ProtocolError if the message is truncated', () => {
     fc.assert(
       fc.property(fc.nat(), fc.nat(), (which, at) => {
-        const message = heard[which % heard.length]
+        const message = messages[which % messages.length]
         if (message === undefined) return
         const bytes = encodeMessage(message)
         expect(read(bytes.subarray(0, at % bytes.length))).toBeNull()
@@ -109,7 +109,7 @@ describe('decoding a peer message', () => {
   })
 
   test('drops an unknown field, and rejects a missing or mistyped field', () => {
-    for (const message of heard.slice(0, 500)) {
+    for (const message of messages.slice(0, 500)) {
       const fields: Record<string, unknown> = { ...message }
       expect(read(encode({ ...fields, more: 1 }))).toEqual(message)
       for (const key of Object.keys(fields)) {
@@ -157,7 +157,7 @@ describe('the size limits for peer messages', () => {
   })
 
   test('allow a plan with the maximum number of members', () => {
-    const { maxNodes } = planSettingsMost()
+    const { maxNodes } = maximumSettings()
     const member = defined(plan.plan.members[0])
     const members = Array.from({ length: maxNodes }, (_, i) => ({
       ...member,
@@ -171,8 +171,8 @@ describe('the size limits for peer messages', () => {
     expect(read(bytes)).not.toBeNull()
   })
 
-  /** Finds the schema's maximum by probing it. */
-  function planSettingsMost(): { maxNodes: number } {
+  /** Finds the highest `maxNodes` that the message schema accepts. */
+  function maximumSettings(): { maxNodes: number } {
     const fits = (maxNodes: number): boolean =>
       messageSchema.safeParse({
         kind: 'plan.share',

@@ -6,10 +6,10 @@ import { defined } from '../defined.ts'
 import { type Actor, formed, planIn, runCommand, statusIn, type TestWorld } from './harness.ts'
 import { agentsOf, orderOf, running, serversOf, work, workUntil } from './k3s-harness.ts'
 
-const give = (world: TestWorld, command: Command): CommandAnswer =>
+const runOnServer = (world: TestWorld, command: Command): CommandAnswer =>
   runCommand(world, defined(serversOf(world).find(({ isOn }) => isOn)), command)
 const rotate = (world: TestWorld, acceptDowntime = false): CommandAnswer =>
-  give(world, { verb: 'rotate', acceptDowntime })
+  runOnServer(world, { verb: 'rotate', acceptDowntime })
 const first = (actors: readonly Actor[]): Actor => defined(actors[0])
 
 describe('a token rotation', () => {
@@ -33,7 +33,7 @@ describe('a token rotation', () => {
     expect(renews).toBe(true)
     expect(otherSecret).toEqual(before.secret)
     expect(secret).not.toEqual(before.secret)
-    // The servers' old secret reveals nothing of the agents' new one.
+    // The agents' new secret must not be derivable from the servers' old secret.
     for (const generation of [0, 1])
       expect(agentSecret).not.toEqual(agentSecretFrom(before.secret ?? new Uint8Array(), generation))
     workUntil(world, () => planIn(world.actor(0)).plan.rollout?.state === 'done')
@@ -47,23 +47,23 @@ describe('a token rotation', () => {
   test('gives the new network secret to every member once, and not to revoked nodes', async () => {
     const world = await running({ count: 5 })
     const gone = first(agentsOf(world))
-    give(world, { verb: 'revoke', node: gone.id })
+    runOnServer(world, { verb: 'revoke', node: gone.id })
     expect(rotate(world).ok).toBe(true)
     world.pass(5_000)
-    const told = (actor: Actor): string[] =>
+    const received = (actor: Actor): string[] =>
       actor.effects.flatMap((effect) =>
         effect.kind === 'network-secret' && effect.secret !== null
           ? [[...effect.secret.reveal()].join()]
           : [],
       )
-    expect(told(gone)).toEqual([])
+    expect(received(gone)).toEqual([])
     const others = world.actors.filter((actor) => actor !== gone)
-    expect(others.map(told).map(({ length }) => length)).toEqual([1, 1, 1, 1])
-    expect(new Set(others.flatMap(told)).size).toBe(1)
+    expect(others.map(received).map(({ length }) => length)).toEqual([1, 1, 1, 1])
+    expect(new Set(others.flatMap(received)).size).toBe(1)
   })
 
   test.each(['moved to other hardware', 'restarted before receiving the new secret'])(
-    'stops a restarted node from using the old network secret for peer connections, even if the node was %s',
+    'keeps a node from starting with the old network secret, even if the node was %s',
     async (how) => {
       const world = await running({ count: 4 })
       const agent = first(agentsOf(world))
@@ -76,10 +76,10 @@ describe('a token rotation', () => {
       if (isMoved && agent.disk !== null) agent.disk = { ...agent.disk, fingerprint: digest('f'.repeat(64)) }
       world.switchOn(agent)
       expect(agent.state.blocked?.code).toBe(isMoved ? 'state.other-machine' : undefined)
-      // The host is told before the network starts.
-      const [told] = agent.effects.filter((effect) => effect.kind === 'network-secret')
-      expect(told).toMatchObject({ generation: 1 })
-      expect(told?.secret === null).toBe(!isMoved)
+      // The core reports the rotation to the host at start-up, before any peer connection opens.
+      const [received] = agent.effects.filter((effect) => effect.kind === 'network-secret')
+      expect(received).toMatchObject({ generation: 1 })
+      expect(received?.secret === null).toBe(!isMoved)
     },
   )
 
@@ -104,7 +104,7 @@ describe('a token rotation', () => {
     const { k3s } = planIn(world.actor(0)).plan.settings
     if (k3s === null) throw new Error('no k3s')
     const changed = { ...k3s, registry: !k3s.registry }
-    const refused = give(world, { verb: 'config', settings: { k3s: changed }, acceptDowntime: true })
+    const refused = runOnServer(world, { verb: 'config', settings: { k3s: changed }, acceptDowntime: true })
     expect(refused).toMatchObject({ ok: false, message: expect.stringContaining('being rotated') })
   })
 
@@ -130,15 +130,15 @@ describe('a token rotation', () => {
   test('is required before an operator can set `admission: open` if a node has been revoked', async () => {
     const world = await running({ count: 5 })
     const gone = first(agentsOf(world))
-    expect(give(world, { verb: 'revoke', node: gone.id }).ok).toBe(true)
+    expect(runOnServer(world, { verb: 'revoke', node: gone.id }).ok).toBe(true)
     const open: Command = { verb: 'config', settings: { admission: 'open' }, acceptDowntime: false }
-    expect(give(world, open)).toMatchObject({
+    expect(runOnServer(world, open)).toMatchObject({
       ok: false,
       hint: expect.stringContaining('muster token rotate'),
     })
     expect(rotate(world).ok).toBe(true)
     world.pass(1_000)
-    expect(give(world, open).ok).toBe(true)
+    expect(runOnServer(world, open).ok).toBe(true)
     // The revoked node does not get the new secret.
     world.pass(10_000)
     expect(gone.state.durable.agentSecret?.generation).toBe(0)
@@ -146,17 +146,17 @@ describe('a token rotation', () => {
 
   test('does not clear the problem secrets.exposed, which revoking a server causes', async () => {
     const world = await running({ count: 5 })
-    const reply = () =>
+    const problemMessage = () =>
       statusIn(world, world.actor(0)).problems.find(({ code }) => code === 'secrets.exposed')?.message
     const gone = first(serversOf(world).filter((server) => server !== world.actor(0)))
     work(world)
     world.pass(5_000)
-    expect(give(world, { verb: 'revoke', node: gone.id })).toMatchObject({ ok: true })
-    workUntil(world, () => reply() !== undefined)
-    expect(reply()).not.toContain('been rotated since')
+    expect(runOnServer(world, { verb: 'revoke', node: gone.id })).toMatchObject({ ok: true })
+    workUntil(world, () => problemMessage() !== undefined)
+    expect(problemMessage()).not.toContain('been rotated since')
     workUntil(world, () => planIn(world.actor(0)).plan.act === null)
     expect(rotate(world, true).ok).toBe(true)
-    workUntil(world, () => reply()?.includes('all tokens have been rotated since') === true)
+    workUntil(world, () => problemMessage()?.includes('all tokens have been rotated since') === true)
     // The CA cannot be rotated, because it identifies the cluster in the plan.
     const { problems } = statusIn(world, world.actor(0))
     expect(problems.find(({ code }) => code === 'secrets.exposed')?.hint).not.toContain('rotate-ca')

@@ -5,7 +5,7 @@ import { DEFAULT_POLICY } from '../../src/core/plan/os.ts'
 export interface TranscriptScenario {
   readonly name: string
   readonly about: string
-  /** The transcript omits its first lines if this other scenario has them in the same order, apart from hashes. */
+  /** Names a scenario that starts the same way. The transcript omits the shared first lines, ignoring hashes. */
   readonly startsLike?: string
   readonly scenario: Scenario
 }

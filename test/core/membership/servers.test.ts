@@ -35,14 +35,14 @@ async function setUp() {
   })
   state.heartbeats.view.datastore = view()
   /** Reports this datastore state from the server, which makes the leader re-evaluate the servers. */
-  const look = (reported: DatastoreView): void => {
+  const reportDatastore = (reported: DatastoreView): void => {
     const facts = defined(state.heartbeats.facts.get(server.id))
     state.heartbeats.facts.set(server.id, { ...facts, datastore: reported })
     state.heartbeats.view.datastore = reported
     state.membership.checkAt = world.now
     world.tell(leader, { kind: 'timer' })
   }
-  return { world, leader, state, server, other, plan, members, nameOf, view, look }
+  return { world, leader, state, server, other, plan, members, nameOf, view, look: reportDatastore }
 }
 
 const gone = (changes: Partial<DepartedMember> = {}): DepartedMember => ({ ...DEPARTED, ...changes })
@@ -78,9 +78,9 @@ describe('a server', () => {
   })
 
   test('is selected for replacement once its datastore has been damaged for `replace_after`', async () => {
-    const { world, state, server, plan, look, view } = await setUp()
+    const { world, state, server, plan, look: reportDatastore, view } = await setUp()
     const damaged = { version: null, healthy: false, members: [], damaged: true as const }
-    look(damaged)
+    reportDatastore(damaged)
     expect([...state.membership.damagedSince.keys()]).toEqual([server.id])
     const settings = { ...plan.settings, replaceAfterMs: 30_000 }
     state.heartbeats.view.datastore = view({ members: [] })
@@ -88,7 +88,7 @@ describe('a server', () => {
       deadServers(state, { ...plan, settings }, millis(world.now + ms)).map(({ id }) => id)
     expect(dead(29_000)).toEqual([])
     expect(dead(30_000)).toEqual([server.id])
-    look(view())
+    reportDatastore(view())
     expect(state.membership.damagedSince.size).toBe(0)
   })
 
@@ -127,12 +127,14 @@ describe('the leader', () => {
     const { world, leader, state, server, plan, nameOf } = await setUp()
     const step = { now: world.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     const settings = { ...plan.settings, distribution: 'none' as const }
-    const heir = { ...plan, settings, departed: [gone({ successor: server.id })] }
-    expect(serversChange(step, heir)).toBeNull()
+    const withSuccessor = { ...plan, settings, departed: [gone({ successor: server.id })] }
+    expect(serversChange(step, withSuccessor)).toBeNull()
     const members = plan.members.map((member) =>
       member.id === server.id ? { ...member, role: 'agent' as const } : member,
     )
-    expect(serversChange(step, { ...heir, members })).toBe(`${nameOf(server.id)} to get its old name back`)
+    expect(serversChange(step, { ...withSuccessor, members })).toBe(
+      `${nameOf(server.id)} to get its old name back`,
+    )
   })
 })
 
@@ -164,7 +166,7 @@ describe('when managing the set of servers, the leader', () => {
     expect(serversChange(step, { ...plan, settings })).toBe(`${nameOf(server.id)} to be removed`)
     state.heartbeats.view.datastore = view({ members: seen([other.id]) })
     expect(serversChange(step, { ...plan, settings })).toBe('the servers to be complete again')
-    // Other problems may persist, so they must not block unrelated operations.
+    // An unhealthy datastore may never recover, so the delayed replacement must not block other operations.
     state.heartbeats.view.datastore = view({ members: seen([]), healthy: false })
     expect(serversChange(step, { ...plan, settings })).toBeNull()
   })
@@ -175,7 +177,7 @@ describe('when managing the set of servers, the leader', () => {
     const agents = plan.members.map((member) =>
       member.id === server.id ? { ...member, role: 'agent' as const } : member,
     )
-    const isGiven = (changes: Partial<DepartedMember>, of: Partial<Plan> = {}): boolean =>
+    const isNameReused = (changes: Partial<DepartedMember>, of: Partial<Plan> = {}): boolean =>
       serversChange(step, {
         ...plan,
         members: agents,
@@ -183,9 +185,9 @@ describe('when managing the set of servers, the leader', () => {
         ...of,
       })?.includes('old name') === true
     const first = defined(members[0])
-    expect(isGiven({})).toBe(true)
-    expect(isGiven({ name: first.name })).toBe(false)
-    expect(isGiven({}, { voters: [...plan.voters, nodeId('gone')] })).toBe(false)
+    expect(isNameReused({})).toBe(true)
+    expect(isNameReused({ name: first.name })).toBe(false)
+    expect(isNameReused({}, { voters: [...plan.voters, nodeId('gone')] })).toBe(false)
     const k3s = { ...plan.settings, distribution: 'k3s' as const }
     const { distribution } = state
     for (const [facts, isFree] of [
@@ -194,12 +196,12 @@ describe('when managing the set of servers, the leader', () => {
       [{ ready: true, nodes: [] }, true],
     ] as const) {
       state.distribution = { ...distribution, ...facts } as typeof distribution
-      expect(isGiven({}, { settings: k3s })).toBe(isFree)
+      expect(isNameReused({}, { settings: k3s })).toBe(isFree)
     }
     state.heartbeats.view.datastore = view({ members: [] })
-    expect(isGiven({ name: first.name })).toBe(false)
+    expect(isNameReused({ name: first.name })).toBe(false)
     state.heartbeats.view.datastore = view({ members: [...members, { ...first, name: 'host-9' }] })
-    expect(isGiven({})).toBe(false)
+    expect(isNameReused({})).toBe(false)
   })
 
   test('concludes that etcd has dropped a reachable server if the server is missing from etcd’s member list, unless the list is empty', async () => {
@@ -222,14 +224,25 @@ describe('when managing the set of servers, the leader', () => {
 
 describe('a leader', () => {
   test('cancels a server’s demotion if the quorum has come to depend on that server and the server is a reachable, healthy etcd voter', async () => {
-    const { world, leader, state, server, other, plan, members, nameOf, view, look } = await setUp()
+    const {
+      world,
+      leader,
+      state,
+      server,
+      other,
+      plan,
+      members,
+      nameOf,
+      view,
+      look: reportDatastore,
+    } = await setUp()
     const act = { kind: 'remove', node: server.id, attempt: 1, why: 'demoted', successor: null } as const
     amend(leader, { acts: 1, act, datastore: plan.datastore })
     state.replication.acked.delete(other.id)
     const stays = (seen: Partial<DatastoreView>): boolean => {
       const since = millis(world.now - REMOVAL_UNSAFE_MS)
       state.membership.removal = { attempt: 1, since, wasListed: true, unsafeSince: since }
-      look(view(seen))
+      reportDatastore(view(seen))
       return logged(leader, 'server.stays').length > 0
     }
     const as = (changes: object) =>
@@ -245,45 +258,45 @@ describe('a leader', () => {
   })
 
   test('hands leadership to a server in etcd if the leader is outside etcd and a stale etcd member must be removed after a quorum recovery', async () => {
-    const hands = async ({
+    const handsOver = async ({
       isRecovered = true,
       isListed = true,
       isNameTaken = false,
     } = {}): Promise<boolean> => {
-      const { leader, state, server, other, plan, members, view, look } = await setUp()
+      const { leader, state, server, other, plan, members, view, look: reportDatastore } = await setUp()
       const [first = { name: '', voter: true, healthy: true }] = members
       const datastore = { ...plan.datastore, members: [server.id, other.id] }
       const name = isNameTaken ? first.name : 'host-9'
       amend(leader, { settings: plan.settings, datastore, departed: [gone({ name })] })
       if (isRecovered) state.genesisId = planIn(leader).base
-      look(view({ members: isListed ? [...members, { ...first, name: 'host-9' }] : members }))
+      reportDatastore(view({ members: isListed ? [...members, { ...first, name: 'host-9' }] : members }))
       const successor = sent(leader, 'resign').at(-1)?.successor ?? null
       return successor === server.id || successor === other.id
     }
-    expect(await hands()).toBe(true)
-    expect(await hands({ isRecovered: false })).toBe(false)
-    expect(await hands({ isListed: false })).toBe(false)
-    expect(await hands({ isNameTaken: true })).toBe(false)
+    expect(await handsOver()).toBe(true)
+    expect(await handsOver({ isRecovered: false })).toBe(false)
+    expect(await handsOver({ isListed: false })).toBe(false)
+    expect(await handsOver({ isNameTaken: true })).toBe(false)
   })
 
   test('hands over leadership if a server must be removed from the datastore and the leader itself is not a datastore member', async () => {
-    const { leader, server, other, plan, view, look } = await setUp()
+    const { leader, server, other, plan, view, look: reportDatastore } = await setUp()
     const act = { kind: 'remove', node: server.id, attempt: 1, why: 'demoted', successor: null } as const
     const members = [server.id, other.id]
     amend(leader, { acts: 1, act, settings: plan.settings, datastore: { ...plan.datastore, members } })
-    look(view())
+    reportDatastore(view())
     expect(sent(leader, 'resign').at(-1)?.successor).toBe(other.id)
   })
 
   test('records a demoted server as having left etcd only after seeing the server disappear from etcd’s member list', async () => {
-    const { world, leader, state, server, plan, members, nameOf, view, look } = await setUp()
+    const { world, leader, state, server, plan, members, nameOf, view, look: reportDatastore } = await setUp()
     const act = { kind: 'remove', node: server.id, attempt: 1, why: 'demoted', successor: null } as const
     amend(leader, { acts: 1, act, datastore: plan.datastore })
     const without = view({ members: members.filter(({ name }) => name !== nameOf(server.id)) })
     const isOut = (wasListed: boolean, ago = 0): boolean => {
       const since = millis(world.now - ago)
       state.membership.removal = { attempt: 1, since, wasListed, unsafeSince: null }
-      look(without)
+      reportDatastore(without)
       const causes = sent(leader, 'offer').flatMap((offer) => offer.causes)
       return causes.some(({ what }) => what.kind === 'datastore-left')
     }

@@ -37,7 +37,7 @@ test('aborting an OS rollout cancels the pending trial boot, then releases the d
   expect(world.boots).toEqual([])
 })
 
-test('a server may not run a guarded command until it has cancelled the trial boot left over from an upgrade that `muster lock break` interrupted', async () => {
+test('a server may not run a guarded command until it has cancelled the trial boot of an interrupted upgrade', async () => {
   const { world, server } = await armed()
   const attempt = planIn(server).plan.act?.attempt ?? 0
   expect(command(world, leaderOf(world), { verb: 'act-break', attempt })).toBe('ok')
@@ -74,7 +74,7 @@ test('a server that has booted the image of an aborted OS rollout needs the disr
   expect(stepIn({ act: null })).toBe('disown')
 })
 
-test('a server that is waiting to fall back to its previous OS image starts the fallback when the next OS rollout gives the server the disruption lock', async () => {
+test('a server’s pending fallback to its previous image starts when the next OS rollout gives the server the disruption lock', async () => {
   const world = await slotted({ count: 3 })
   const server = defined(world.actors.find((actor) => actor !== leaderOf(world)))
   const booted = { slot: 'active', digest: 'stray', version: 'stray' }

@@ -11,7 +11,7 @@ const BACKUP = digest('ba'.repeat(32))
 const datastoreIn = (world: TestWorld): Plan['datastore'] => planIn(leaderOf(world)).plan.datastore
 
 /** Runs a command, and returns 'ok' or the reason for the refusal. */
-function give(
+function resultOf(
   world: TestWorld,
   at: Actor,
   command: object,
@@ -29,9 +29,9 @@ function give(
 }
 
 const restore = (world: TestWorld, at: Actor, except?: Parameters<typeof workUntil>[2]): string =>
-  give(world, at, { verb: 'restore', node: at.id, backup: BACKUP }, except)
+  resultOf(world, at, { verb: 'restore', node: at.id, backup: BACKUP }, except)
 
-const isWhole = (world: TestWorld): boolean =>
+const isComplete = (world: TestWorld): boolean =>
   planIn(leaderOf(world)).plan.act === null && datastoreIn(world).members.length === 3
 
 describe('a restore of the datastore from a backup', () => {
@@ -39,19 +39,20 @@ describe('a restore of the datastore from a backup', () => {
     const world = await running({ count: 4 })
     const before = datastoreIn(world)
     const holder = defined(world.actors.find(({ id }) => id === before.members[1]))
-    const took = new Set<string>()
-    const worked = new Set<string>()
+    const restoredBy = new Set<string>()
+    const ranDatastore = new Set<string>()
     const watch = (actor: Actor): object => {
       const { role, action, backup, epoch } = orderOf(actor)
-      if (backup !== undefined) took.add(`${actor.name} ${action} ${backup}`)
+      if (backup !== undefined) restoredBy.add(`${actor.name} ${action} ${backup}`)
       const isGone = datastoreIn(world).remains !== null
-      if (role === 'server' && epoch > before.epoch && isGone && action !== 'stop') worked.add(actor.name)
+      if (role === 'server' && epoch > before.epoch && isGone && action !== 'stop')
+        ranDatastore.add(actor.name)
       return {}
     }
     expect(restore(world, holder, watch)).toBe('ok')
-    workUntil(world, () => isWhole(world) && datastoreIn(world).epoch > before.epoch, watch)
-    expect([...took]).toEqual([`${holder.name} reset ${BACKUP}`])
-    expect([...worked]).toEqual([holder.name])
+    workUntil(world, () => isComplete(world) && datastoreIn(world).epoch > before.epoch, watch)
+    expect([...restoredBy]).toEqual([`${holder.name} reset ${BACKUP}`])
+    expect([...ranDatastore]).toEqual([holder.name])
     const { backup, ...after } = datastoreIn(world)
     expect(backup).toBeUndefined()
     expect(after).toMatchObject({ epoch: before.epoch + 1, made: before.made, remains: null })
@@ -72,7 +73,7 @@ describe('a restore of the datastore from a backup', () => {
     }
     expect(restore(world, holder, watch)).toBe('ok')
     const isOver = (): boolean => world.actors.every((actor) => statusIn(world, actor).restore === undefined)
-    workUntil(world, () => isWhole(world) && isOver(), watch)
+    workUntil(world, () => isComplete(world) && isOver(), watch)
     expect([...seen].filter((line) => !/^(before: false|3: )/.test(line)).sort()).toEqual([
       '0: true',
       '1: true',
@@ -89,7 +90,7 @@ describe('a restore of the datastore from a backup', () => {
       const isSlow = (actor: Actor): object => (actor === slow ? { ready: false } : {})
       const awaited = () => statusIn(world, holder).restore?.waitsFor
       expect(restore(world, holder, isSlow)).toBe('ok')
-      workUntil(world, () => isWhole(world) && (awaited()?.length ?? 0) <= 1, isSlow)
+      workUntil(world, () => isComplete(world) && (awaited()?.length ?? 0) <= 1, isSlow)
       world.pass(10_000)
       expect(awaited()).toEqual([slow && orderOf(slow).self.name])
       work(world)
@@ -122,7 +123,7 @@ describe('a restore of the datastore from a backup', () => {
     const request = 'enough'
     const command = { verb: 'act-break', attempt: act?.attempt ?? 0 } as const
     world.tell(at, { kind: 'command', request, command, who: 'a person', why: null, operator: null })
-    workUntil(world, () => isWhole(world) && datastoreIn(world).epoch > before.epoch + 1, fails)
+    workUntil(world, () => isComplete(world) && datastoreIn(world).epoch > before.epoch + 1, fails)
     expect(datastoreIn(world).members[0]).not.toBe(holder.id)
     expect(datastoreIn(world).backup).toBeUndefined()
   })
@@ -133,12 +134,12 @@ describe('a restore of the datastore from a backup', () => {
     const hangs = (): object => ({ healthy: false, ready: false, running: false })
     expect(restore(world, holder, hangs)).toBe('ok')
     const attempt = planIn(leaderOf(world)).plan.act?.attempt ?? 0
-    expect(give(world, other, { verb: 'act-break', attempt }, hangs)).toBe('ok')
-    const isWithout = (): boolean =>
+    expect(resultOf(world, other, { verb: 'act-break', attempt }, hangs)).toBe('ok')
+    const isRebuilding = (): boolean =>
       planIn(leaderOf(world)).plan.act?.kind === 'reset' && datastoreIn(world).backup === undefined
-    workUntil(world, isWithout, hangs)
+    workUntil(world, isRebuilding, hangs)
     expect(restore(world, other, hangs)).toBe('ok')
-    workUntil(world, () => isWhole(world))
+    workUntil(world, () => isComplete(world))
     expect(datastoreIn(world).members[0]).toBe(other.id)
   })
 
@@ -159,10 +160,10 @@ describe('a restore of the datastore from a backup', () => {
     const world = await running({ count: 4 })
     const agent = world.actors.find(({ id }) => !planIn(leaderOf(world)).plan.voters.includes(id))
     const server = leaderOf(world)
-    expect(give(world, server, { verb: 'restore', node: agent?.id ?? '', backup: BACKUP })).toMatch(
+    expect(resultOf(world, server, { verb: 'restore', node: agent?.id ?? '', backup: BACKUP })).toMatch(
       /is not a member of the datastore/,
     )
-    expect(give(world, server, { verb: 'restore', node: 'nobody', backup: BACKUP })).toMatch(
+    expect(resultOf(world, server, { verb: 'restore', node: 'nobody', backup: BACKUP })).toMatch(
       /no node is called/,
     )
   })
@@ -173,14 +174,18 @@ describe('the Kubernetes manifests from a restored backup', () => {
   const [ONE, TWO] = [shop('1'), shop('2')]
   const manifestsIn = (actor: Actor): readonly Manifest[] => manifestsOf(planIn(actor).plan.settings.k3s)
   const withOne = (): Promise<TestWorld> => running({ count: 3 }, { manifests: ONE })
-  const takeOver = (world: TestWorld, except?: Parameters<typeof workUntil>[2], manifests = TWO): string => {
+  const restoreManifests = (
+    world: TestWorld,
+    except?: Parameters<typeof workUntil>[2],
+    manifests = TWO,
+  ): string => {
     const at = leaderOf(world)
-    return give(world, at, { verb: 'restore', node: at.id, backup: BACKUP, manifests }, except)
+    return resultOf(world, at, { verb: 'restore', node: at.id, backup: BACKUP, manifests }, except)
   }
   const hangs = (): object => ({ healthy: false, ready: false, running: false })
-  const giveUp = (world: TestWorld): string => {
+  const abandonRestore = (world: TestWorld): string => {
     const attempt = planIn(leaderOf(world)).plan.act?.attempt ?? 0
-    return give(world, leaderOf(world), { verb: 'act-break', attempt }, hangs)
+    return resultOf(world, leaderOf(world), { verb: 'act-break', attempt }, hangs)
   }
 
   test('take effect in the same plan change that starts the datastore restore, without a rollout', async () => {
@@ -192,8 +197,8 @@ describe('the Kubernetes manifests from a restored backup', () => {
       return {}
     }
     for (const actor of world.actors) watch(actor)
-    expect(takeOver(world, watch)).toBe('ok')
-    workUntil(world, () => isWhole(world) && datastoreIn(world).epoch > epoch, watch)
+    expect(restoreManifests(world, watch)).toBe('ok')
+    workUntil(world, () => isComplete(world) && datastoreIn(world).epoch > epoch, watch)
     expect([...seen]).toEqual(['0 1', '1 2'])
     expect(planIn(leaderOf(world)).plan.rollout).toBeNull()
     expect(datastoreIn(world)).not.toHaveProperty('hasBackupManifests')
@@ -201,15 +206,15 @@ describe('the Kubernetes manifests from a restored backup', () => {
 
   test('are removed from the plan if an operator abandons the restore', async () => {
     const world = await withOne()
-    expect(takeOver(world, hangs)).toBe('ok')
-    expect(giveUp(world)).toBe('ok')
+    expect(restoreManifests(world, hangs)).toBe('ok')
+    expect(abandonRestore(world)).toBe('ok')
     expect(manifestsIn(leaderOf(world))).toEqual([])
   })
 
   test('stay in the plan after an operator abandons the restore if they equal the cluster’s previous manifests', async () => {
     const world = await withOne()
-    expect(takeOver(world, hangs, ONE)).toBe('ok')
-    expect(giveUp(world)).toBe('ok')
+    expect(restoreManifests(world, hangs, ONE)).toBe('ok')
+    expect(abandonRestore(world)).toBe('ok')
     expect(manifestsIn(leaderOf(world))).toEqual(ONE)
   })
 })

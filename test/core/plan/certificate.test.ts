@@ -11,7 +11,7 @@ import { atLeast } from '../../defined.ts'
 import { type Actor, formed, genesisIn, planIn } from '../harness.ts'
 
 describe('the set of server signatures on a plan', () => {
-  async function proven(): Promise<{
+  async function setUp(): Promise<{
     actor: Actor
     certified: CertifiedPlan
     era: ReturnType<typeof genesisIn>
@@ -21,46 +21,50 @@ describe('the set of server signatures on a plan', () => {
     const actor = world.actor(0)
     return { actor, certified: planIn(actor), era: genesisIn(actor) }
   }
-  const holds = (
+  const isValid = (
     { actor, era }: { actor: Actor; era: ReturnType<typeof genesisIn> },
     certified: CertifiedPlan,
   ): boolean =>
     verifyCertifiedPlan(actor.keys.crypto, genesisRoot(actor.keys.crypto, era.genesis, era.id), certified)
 
   test('can be verified by a node that knows only the genesis', async () => {
-    const it = await proven()
-    expect(holds(it, it.certified)).toBe(true)
+    const fixture = await setUp()
+    expect(isValid(fixture, fixture.certified)).toBe(true)
   })
 
   test('is invalid if fewer than a majority of the servers have signed', async () => {
-    const it = await proven()
-    expect(holds(it, { ...it.certified, signatures: it.certified.signatures.slice(0, 1) })).toBe(false)
-    expect(holds(it, { ...it.certified, signatures: [] })).toBe(false)
+    const fixture = await setUp()
+    expect(
+      isValid(fixture, { ...fixture.certified, signatures: fixture.certified.signatures.slice(0, 1) }),
+    ).toBe(false)
+    expect(isValid(fixture, { ...fixture.certified, signatures: [] })).toBe(false)
   })
 
   test('is invalid with repeated signatures from one voter', async () => {
-    const it = await proven()
-    const [one] = atLeast(1, it.certified.signatures)
-    expect(holds(it, { ...it.certified, signatures: [one, one, one] })).toBe(false)
+    const fixture = await setUp()
+    const [one] = atLeast(1, fixture.certified.signatures)
+    expect(isValid(fixture, { ...fixture.certified, signatures: [one, one, one] })).toBe(false)
   })
 
   test('fails verification if the plan’s content, Raft term, Raft index, predecessor or cluster generation is altered', async () => {
-    const it = await proven()
-    const { certified } = it
+    const fixture = await setUp()
+    const { certified } = fixture
     const plan: Plan = { ...certified.plan, nextAddress: certified.plan.nextAddress + 1 }
-    expect(holds(it, { ...certified, plan })).toBe(false)
-    expect(holds(it, { ...certified, index: certified.index + 1 })).toBe(false)
-    expect(holds(it, { ...certified, term: (certified.term + 1) as CertifiedPlan['term'] })).toBe(false)
-    expect(holds(it, { ...certified, base: it.era.id })).toBe(false)
-    expect(holds(it, { ...certified, plan: { ...certified.plan, era: certified.base } })).toBe(false)
+    expect(isValid(fixture, { ...certified, plan })).toBe(false)
+    expect(isValid(fixture, { ...certified, index: certified.index + 1 })).toBe(false)
+    expect(isValid(fixture, { ...certified, term: (certified.term + 1) as CertifiedPlan['term'] })).toBe(
+      false,
+    )
+    expect(isValid(fixture, { ...certified, base: fixture.era.id })).toBe(false)
+    expect(isValid(fixture, { ...certified, plan: { ...certified.plan, era: certified.base } })).toBe(false)
   })
 
   test('cannot be empty for a plan other than the genesis, even if that plan claims Raft index 0', async () => {
     const world = await formed({ count: 3 })
     const actor = world.actor(0)
-    const it = { actor, era: genesisIn(actor) }
+    const fixture = { actor, era: genesisIn(actor) }
     const { plan } = planIn(actor)
-    expect(holds(it, { ...planIn(actor), index: 0, signatures: [], plan })).toBe(false)
+    expect(isValid(fixture, { ...planIn(actor), index: 0, signatures: [], plan })).toBe(false)
   })
 
   test('must include majorities of both the old and the new servers if the plan changes the set of servers', async () => {

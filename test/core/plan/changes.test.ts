@@ -9,7 +9,7 @@ import { defined } from '../../defined.ts'
 import { formed, leaderOf, planIn } from '../harness.ts'
 
 const INDEX = 90
-let given = 0
+let commandCount = 0
 
 /** Returns three servers, an agent, and a machine that has not been admitted. */
 async function setUp() {
@@ -29,9 +29,9 @@ async function setUp() {
     records: readonly SignedRecord[] = [],
     index = INDEX,
   ): CommandCause => {
-    given += 1
+    commandCount += 1
     const ordered = {
-      id: digest(`command ${given}`),
+      id: digest(`command ${commandCount}`),
       command,
       origin: server.id,
       index,

@@ -22,7 +22,7 @@ import {
   type TestWorld,
 } from '../harness.ts'
 
-const give = (
+const run = (
   world: TestWorld,
   at: Actor,
   command: Command,
@@ -35,7 +35,10 @@ const agentOf = (world: TestWorld): Actor => {
   return defined(world.actors.find(({ id, isOn }) => isOn && !voters.includes(id)))
 }
 
-async function four(cluster: object = {}, off: (index: number) => boolean = () => false): Promise<TestWorld> {
+async function fourMachines(
+  cluster: object = {},
+  off: (index: number) => boolean = () => false,
+): Promise<TestWorld> {
   const world = await formed({ count: 4, expect: 4, cluster: { servers: 3, ...cluster }, off })
   world.pass(5_000)
   return world
@@ -43,7 +46,7 @@ async function four(cluster: object = {}, off: (index: number) => boolean = () =
 
 describe('an operator’s command to change the cluster', () => {
   test('is recorded in the cluster history without any network tokens or Unicode text-direction characters', async () => {
-    const world = await four()
+    const world = await fourMachines()
     const server = defined(followersOf(world)[0])
     const token = `muster1${'a'.repeat(40)}`
     const given = { verb: 'demote', node: leaderOf(world).id } as const
@@ -56,10 +59,10 @@ describe('an operator’s command to change the cluster', () => {
   })
 
   test('is forwarded from a follower to the leader, and the cluster history records who issued it, on which machine and why', async () => {
-    const world = await four()
+    const world = await fourMachines()
     const [follower] = atLeast(1, followersOf(world))
     const agent = agentOf(world)
-    expect(give(world, follower, { verb: 'remove', node: agent.id })).toMatchObject({ ok: true })
+    expect(run(world, follower, { verb: 'remove', node: agent.id })).toMatchObject({ ok: true })
     world.pass(1_000)
     const line = historyOf(follower.state).at(-1)
     const where = planIn(follower).plan.members.find(({ id }) => id === follower.id)?.name
@@ -75,11 +78,11 @@ describe('an operator’s command to change the cluster', () => {
   })
 
   test('is refused if it comes from an agent and is not signed with an operator key', async () => {
-    const world = await four()
+    const world = await fourMachines()
     const agent = agentOf(world)
     const leader = leaderOf(world)
     const command: Command = { verb: 'remove', node: agent.id }
-    const answer = give(world, agent, command)
+    const answer = run(world, agent, command)
     expect(answer).toMatchObject({ ok: false, message: expect.stringContaining('is unsigned') })
     const { plan, index } = planIn(leader)
     for (const origin of [agent.id, leader.id]) {
@@ -90,12 +93,12 @@ describe('an operator’s command to change the cluster', () => {
   })
 
   test('fails with "nothing was done" if the cluster has no leader', async () => {
-    const world = await four()
+    const world = await fourMachines()
     const [one, two] = atLeast(2, followersOf(world))
     const leader = leaderOf(world)
     for (const actor of [leader, two]) world.switchOff(actor)
     world.pass(10_000)
-    const answer = give(world, one, {
+    const answer = run(world, one, {
       verb: 'config',
       settings: { admission: 'approve' },
       acceptDowntime: false,
@@ -107,7 +110,7 @@ describe('an operator’s command to change the cluster', () => {
   test('is accepted from an agent only once, and only with a valid signature from an operator key', async () => {
     // Test keys are deterministic, so this node's key can also serve as the operator key.
     const { id } = (await createWorld({ count: 4, off: () => true })).actor(0)
-    const world = await four({ operators: [id] })
+    const world = await fourMachines({ operators: [id] })
     const { keys } = world.actor(0)
     const agent = agentOf(world)
     const { plan, index } = planIn(leaderOf(world))
@@ -118,11 +121,11 @@ describe('an operator’s command to change the cluster', () => {
       signature: keys.crypto.sign(commandStatement(plan.era, command, at)),
     })
     const other: Command = { ...command, settings: { admission: 'open' } }
-    expect(give(world, agent, other, sign(index))).toMatchObject({ ok: false })
-    expect(give(world, agent, command, sign(index + 50))).toMatchObject({ ok: false })
-    expect(give(world, agent, command, sign(index))).toMatchObject({ ok: true })
+    expect(run(world, agent, other, sign(index))).toMatchObject({ ok: false })
+    expect(run(world, agent, command, sign(index + 50))).toMatchObject({ ok: false })
+    expect(run(world, agent, command, sign(index))).toMatchObject({ ok: true })
     const after = planIn(leaderOf(world)).index
-    expect(give(world, agent, command, sign(index))).toMatchObject({
+    expect(run(world, agent, command, sign(index))).toMatchObject({
       message: 'this command was already carried out',
     })
     expect(planIn(leaderOf(world)).index).toBe(after)
@@ -131,33 +134,33 @@ describe('an operator’s command to change the cluster', () => {
   })
 
   test('runs only once if it is sent to two servers with the same idempotency key', async () => {
-    const world = await four()
+    const world = await fourMachines()
     const [one, two] = atLeast(2, followersOf(world))
     const { index } = planIn(leaderOf(world))
     const once = { name: 'resource 7, generation 1', index }
     const close: Command = { verb: 'config', settings: { admission: 'approve' }, acceptDowntime: false }
     const open: Command = { ...close, settings: { admission: 'open' } }
-    expect(give(world, one, close, null, once)).toMatchObject({ ok: true })
+    expect(run(world, one, close, null, once)).toMatchObject({ ok: true })
     // The command must also be deduplicated after a leader change.
     world.switchOff(leaderOf(world))
     world.pass(10_000)
     world.switchOn(world.actors.find(({ isOn }) => !isOn) ?? one)
-    expect(give(world, one, open)).toMatchObject({ ok: true })
-    expect(give(world, two, close, null, once)).toMatchObject({
+    expect(run(world, one, open)).toMatchObject({ ok: true })
+    expect(run(world, two, close, null, once)).toMatchObject({
       message: 'this command was already carried out',
     })
     expect(planIn(leaderOf(world)).plan.settings.admission).toBe('open')
-    expect(give(world, two, close, null, { ...once, name: 'generation 2' })).toMatchObject({ ok: true })
+    expect(run(world, two, close, null, { ...once, name: 'generation 2' })).toMatchObject({ ok: true })
     for (let i = 0; i <= COMMAND_WINDOW / 2; i++) {
-      expect(give(world, two, open)).toMatchObject({ ok: true })
-      expect(give(world, two, close)).toMatchObject({ ok: true })
+      expect(run(world, two, open)).toMatchObject({ ok: true })
+      expect(run(world, two, close)).toMatchObject({ ok: true })
     }
-    expect(give(world, two, open, null, once)).toMatchObject({ ok: false, later: false })
+    expect(run(world, two, open, null, once)).toMatchObject({ ok: false, later: false })
   })
 
   test('fails with "no node is called …" if it names an unknown node', async () => {
-    const world = await four()
-    expect(give(world, leaderOf(world), { verb: 'remove', node: 'nobody' }).message).toContain(
+    const world = await fourMachines()
+    expect(run(world, leaderOf(world), { verb: 'remove', node: 'nobody' }).message).toContain(
       'no node is called',
     )
   })
@@ -177,7 +180,7 @@ describe('a new machine that an operator approves for the server role', () => {
     const leader = leaderOf(world)
     const shown = statusOf(leader.state, world.now).nodes.find(({ id }) => id === newcomer.id)
     expect(shown?.role).toBe('pending')
-    expect(give(world, leader, { verb: 'approve', node: 'host-3', as: 'server' })).toMatchObject({ ok: true })
+    expect(run(world, leader, { verb: 'approve', node: 'host-3', as: 'server' })).toMatchObject({ ok: true })
     const member = planIn(leader).plan.members.find(({ id }) => id === newcomer.id)
     expect(member).toMatchObject({ role: 'agent', mayServe: true })
   })
@@ -189,34 +192,34 @@ describe('taking a node out of the cluster', () => {
     world.pass(5_000)
     const agent = agentOf(world)
     const leader = leaderOf(world)
-    expect(give(world, leader, { verb: 'revoke', node: agent.id })).toMatchObject({ ok: true })
+    expect(run(world, leader, { verb: 'revoke', node: agent.id })).toMatchObject({ ok: true })
     const { plan } = planIn(leader)
     expect(plan.settings.admission).toBe('approve')
     expect(plan.departed).toMatchObject([{ id: agent.id, why: 'revoked' }])
     expect(leader.effects).toContainEqual({ kind: 'shun', peers: [agent.id] })
     const open: Command = { verb: 'config', settings: { admission: 'open' }, acceptDowntime: false }
-    expect(give(world, leader, open)).toMatchObject({ ok: false })
-    expect(give(world, leader, { verb: 'approve', node: agent.id, as: 'agent' })).toMatchObject({ ok: false })
+    expect(run(world, leader, open)).toMatchObject({ ok: false })
+    expect(run(world, leader, { verb: 'approve', node: agent.id, as: 'agent' })).toMatchObject({ ok: false })
     world.switchOn(world.actor(4))
     world.pass(15_000)
     expect(planIn(leader).plan.members.map(({ id }) => id)).not.toContain(world.actor(4).id)
   })
 
   test('is refused if the node is one of three servers and another server has just become unreachable', async () => {
-    const world = await four()
+    const world = await fourMachines()
     const [unreachable, target] = atLeast(2, followersOf(world))
     world.switchOff(unreachable)
     world.pass(3_500)
-    const answer = give(world, leaderOf(world), { verb: 'remove', node: target.id })
+    const answer = run(world, leaderOf(world), { verb: 'remove', node: target.id })
     expect(answer.message).toContain('cannot be taken out of service now')
   })
 
   test('is refused if no quorum would remain', async () => {
-    const world = await four()
+    const world = await fourMachines()
     const [unreachable, target] = atLeast(2, followersOf(world))
     world.switchOff(unreachable)
     world.pass(6_000)
-    const answer = give(world, leaderOf(world), { verb: 'revoke', node: target.id })
+    const answer = run(world, leaderOf(world), { verb: 'revoke', node: target.id })
     expect(answer).toMatchObject({ ok: false })
     expect(answer.message).toContain('cannot be taken out of service now')
     expect(sent(leaderOf(world), 'resign')).toEqual([])
@@ -232,7 +235,7 @@ describe('taking a node out of the cluster', () => {
       ['revoke', second],
     ] as const
     const answers = orders.map(([verb, target]) => {
-      const { ok } = give(world, leaderOf(world), { verb, node: target?.id ?? '' })
+      const { ok } = run(world, leaderOf(world), { verb, node: target?.id ?? '' })
       world.pass(30_000)
       return ok
     })
@@ -256,7 +259,7 @@ describe('replacing a node', () => {
     world.switchOff(old)
     world.switchOn(world.actor(4))
     world.until(() => planIn(leader).plan.members.some(({ id }) => id === world.actor(4).id))
-    expect(give(world, leader, { verb: 'replace', old: old.id, new: 'host-again' })).toMatchObject({
+    expect(run(world, leader, { verb: 'replace', old: old.id, new: 'host-again' })).toMatchObject({
       ok: true,
     })
     world.until(() => planIn(leader).plan.members.some(({ name }) => name === before?.name))
@@ -268,8 +271,8 @@ describe('replacing a node', () => {
 
 describe('a command that changes an immutable cluster setting', () => {
   test('fails with an error that names the setting', async () => {
-    const world = await four()
+    const world = await fourMachines()
     const command: Command = { verb: 'config', settings: { vpnCidr: '10.99.0.0/16' }, acceptDowntime: false }
-    expect(give(world, leaderOf(world), command).message).toMatch(/vpnCidr cannot change/)
+    expect(run(world, leaderOf(world), command).message).toMatch(/vpnCidr cannot change/)
   })
 })

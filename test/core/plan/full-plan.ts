@@ -46,7 +46,7 @@ export async function planFixture(): Promise<PlanFixture> {
     plan.members.flatMap(({ id, role }) => (role === 'agent' ? [id] : [])),
   )
   const members = [leader, server, other]
-  const works: Plan = { ...plan, act: null, datastore: { ...plan.datastore, clusterId: 'ds-1', members } }
+  const healthy: Plan = { ...plan, act: null, datastore: { ...plan.datastore, clusterId: 'ds-1', members } }
   const rollout: SettingsRollout = {
     kind: 'distribution',
     number: 3,
@@ -61,9 +61,9 @@ export async function planFixture(): Promise<PlanFixture> {
     under: [],
     snapshot: null,
   }
-  const os = { ...beginOs(works, { target: target('good-1'), policy: DEFAULT_POLICY }, null), number: 4 }
+  const os = { ...beginOs(healthy, { target: target('good-1'), policy: DEFAULT_POLICY }, null), number: 4 }
   return {
-    plan: works,
+    plan: healthy,
     leader,
     server,
     other,
@@ -75,9 +75,9 @@ export async function planFixture(): Promise<PlanFixture> {
       return known.signed
     },
     apply: ([on, what]) => applyCause(keys.crypto, on, { what, by: leader, term: 1, index: 90, at: 3 }),
-    datastore: (changes) => ({ ...works, datastore: { ...works.datastore, ...changes } }),
-    settings: (changes) => ({ ...works, rollout: { ...rollout, ...changes } }),
-    image: (changes) => ({ ...works, os: { ...os, ...changes } }),
+    datastore: (changes) => ({ ...healthy, datastore: { ...healthy.datastore, ...changes } }),
+    settings: (changes) => ({ ...healthy, rollout: { ...rollout, ...changes } }),
+    image: (changes) => ({ ...healthy, os: { ...os, ...changes } }),
   }
 }
 

@@ -2,42 +2,42 @@ import { describe, expect, test } from 'vitest'
 import { genesisIdOf, verifyCertifiedGenesis } from '../../../src/core/plan/genesis.ts'
 import { createWorld, formed, genesisIn, planIn } from '../harness.ts'
 
-async function made(count = 5) {
+async function setUp(count = 5) {
   const world = await formed({ count })
   const actor = world.actor(0)
   const { genesis, certificate, id } = genesisIn(actor)
   const { networkId } = actor.settings
-  const holds = (certified: { genesis: typeof genesis; certificate: typeof certificate }) =>
+  const verify = (certified: { genesis: typeof genesis; certificate: typeof certificate }) =>
     verifyCertifiedGenesis(actor.keys.crypto, networkId, certified)
-  return { world, actor, genesis, certificate, id, holds }
+  return { world, actor, genesis, certificate, id, holds: verify }
 }
 
 describe('a genesis (a cluster’s initial plan)', () => {
   test('can be verified from its attached signatures alone', async () => {
-    const { genesis, certificate, id, holds } = await made()
-    expect(holds({ genesis, certificate })).toBe(id)
+    const { genesis, certificate, id, holds: verify } = await setUp()
+    expect(verify({ genesis, certificate })).toBe(id)
   })
 
   test('is invalid if too few distinct machines have signed', async () => {
-    const { genesis, certificate, holds } = await made()
+    const { genesis, certificate, holds: verify } = await setUp()
     const [one] = certificate.acceptances
     if (one === undefined) throw new Error('no acceptance')
-    const with_ = (acceptances: typeof certificate.acceptances) =>
-      holds({ genesis, certificate: { ...certificate, acceptances } })
-    expect(with_(certificate.acceptances.slice(0, 4))).not.toBeNull()
-    expect(with_(certificate.acceptances.slice(0, 3))).toBeNull()
-    expect(with_([one, one, one, one, one])).toBeNull()
+    const verifyWith = (acceptances: typeof certificate.acceptances) =>
+      verify({ genesis, certificate: { ...certificate, acceptances } })
+    expect(verifyWith(certificate.acceptances.slice(0, 4))).not.toBeNull()
+    expect(verifyWith(certificate.acceptances.slice(0, 3))).toBeNull()
+    expect(verifyWith([one, one, one, one, one])).toBeNull()
   })
 
   test('fails verification if its election term, network ID or expected machine count is changed after signing', async () => {
-    const { genesis, certificate, holds, id } = await made()
-    expect(holds({ genesis, certificate: { ...certificate, term: certificate.term + 1 } })).toBeNull()
-    expect(holds({ genesis: { ...genesis, networkId: id }, certificate })).toBeNull()
-    expect(holds({ genesis: { ...genesis, expect: 1 }, certificate })).toBeNull()
+    const { genesis, certificate, holds: verify, id } = await setUp()
+    expect(verify({ genesis, certificate: { ...certificate, term: certificate.term + 1 } })).toBeNull()
+    expect(verify({ genesis: { ...genesis, networkId: id }, certificate })).toBeNull()
+    expect(verify({ genesis: { ...genesis, expect: 1 }, certificate })).toBeNull()
   })
 
   test('has an ID that depends only on its content', async () => {
-    const { actor, genesis, id } = await made()
+    const { actor, genesis, id } = await setUp()
     expect(genesisIdOf(actor.keys.crypto, genesis)).toBe(id)
     expect(genesisIdOf(actor.keys.crypto, { ...genesis, nextAddress: genesis.nextAddress + 1 })).not.toBe(id)
   })
@@ -50,7 +50,7 @@ describe('a genesis (a cluster’s initial plan)', () => {
     [7, 5],
     [9, 5],
   ])('for a %i-machine cluster has a server count of %i', async (count, servers) => {
-    const { genesis } = await made(count)
+    const { genesis } = await setUp(count)
     expect(genesis.voters).toHaveLength(servers)
     expect(genesis.members.filter(({ role }) => role === 'server').map(({ id }) => id)).toEqual(
       genesis.voters,
@@ -88,25 +88,25 @@ describe('a genesis (a cluster’s initial plan)', () => {
   })
 
   test('contains the servers’ shared secret in encrypted copies that only the servers can decrypt', async () => {
-    const { world, genesis } = await made()
+    const { world, genesis } = await setUp()
     const context = `servers ${world.actor(0).settings.networkId}`
-    const opened = world.actors.map(({ id, keys }) =>
+    const decrypted = world.actors.map(({ id, keys }) =>
       genesis.secrets.map(({ node, sealed }) => [
         node === id,
         keys.crypto.open(context, sealed)?.length ?? null,
       ]),
     )
-    for (const list of opened) for (const [isOwn, length] of list) expect(length).toBe(isOwn ? 32 : null)
+    for (const list of decrypted) for (const [isOwn, length] of list) expect(length).toBe(isOwn ? 32 : null)
     expect(genesis.secrets.map(({ node }) => node)).toEqual(genesis.voters)
   })
 
   test('provides the ID of the first cluster generation on every node', async () => {
-    const { world, id } = await made()
+    const { world, id } = await setUp()
     for (const actor of world.actors) expect(planIn(actor).plan.era).toBe(id)
   })
 
   test('has a different ID when the same machines bootstrap on another day', async () => {
-    const one = await made(3)
+    const one = await setUp(3)
     const two = await createWorld({ count: 3, off: () => true })
     two.pass(86_400_000)
     for (const actor of two.actors) two.switchOn(actor)

@@ -12,7 +12,7 @@ const set = ({ name, ...file }: typeof SHOP): Command => ({ verb: 'manifest', na
 const planOf = (world: TestWorld) => planIn(leaderOf(world)).plan
 const manifestsIn = (world: TestWorld) => manifestsOf(planOf(world).settings.k3s)
 
-function give(world: TestWorld, command: Command, at = leaderOf(world), more = {}) {
+function runCommand(world: TestWorld, command: Command, at = leaderOf(world), more = {}) {
   const request = `request ${at.effects.length}`
   world.tell(at, { kind: 'command', request, command, who: 'root', why: null, operator: null, ...more })
   world.pass(2_000)
@@ -30,7 +30,7 @@ describe('settings updates that change only Kubernetes manifests', () => {
   test('are applied while a rollout of other settings is paused, and leave that rollout unchanged', async () => {
     const world = await running({ count: 3 }, WITH_SHOP)
     configure(world, { registry: true })
-    give(world, { verb: 'rollout', to: 'pause' })
+    runCommand(world, { verb: 'rollout', to: 'pause' })
     const { rollout, act } = planOf(world)
     expect(rollout?.state).toBe('paused')
     configure(world, { manifests: [NEW_SHOP] })
@@ -41,9 +41,9 @@ describe('settings updates that change only Kubernetes manifests', () => {
   test('are refused if somebody else has changed a manifest since the client read the settings', async () => {
     const world = await running({ count: 1 }, WITH_SHOP)
     const { index, plan } = planIn(leaderOf(world))
-    give(world, set(NEW_SHOP))
+    runCommand(world, set(NEW_SHOP))
     const stale: Command = { verb: 'config', settings: { k3s: plan.settings.k3s }, acceptDowntime: true }
-    expect(give(world, stale, leaderOf(world), { once: { name: 'stale', index } })).toMatchObject({
+    expect(runCommand(world, stale, leaderOf(world), { once: { name: 'stale', index } })).toMatchObject({
       ok: false,
       message: expect.stringMatching(/changed a manifest/),
     })
@@ -61,10 +61,10 @@ describe('the request with which `muster app` changes one app’s manifest', () 
   test('can add, replace or remove the manifest, and leaves all other Kubernetes settings unchanged', async () => {
     const world = await running({ count: 1 }, WITH_SHOP)
     const { manifests: _, ...others } = planOf(world).settings.k3s ?? { manifests: [] }
-    expect(give(world, set(BLOG))).toMatchObject({ ok: true })
-    give(world, set(NEW_SHOP))
+    expect(runCommand(world, set(BLOG))).toMatchObject({ ok: true })
+    runCommand(world, set(NEW_SHOP))
     expect(manifestsIn(world)).toEqual([NEW_SHOP, BLOG])
-    for (const name of ['shop', 'blog']) give(world, { verb: 'manifest', name, file: null })
+    for (const name of ['shop', 'blog']) runCommand(world, { verb: 'manifest', name, file: null })
     expect(planOf(world).settings.k3s).toStrictEqual(others)
     expect(planOf(world).rollout).toBeNull()
     expect(planOf(world).history.at(-1)).toMatchObject({ cause: 'manifest', by: { why: 'removed blog' } })
@@ -74,7 +74,7 @@ describe('the request with which `muster app` changes one app’s manifest', () 
     const world = await running({ count: 3 }, WITH_SHOP)
     world.drop = (_from, _to, { kind }) => kind === 'offer'
     for (const [at, follower] of followersOf(world).entries())
-      give(world, set(at === 0 ? BLOG : NEW_SHOP), follower)
+      runCommand(world, set(at === 0 ? BLOG : NEW_SHOP), follower)
     world.drop = () => false
     world.pass(2_000)
     expect(manifestsIn(world)).toEqual([NEW_SHOP, BLOG])
@@ -83,14 +83,14 @@ describe('the request with which `muster app` changes one app’s manifest', () 
   test('is refused if it comes unsigned from an agent, removes a manifest that does not exist, or adds a 33rd manifest', async () => {
     const manifests = Array.from({ length: MANIFESTS_MAX }, (_, at) => manifest(`app-${at}`, '4'))
     const world = await running({ count: 4 }, { ...WITH_SHOP, manifests })
-    expect(give(world, set(BLOG), agentsOf(world)[0])).toMatchObject({
+    expect(runCommand(world, set(BLOG), agentsOf(world)[0])).toMatchObject({
       ok: false,
       message: expect.stringContaining('is unsigned'),
     })
-    expect(give(world, { verb: 'manifest', name: 'blog', file: null })).toMatchObject({
+    expect(runCommand(world, { verb: 'manifest', name: 'blog', file: null })).toMatchObject({
       message: expect.stringMatching(/no manifest.*blog/),
     })
-    expect(give(world, set(BLOG))).toMatchObject({ message: expect.stringMatching(/at most 32/) })
+    expect(runCommand(world, set(BLOG))).toMatchObject({ message: expect.stringMatching(/at most 32/) })
     expect(manifestsIn(world)).toEqual(manifests)
   })
 
@@ -99,6 +99,6 @@ describe('the request with which `muster app` changes one app’s manifest', () 
     const server = leaderOf(world)
     const { datastore } = planOf(world)
     amend(server, { datastore: { ...datastore, remains: { clusterId: null, nodes: [server.id] } } })
-    expect(give(world, set(NEW_SHOP))).toMatchObject({ ok: false, later: true })
+    expect(runCommand(world, set(NEW_SHOP))).toMatchObject({ ok: false, later: true })
   })
 })

@@ -13,25 +13,25 @@ describe('the node name that muster assigns to a new member', () => {
   })
 
   test('stays within 63 characters when a suffix is added', () => {
-    const wish = 'x'.repeat(63)
+    const requested = 'x'.repeat(63)
     const id = nodeId('12D3KooWabcdefgh')
-    const first = uniqueName(wish, id, new Set([wish]))
+    const first = uniqueName(requested, id, new Set([requested]))
     expect(first).toBe(`${'x'.repeat(58)}-efgh`)
-    expect(uniqueName(wish, id, new Set([wish, first]))).toMatch(NAME_PATTERN)
+    expect(uniqueName(requested, id, new Set([requested, first]))).toMatch(NAME_PATTERN)
     const allTails = new Set(
       Array.from({ length: 30 }, (_, n) => `${'x'.repeat(62 - n)}-${id.toLowerCase().slice(-n)}`),
     )
-    expect(uniqueName(wish, id, new Set([wish, ...allTails]))).toBe(`${'x'.repeat(50)}-2`)
+    expect(uniqueName(requested, id, new Set([requested, ...allTails]))).toBe(`${'x'.repeat(50)}-2`)
   })
 
   test('is always a unique, valid DNS label', () => {
     const label = fc.stringMatching(/^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/)
     const id = fc.stringMatching(/^12D3KooW[1-9A-HJ-NP-Za-km-z]{20,44}$/)
     fc.assert(
-      fc.property(label, fc.array(id, { minLength: 1, maxLength: 30 }), (wish, ids) => {
+      fc.property(label, fc.array(id, { minLength: 1, maxLength: 30 }), (requested, ids) => {
         const taken = new Set<string>()
         for (const each of ids) {
-          const name = uniqueName(wish, nodeId(each), taken)
+          const name = uniqueName(requested, nodeId(each), taken)
           expect(name).toMatch(NAME_PATTERN)
           expect(taken.has(name)).toBe(false)
           taken.add(name)

@@ -217,16 +217,16 @@ describe('OS upgrades in a five-machine cluster:', () => {
 
   test('a server does not reboot once it has asked to release the disruption lock, even if its daemon restarts', async () => {
     const world = await slotted({ count: 5 })
-    const isTold = ({ id }: Actor): boolean => planIn(leaderOf(world)).plan.act?.node === id
+    const holdsLock = ({ id }: Actor): boolean => planIn(leaderOf(world)).plan.act?.node === id
     world.drop = (from, _to, message) =>
-      message.kind === 'permit' || (isTold(from) && message.kind === 'beat')
+      message.kind === 'permit' || (holdsLock(from) && message.kind === 'beat')
     upgrade(world, leaderOf(world), 'good-1')
-    world.workUntil(() => world.actors.some(isTold))
-    const holder = defined(world.actors.find(isTold))
+    world.workUntil(() => world.actors.some(holdsLock))
+    const holder = defined(world.actors.find(holdsLock))
     const { attempt } = planIn(holder).plan.act ?? {}
     world.until(() => holder.disk?.declined?.attempt === attempt)
     world.switchOff(holder)
-    world.drop = (from, _to, message) => isTold(from) && message.kind === 'beat'
+    world.drop = (from, _to, message) => holdsLock(from) && message.kind === 'beat'
     powerOn(world, holder)
     const before = holder.outbox.length
     world.pass(DECLINE_MS)
@@ -319,9 +319,9 @@ describe('OS upgrades in a five-machine cluster:', () => {
       world.workUntil(() => details()?.includes(reason) === true)
       const before = planIn(leaderOf(world)).plan
       expect(before.os?.state).toBe('running')
-      const told = world.now
+      const reportedAt = world.now
       world.workUntil(() => osIn(world)?.state === 'halted')
-      expect(world.now - told).toBeLessThan(2 * UPGRADE_ERROR_MS)
+      expect(world.now - reportedAt).toBeLessThan(2 * UPGRADE_ERROR_MS)
       const { act, os } = planIn(leaderOf(world)).plan
       expect(os?.reason).toMatch(/^host-\d: the trial cannot be armed: no room for grubenv$/)
       expect(act).toEqual(before.act)
@@ -350,7 +350,7 @@ describe('OS upgrades in a five-machine cluster:', () => {
 })
 
 describe('a dry run of an operator’s command on the leader', () => {
-  const ask = (world: SlotWorld, policy: Partial<RolloutPolicy> = {}) => {
+  const dryRun = (world: SlotWorld, policy: Partial<RolloutPolicy> = {}) => {
     const { index } = planIn(leaderOf(world))
     const wanted = { target: target('good-1'), policy: { ...DEFAULT_POLICY, ...policy } }
     const [server] = followersOf(world)
@@ -362,7 +362,7 @@ describe('a dry run of an operator’s command on the leader', () => {
 
   test('reports the unhealthy servers that would delay an OS upgrade, and the number of machines without A/B slots', async () => {
     const world = await slotted({ count: 5 })
-    expect(ask(world)).toMatchObject({ ok: true, message: 'nothing stands in the way of the upgrade' })
+    expect(dryRun(world)).toMatchObject({ ok: true, message: 'nothing stands in the way of the upgrade' })
     const agent = defined(agentsIn(world)[0])
     world.tell(agent, { kind: 'os', facts: null })
     const [, server] = atLeast(2, followersOf(world))
@@ -370,8 +370,10 @@ describe('a dry run of an operator’s command on the leader', () => {
     world.pass(15_000)
     const name = server.claim.name
     const slotless = '1 of 5 machines has no A/B slots, and will not be upgraded'
-    expect(ask(world).message).toBe(`${slotless}; no server reboots until the following are healthy: ${name}`)
-    expect(ask(world, { acceptDowntime: true }).message).toBe(slotless)
+    expect(dryRun(world).message).toBe(
+      `${slotless}; no server reboots until the following are healthy: ${name}`,
+    )
+    expect(dryRun(world, { acceptDowntime: true }).message).toBe(slotless)
   })
 
   test('validates a settings change without applying it', async () => {
@@ -392,13 +394,13 @@ describe('a dry run of an operator’s command on the leader', () => {
 
   test('refuses an OS upgrade that cannot start, such as one that overlaps a running upgrade', async () => {
     const one = await slotted({ count: 1 })
-    expect(ask(one)).toMatchObject({ ok: false, message: expect.stringMatching(/accept the downtime/) })
-    expect(ask(one, { acceptDowntime: true }).ok).toBe(true)
+    expect(dryRun(one)).toMatchObject({ ok: false, message: expect.stringMatching(/accept the downtime/) })
+    expect(dryRun(one, { acceptDowntime: true }).ok).toBe(true)
     const world = await slotted({ count: 5 })
-    expect(ask(world, { snapshot: true }).message).toMatch(/cannot take a snapshot/)
+    expect(dryRun(world, { snapshot: true }).message).toMatch(/cannot take a snapshot/)
     upgrade(world, leaderOf(world), 'good-2')
     world.workUntil(() => planIn(leaderOf(world)).plan.act !== null)
-    expect(ask(world)).toMatchObject({
+    expect(dryRun(world)).toMatchObject({
       ok: false,
       message: expect.stringMatching(/changing to another image/),
     })
@@ -447,22 +449,22 @@ describe('the datastore snapshot before an OS upgrade', () => {
     const versions = (actor: Actor) => ({
       version: bootedBy(world, actor) === 'good-1' ? 'v1.31.0+k3s1' : 'v1.30.0+k3s1',
     })
-    const back = (more: object = {}) =>
+    const rollBack = (more: object = {}) =>
       command(world, leaderOf(world), { verb: 'rollout', to: 'rollback', ...more })
     go(world, () => osIn(world)?.moved.length === 1, versions)
     command(world, leaderOf(world), { verb: 'rollout', to: 'pause' })
     go(world, () => planIn(leaderOf(world)).plan.act === null, versions)
     expect(osIn(world)?.moved.length).toBeLessThan(3)
-    expect(back()).toBe('ok')
+    expect(rollBack()).toBe('ok')
     go(world, () => isOver(world), versions)
     for (const actor of world.actors) expect(bootedBy(world, actor)).toBe('good-0')
 
     upgrade(world, leaderOf(world), 'good-1')
     go(world, () => isOver(world), versions)
     expect(osIn(world)?.before).toBe('v1.30.0+k3s1')
-    expect(back()).toMatch(/read the datastore: v1\.30\.0\+k3s1 is an older minor version than v1\.31/)
+    expect(rollBack()).toMatch(/read the datastore: v1\.30\.0\+k3s1 is an older minor version than v1\.31/)
     expect(osIn(world)?.number).toBe(3)
-    expect(back({ keepDatastore: true })).toBe('ok')
+    expect(rollBack({ keepDatastore: true })).toBe('ok')
     expect(osIn(world)?.number).toBe(4)
   })
 

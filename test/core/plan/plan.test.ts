@@ -26,7 +26,7 @@ async function setUp() {
   const { crypto } = server.keys
   const apply = (to: Plan, what: Cause['what'], by = server): Plan | null =>
     applyCause(crypto, to, { what, by: by.id, term: 1, index: 2, at: 3 })
-  const must = (to: Plan, what: Cause['what']): Plan => {
+  const mustApply = (to: Plan, what: Cause['what']): Plan => {
     const next = apply(to, what)
     if (next === null) throw new Error(`${what.kind} does not follow`)
     return next
@@ -40,7 +40,7 @@ async function setUp() {
     newcomer: world.actor(4),
     crypto,
     apply,
-    must,
+    must: mustApply,
   }
 }
 
@@ -106,9 +106,9 @@ describe('a plan change', () => {
   })
 
   test('trims the cluster history in the plan to the newest 64 entries', async () => {
-    const { plan, must } = await setUp()
+    const { plan, must: mustApply } = await setUp()
     let next = plan
-    for (let i = 0; i < 100; i++) next = must(next, { kind: 'lead' })
+    for (let i = 0; i < 100; i++) next = mustApply(next, { kind: 'lead' })
     expect(next.history).toHaveLength(64)
   })
 
@@ -120,9 +120,9 @@ describe('a plan change', () => {
 
 describe('admitting a node to the plan', () => {
   test('makes it an agent with the next mesh address, whichever role it prefers', async () => {
-    const { plan, must, world, newcomer } = await setUp()
+    const { plan, must: mustApply, world, newcomer } = await setUp()
     const claim = { ...newcomer.claim, serverPreference: 'prefer' as const, cpus: 64, memoryMiB: 1_048_576 }
-    const next = must(plan, { kind: 'admit', record: recordOf(world, newcomer, { claim }) })
+    const next = mustApply(plan, { kind: 'admit', record: recordOf(world, newcomer, { claim }) })
     const member = next.members.find(({ id }) => id === newcomer.id)
     expect(member).toMatchObject({ role: 'agent', address: '10.86.0.5' })
     expect(next.nextAddress).toBe(plan.nextAddress + 1)
@@ -150,31 +150,31 @@ describe('admitting a node to the plan', () => {
   })
 
   test('adds a suffix to the node’s name if a member already has that name', async () => {
-    const { plan, must, world, newcomer } = await setUp()
+    const { plan, must: mustApply, world, newcomer } = await setUp()
     const claim = { ...newcomer.claim, name: 'host-0' }
-    const next = must(plan, { kind: 'admit', record: recordOf(world, newcomer, { claim }) })
+    const next = mustApply(plan, { kind: 'admit', record: recordOf(world, newcomer, { claim }) })
     expect(next.members.find(({ id }) => id === newcomer.id)?.name).toMatch(/^host-0-[a-z0-9]+$/)
   })
 })
 
 describe('the disruption lock for initialising or joining the datastore', () => {
   test('can be granted to a server, but not to an agent, when the datastore needs initialising', async () => {
-    const { plan, apply, must, server, second, agent } = await setUp()
+    const { plan, apply, must: mustApply, server, second, agent } = await setUp()
     expect(apply(plan, { kind: 'initialise', node: agent.id })).toBeNull()
-    const first = must(plan, { kind: 'initialise', node: server.id })
+    const first = mustApply(plan, { kind: 'initialise', node: server.id })
     expect(first.act).toMatchObject({ kind: 'initialise', node: server.id, attempt: plan.acts + 1 })
-    const again = must(first, { kind: 'initialise', node: second.id })
+    const again = mustApply(first, { kind: 'initialise', node: second.id })
     expect(again.act).toMatchObject({ node: second.id, attempt: plan.acts + 2 })
     expect(again.datastore.epoch).toBe(first.datastore.epoch + 1)
   })
 
   test('is granted for a join only if the datastore is initialised and no server holds the lock', async () => {
-    const { plan, apply, must, server, second } = await setUp()
+    const { plan, apply, must: mustApply, server, second } = await setUp()
     expect(apply(plan, { kind: 'join', node: second.id })).toBeNull()
-    const first = must(plan, { kind: 'initialise', node: server.id })
-    const done = must(first, outcomeOf(server, first))
+    const first = mustApply(plan, { kind: 'initialise', node: server.id })
+    const done = mustApply(first, outcomeOf(server, first))
     expect(done.datastore).toMatchObject({ clusterId: 'ds-1', members: [server.id] })
-    const joining = must(done, { kind: 'join', node: second.id })
+    const joining = mustApply(done, { kind: 'join', node: second.id })
     expect(apply(joining, { kind: 'join', node: second.id })).toBeNull()
     expect(apply(joining, { kind: 'initialise', node: second.id })).toBeNull()
     expect(apply(done, { kind: 'initialise', node: second.id })).toBeNull()
@@ -182,8 +182,8 @@ describe('the disruption lock for initialising or joining the datastore', () => 
   })
 
   test('is not released by a success report that is forged, outdated or from a server other than the lock holder', async () => {
-    const { plan, apply, must, server, second } = await setUp()
-    const first = must(plan, { kind: 'initialise', node: server.id })
+    const { plan, apply, must: mustApply, server, second } = await setUp()
+    const first = mustApply(plan, { kind: 'initialise', node: server.id })
     expect(apply(first, outcomeOf(server, first))).not.toBeNull()
     expect(apply(first, outcomeOf(second, first))).toBeNull()
     expect(apply(first, outcomeOf(second, first, { node: server.id }))).toBeNull()
@@ -196,38 +196,38 @@ describe('the disruption lock for initialising or joining the datastore', () => 
   })
 
   test('stays with its new holder if the previous holder belatedly reports a successful initialisation', async () => {
-    const { plan, apply, must, server, second } = await setUp()
-    const first = must(plan, { kind: 'initialise', node: server.id })
+    const { plan, apply, must: mustApply, server, second } = await setUp()
+    const first = mustApply(plan, { kind: 'initialise', node: server.id })
     const late = outcomeOf(server, first)
-    const next = must(first, { kind: 'initialise', node: second.id })
+    const next = mustApply(first, { kind: 'initialise', node: second.id })
     expect(apply(next, late)).toBeNull()
-    const done = must(next, outcomeOf(second, next, { clusterId: 'ds-2' }))
+    const done = mustApply(next, outcomeOf(second, next, { clusterId: 'ds-2' }))
     expect(apply(done, late)).toBeNull()
     expect(done.datastore.clusterId).toBe('ds-2')
   })
 
   test('is not released if the joining server reports the cluster ID of a different datastore', async () => {
-    const { plan, apply, must, server, second } = await setUp()
-    const first = must(plan, { kind: 'initialise', node: server.id })
-    const done = must(first, outcomeOf(server, first))
-    const joining = must(done, { kind: 'join', node: second.id })
+    const { plan, apply, must: mustApply, server, second } = await setUp()
+    const first = mustApply(plan, { kind: 'initialise', node: server.id })
+    const done = mustApply(first, outcomeOf(server, first))
+    const joining = mustApply(done, { kind: 'join', node: second.id })
     expect(apply(joining, outcomeOf(second, joining, { clusterId: 'ds-9' }))).toBeNull()
-    expect(must(joining, outcomeOf(second, joining)).datastore.members).toEqual([server.id, second.id])
+    expect(mustApply(joining, outcomeOf(second, joining)).datastore.members).toEqual([server.id, second.id])
   })
 
   test('is released when the lock holder’s join is aborted', async () => {
-    const { plan, apply, must, server, second } = await setUp()
-    const first = must(plan, { kind: 'initialise', node: server.id })
+    const { plan, apply, must: mustApply, server, second } = await setUp()
+    const first = mustApply(plan, { kind: 'initialise', node: server.id })
     const abort = (node: NodeId, attempt: number): Cause['what'] => ({ kind: 'abort', node, attempt })
     expect(apply(first, abort(server.id, first.acts))).toBeNull()
-    const done = must(first, outcomeOf(server, first))
-    const joining = must(done, { kind: 'join', node: second.id })
+    const done = mustApply(first, outcomeOf(server, first))
+    const joining = mustApply(done, { kind: 'join', node: second.id })
     expect(apply(joining, abort(second.id, joining.acts - 1))).toBeNull()
-    const aborted = must(joining, abort(second.id, joining.acts))
+    const aborted = mustApply(joining, abort(second.id, joining.acts))
     expect(aborted.act).toBeNull()
     expect(aborted.datastore.aborted).toEqual([second.id])
-    const again = must(aborted, { kind: 'join', node: second.id })
-    expect(must(again, abort(second.id, again.acts)).datastore.aborted).toEqual([second.id])
-    expect(must(again, outcomeOf(second, again)).datastore.aborted).toEqual([])
+    const again = mustApply(aborted, { kind: 'join', node: second.id })
+    expect(mustApply(again, abort(second.id, again.acts)).datastore.aborted).toEqual([second.id])
+    expect(mustApply(again, outcomeOf(second, again)).datastore.aborted).toEqual([])
   })
 })

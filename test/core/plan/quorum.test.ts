@@ -35,7 +35,7 @@ describe('the quorum check for a reboot', () => {
       'c',
       true,
     ],
-    // A cluster of one or two servers can never spare one.
+    // A cluster of one or two servers loses its quorum whenever a server reboots.
     ['refuses to reboot a healthy server if the cluster has 2 servers, 2 of them healthy', 'AB', 'a', false],
     ['refuses to reboot the cluster’s only server', 'A', 'a', false],
     // An even number of servers tolerates no more failures than the odd number below it.
@@ -62,9 +62,9 @@ describe('the quorum check for a reboot', () => {
     // The machine is not a server, but the servers must still have a quorum.
     ['allows rebooting an agent if the cluster has 3 servers, 2 of them healthy', 'ABc', 'x', true],
     ['refuses to reboot an agent if the cluster has 3 servers, 1 of them healthy', 'Abc', 'x', false],
-  ])('%s', (_, all, name, mayGo) => {
-    expect(quorumLackWithout(name, { voters: votersOf(all), datastore: null }) === null).toBe(mayGo)
-    expect(quorumLackWithout(name, { voters: null, datastore: votersOf(all) }) === null).toBe(mayGo)
+  ])('%s', (_, all, name, isAllowed) => {
+    expect(quorumLackWithout(name, { voters: votersOf(all), datastore: null }) === null).toBe(isAllowed)
+    expect(quorumLackWithout(name, { voters: null, datastore: votersOf(all) }) === null).toBe(isAllowed)
   })
 
   test('refuses the reboot if either the servers that vote on the plan or the datastore members would lose their quorum', () => {
@@ -86,7 +86,7 @@ describe('the quorum check before a server is removed', () => {
     // The dead server of three can be removed, but neither healthy server can.
     ['allows removing an unhealthy server if the cluster has 3 servers, 2 of them healthy', 'ABc', 'c', true],
     ['refuses to remove a healthy server if the cluster has 3 servers, 2 of them healthy', 'ABc', 'a', false],
-    // The server signs its own removal, which gives three of four, then two of three.
+    // The server votes for its own removal. Three of four servers are healthy before it, and two of three afterwards.
     ['allows removing a healthy server if the cluster has 4 servers, 3 of them healthy', 'ABCd', 'a', true],
     [
       'refuses to remove an unhealthy server if the cluster has 4 servers, 2 of them healthy',
@@ -102,8 +102,8 @@ describe('the quorum check before a server is removed', () => {
       false,
     ],
     ['refuses to remove the cluster’s only server', 'A', 'a', false],
-  ])('%s', (_, all, name, mayGo) => {
-    expect(quorumLackWithout(name, { voters: votersOf(all), datastore: null }, true) === null).toBe(mayGo)
+  ])('%s', (_, all, name, isAllowed) => {
+    expect(quorumLackWithout(name, { voters: votersOf(all), datastore: null }, true) === null).toBe(isAllowed)
   })
 })
 

@@ -17,7 +17,7 @@ const serversIn = (world: SlotWorld): Actor[] =>
   world.actors.filter(({ id }) => planIn(leaderOf(world)).plan.voters.includes(id))
 
 /** Each OS image contains its own Kubernetes version. */
-const told = (world: SlotWorld) => (actor: Actor) => ({
+const versionsIn = (world: SlotWorld) => (actor: Actor) => ({
   version: bootedBy(world, actor) === NEW ? 'v1.31.0+k3s1' : 'v1.30.0+k3s1',
 })
 
@@ -32,7 +32,7 @@ const isOver = (world: SlotWorld): boolean => {
   )
 }
 
-const back = (world: SlotWorld, more: object = { restoreSnapshot: true }): string =>
+const rollBack = (world: SlotWorld, more: object = { restoreSnapshot: true }): string =>
   command(world, leaderOf(world), { verb: 'rollout', to: 'rollback', ...more })
 
 /** All machines run a newer minor version, and one server has the snapshot from before the upgrade. */
@@ -42,7 +42,7 @@ async function upgraded(
 ): Promise<{ world: SlotWorld; holder: Actor }> {
   const world = await slottedK3s(5, null, first, settings)
   expect(upgrade(world, leaderOf(world), NEW, { snapshot: true })).toBe('ok')
-  go(world, () => isOver(world), told(world))
+  go(world, () => isOver(world), versionsIn(world))
   const holder = defined(world.actors.find(({ id }) => id === osIn(world)?.snapshot?.node))
   return { world, holder }
 }
@@ -55,13 +55,13 @@ describe('an OS rollback with a datastore restore', () => {
     'restores the pre-upgrade snapshot, and never runs the newer Kubernetes on the restored data%s',
     async (_, first) => {
       const { world, holder } = await upgraded(first)
-      expect(back(world, {})).toMatch(/may not be able to read the datastore/)
+      expect(rollBack(world, {})).toMatch(/may not be able to read the datastore/)
       const before = datastoreIn(world)
       world.boots.length = 0
-      expect(back(world)).toBe('ok')
+      expect(rollBack(world)).toBe('ok')
       const served: string[] = []
       const reset: Actor[] = []
-      const versions = told(world)
+      const versions = versionsIn(world)
       go(
         world,
         () => isOver(world),
@@ -89,10 +89,10 @@ describe('an OS rollback with a datastore restore', () => {
     const { world, holder } = await upgraded()
     const plan = () => planIn(leaderOf(world)).plan
     const run = { verb: 'act-run', node: holder.id, acceptDowntime: true } as const
-    expect(back(world)).toBe('ok')
-    go(world, () => planIn(holder).plan.act?.kind === 'reboot', told(world))
+    expect(rollBack(world)).toBe('ok')
+    go(world, () => planIn(holder).plan.act?.kind === 'reboot', versionsIn(world))
     expect(command(world, leaderOf(world), { verb: 'rollout', to: 'pause' })).toBe('ok')
-    go(world, () => plan().os?.moved.includes(holder.id) === true, told(world))
+    go(world, () => plan().os?.moved.includes(holder.id) === true, versionsIn(world))
 
     // If the rollback were running, the restore would get the lock first.
     const running: Plan = { ...plan(), os: { ...(plan().os ?? expect.fail()), state: 'running' } }
@@ -104,7 +104,7 @@ describe('an OS rollback with a datastore restore', () => {
     world.pass(3_000)
     expect(plan()).toMatchObject({ act: { kind: 'run' }, os: { restore: { isBegun: false } } })
     world.tell(holder, { kind: 'errand.cancel', attempt: plan().acts })
-    go(world, () => isOver(world), told(world))
+    go(world, () => isOver(world), versionsIn(world))
     expect(plan().os?.restore?.isBegun).toBe(true)
   })
 
@@ -112,8 +112,8 @@ describe('an OS rollback with a datastore restore', () => {
     const { world } = await upgraded()
     const { epoch } = datastoreIn(world)
     for (let i = 0; i < 2; i++) {
-      expect(back(world)).toBe('ok')
-      go(world, () => isOver(world), told(world))
+      expect(rollBack(world)).toBe('ok')
+      go(world, () => isOver(world), versionsIn(world))
       expect(datastoreIn(world).epoch).toBe(epoch + 1)
     }
   })
@@ -127,23 +127,23 @@ describe('an OS rollback with a datastore restore', () => {
       expect(os.moved).toEqual([])
       return { ...plan, os }
     }
-    const onTheWay = again(upgradedPlan)
-    expect(isDistributionHeldBack(holder.state, onTheWay)).toBe(false)
-    expect(back(world)).toBe('ok')
-    go(world, () => isOver(world), told(world))
+    const rollingBack = again(upgradedPlan)
+    expect(isDistributionHeldBack(holder.state, rollingBack)).toBe(false)
+    expect(rollBack(world)).toBe('ok')
+    go(world, () => isOver(world), versionsIn(world))
     const { plan } = planIn(leaderOf(world))
     for (const { state } of serversIn(world)) expect(isDistributionHeldBack(state, again(plan))).toBe(false)
     // Until the restore, the first rolled-back server still stays out of the datastore.
-    expect(isDistributionHeldBack(holder.state, again(onTheWay))).toBe(true)
+    expect(isDistributionHeldBack(holder.state, again(rollingBack))).toBe(true)
   })
 
   test('can be aborted if the restore fails, and muster then rebuilds the datastore from another server’s data', async () => {
     const { world, holder } = await upgraded()
     const before = datastoreIn(world)
-    expect(back(world)).toBe('ok')
+    expect(rollBack(world)).toBe('ok')
     const fails = (actor: Actor) => {
       const isFailing = orderOf(actor).source !== null
-      return isFailing ? { healthy: false, ready: false, running: false } : told(world)(actor)
+      return isFailing ? { healthy: false, ready: false, running: false } : versionsIn(world)(actor)
     }
     go(world, () => datastoreIn(world).remains !== null, fails)
     expect(upgrade(world, leaderOf(world), 'good-2')).toMatch(/is being restored from a snapshot/)
@@ -151,7 +151,7 @@ describe('an OS rollback with a datastore restore', () => {
     go(world, () => ++rounds > 60, fails)
     expect(planIn(leaderOf(world)).plan.act).toMatchObject({ kind: 'reset', node: holder.id })
     expect(command(world, leaderOf(world), { verb: 'rollout', to: 'abort' })).toBe('ok')
-    go(world, () => datastoreIn(world).members.length === 3, told(world))
+    go(world, () => datastoreIn(world).members.length === 3, versionsIn(world))
     const { members, epoch, made } = datastoreIn(world)
     expect({ epoch, made }).toEqual({ epoch: before.epoch + 2, made: before.made })
     expect(members[0]).not.toBe(holder.id)
@@ -160,29 +160,31 @@ describe('an OS rollback with a datastore restore', () => {
 
   test('retries a stuck restore on the same server after an operator breaks the disruption lock', async () => {
     const { world, holder } = await upgraded()
-    expect(back(world)).toBe('ok')
+    expect(rollBack(world)).toBe('ok')
     const act = () => planIn(leaderOf(world)).plan.act
     const fails = (actor: Actor) =>
-      orderOf(actor).source === null ? told(world)(actor) : { healthy: false, ready: false, running: false }
+      orderOf(actor).source === null
+        ? versionsIn(world)(actor)
+        : { healthy: false, ready: false, running: false }
     go(world, () => act()?.kind === 'reset', fails)
     const { attempt = 0 } = act() ?? {}
     expect(command(world, leaderOf(world), { verb: 'act-break', attempt })).toBe('ok')
     go(world, () => act() !== null, fails)
     expect(act()).toMatchObject({ kind: 'reset', node: holder.id })
-    go(world, () => isOver(world), told(world))
+    go(world, () => isOver(world), versionsIn(world))
   })
 
   test('cannot be aborted after the snapshot has been restored, as long as a server still runs the newer OS image', async () => {
     const { world, holder } = await upgraded()
-    expect(back(world)).toBe('ok')
+    expect(rollBack(world)).toBe('ok')
     go(
       world,
       () => datastoreIn(world).members.includes(holder.id) && osIn(world)?.restore?.isBegun === true,
-      told(world),
+      versionsIn(world),
     )
     const lead = () => leaderOf(world)
     expect(command(world, lead(), { verb: 'rollout', to: 'pause' })).toBe('ok')
-    go(world, () => planIn(lead()).plan.act === null, told(world))
+    go(world, () => planIn(lead()).plan.act === null, versionsIn(world))
     expect(command(world, lead(), { verb: 'rollout', to: 'abort' })).toMatch(
       /cannot use until they roll back/,
     )
@@ -193,20 +195,20 @@ describe('an OS rollback with a datastore restore', () => {
     const problem = statusIn(world, holder).problems.find(({ code }) => code === 'os.datastore-returns')
     for (const { id } of left) expect(problem?.message).toContain(nameOf(planIn(lead()).plan, id))
     expect(command(world, lead(), { verb: 'rollout', to: 'resume' })).toBe('ok')
-    go(world, () => isOver(world), told(world))
+    go(world, () => isOver(world), versionsIn(world))
     for (const actor of world.actors) expect(bootedBy(world, actor)).toBe(OLD)
   })
 
   test('leaves a server "not ready" after the restore while the server still runs the newer OS image', async () => {
     const { world, holder } = await upgraded(OLD, { address: '192.0.2.9' })
-    expect(back(world)).toBe('ok')
+    expect(rollBack(world)).toBe('ok')
     go(
       world,
       () => osIn(world)?.restore?.isBegun === true && datastoreIn(world).remains === null,
-      told(world),
+      versionsIn(world),
     )
     expect(command(world, leaderOf(world), { verb: 'rollout', to: 'pause' })).toBe('ok')
-    go(world, () => planIn(leaderOf(world)).plan.act === null, told(world))
+    go(world, () => planIn(leaderOf(world)).plan.act === null, versionsIn(world))
     const stopped = serversIn(world).find((actor) => bootedBy(world, actor) === NEW) ?? expect.fail()
     const [stoppedHealthyAt, holderHealthyAt] = [stopped, holder].map(({ state }) => state.address.wellAt)
     world.pass(10_000)
@@ -223,7 +225,7 @@ describe('an OS rollback with a datastore restore', () => {
     const slot = defined(world.slots.get(stuck))
     world.tell(stuck, { kind: 'os', facts: { ...slot.facts, isReversible: false } })
     world.pass(5_000)
-    expect(back(world)).toMatch(
+    expect(rollBack(world)).toMatch(
       /^cannot restore the snapshot: the server host-\d has no previous image to roll back to, so it could not rejoin/,
     )
   })
@@ -232,11 +234,11 @@ describe('an OS rollback with a datastore restore', () => {
     const { world, holder } = await upgraded()
     const others = serversIn(world).filter((actor) => actor !== holder)
     world.switchOff(holder)
-    go(world, () => others.some(({ state }) => state.replication.leadership !== null), told(world))
+    go(world, () => others.some(({ state }) => state.replication.leadership !== null), versionsIn(world))
     world.pass(10_000)
-    expect(back(world)).toMatch(/has the snapshot that the rollback must restore, but is unreachable/)
+    expect(rollBack(world)).toMatch(/has the snapshot that the rollback must restore, but is unreachable/)
     world.switchOn(holder)
-    go(world, () => isOver(world) && holder.state.distribution.ready, told(world))
+    go(world, () => isOver(world) && holder.state.distribution.ready, versionsIn(world))
     const { os } = planIn(leaderOf(world)).plan
     if (os?.snapshot == null) throw new Error('no snapshot')
     const { plan } = planIn(leaderOf(world))

@@ -6,11 +6,11 @@ import { ROLLOUT_KINDS, type Rollout, rolloutOf, storeRollout } from '../../../s
 import { defined } from '../../defined.ts'
 import { holding, type PlanFixture, planFixture } from './full-plan.ts'
 
-let here: PlanFixture
+let fixture: PlanFixture
 let plans: Readonly<Record<Rollout['kind'], Plan>>
 beforeAll(async () => {
-  here = await planFixture()
-  const { plan, settings, image, server, agent: node, spare } = here
+  fixture = await planFixture()
+  const { plan, settings, image, server, agent: node, spare } = fixture
   const moved = [server]
   plans = {
     settings: settings({ state: 'paused', reason: 'why', moved, under: [node] }),
@@ -48,7 +48,7 @@ describe.for([...ROLLOUT_KINDS])('a rollout of the kind "%s"', (kind) => {
   test('can be read from the plan and written back without changing the plan', () => {
     const plan = plans[kind]
     expect({ ...plan, ...storeRollout(plan, rolloutIn(kind)) }).toEqual(plan)
-    expect(rolloutOf(here.plan, kind)).toBeNull()
+    expect(rolloutOf(fixture.plan, kind)).toBeNull()
   })
 
   test('cannot be paused if already paused, or resumed if already running', () => {
@@ -62,14 +62,17 @@ describe.for([...ROLLOUT_KINDS])('a rollout of the kind "%s"', (kind) => {
 
   test('keeps running when a machine’s update succeeds, and halts when a machine’s update fails', () => {
     const running = resumed(rolloutIn(kind)) ?? rolloutIn(kind)
-    const { agent: node } = here
+    const { agent: node } = fixture
     const hasStep = ({ holder, under }: Rollout) =>
-      holder === node || under.some((turn) => turn.node === node)
+      holder === node || under.some((step) => step.node === node)
     expect(hasStep(running)).toBe(true)
-    const well = completed(plans[kind], running, node)
-    expect([well.state, hasStep(well), well.moved.includes(node), well.left.includes(node)]).toEqual([
-      ...['running', false, true, false],
-    ])
+    const succeeded = completed(plans[kind], running, node)
+    expect([
+      succeeded.state,
+      hasStep(succeeded),
+      succeeded.moved.includes(node),
+      succeeded.left.includes(node),
+    ]).toEqual([...['running', false, true, false]])
     const failed = failedAt(plans[kind], running, { node, attempt: 3 }, 'it died')
     expect([failed.state, hasStep(failed), failed.moved.includes(node), failed.left.includes(node)]).toEqual([
       ...['halted', false, false, true],

@@ -34,7 +34,7 @@ async function setUp(count = 5) {
   const { crypto } = world.actor(0).keys
   const apply = (to: Plan, what: Cause['what'], by = leaderOf(world).id): Plan | null =>
     applyCause(crypto, to, { what, by, term: 1, index: 90, at: 3 })
-  const must = (to: Plan, what: Cause['what'], by = leaderOf(world).id): Plan => {
+  const mustApply = (to: Plan, what: Cause['what'], by = leaderOf(world).id): Plan => {
     const next = apply(to, what, by)
     if (next === null) throw new Error(`${what.kind} does not follow`)
     return next
@@ -70,7 +70,7 @@ async function setUp(count = 5) {
     world,
     plan,
     apply,
-    must,
+    must: mustApply,
     change,
     changed,
     done,
@@ -110,10 +110,10 @@ describe('new k3s settings', () => {
   })
 
   test('are refused if they request a second minor k3s upgrade while some machines have not finished the first', async () => {
-    const { plan, change, changed, must, done, first } = await setUp()
+    const { plan, change, changed, must: mustApply, done, first } = await setUp()
     const unnamed = { ...plan, settings: { ...plan.settings, k3s: { ...plainKubernetes(), version: null } } }
-    const one = must(changed(unnamed, { version: NEW }), { kind: 'upgrade', node: first.id })
-    const moved = must(one, done(one, first))
+    const one = mustApply(changed(unnamed, { version: NEW }), { kind: 'upgrade', node: first.id })
+    const moved = mustApply(one, done(one, first))
     for (const to of [one, moved]) {
       expect(change(to, { version: 'v1.32.0+k3s1' })).toContain('some machines may not have')
       expect(typeof change(to, { version: 'v1.31.9+k3s1' })).toBe('object')
@@ -141,8 +141,8 @@ describe('new k3s settings', () => {
     const two = { ...plan, datastore: { ...plan.datastore, members: plan.datastore.members.slice(0, 2) } }
     expect(change(two, { registry: true })).toMatch(/^with 2 servers the API is down .*--accept-downtime/)
     const k3s = { ...plainKubernetes(), external: true }
-    const elsewhere = { ...two, settings: { ...two.settings, k3s } }
-    expect(change(elsewhere, { registry: true })).toContain('only one is left')
+    const external = { ...two, settings: { ...two.settings, k3s } }
+    expect(change(external, { registry: true })).toContain('only one is left')
     expect(typeof change(two, { registry: true }, true)).toBe('object')
   })
 
@@ -155,9 +155,9 @@ describe('new k3s settings', () => {
   })
 
   test('start a new rollout in place of the running one, and already updated machines are not reverted', async () => {
-    const { plan, changed, must, done, first, second, leader, agent } = await setUp()
-    const one = must(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
-    const two = must(must(one, done(one, first)), { kind: 'upgrade', node: second.id })
+    const { plan, changed, must: mustApply, done, first, second, leader, agent } = await setUp()
+    const one = mustApply(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
+    const two = mustApply(mustApply(one, done(one, first)), { kind: 'upgrade', node: second.id })
     const next = changed(two, { registry: true })
     expect(next.act).toEqual({ kind: 'upgrade', node: second.id, attempt: (two.act?.attempt ?? 0) + 1 })
     expect(next.rollout).toMatchObject({ number: 2, state: 'running', snapshot: { taken: true } })
@@ -175,33 +175,33 @@ describe('new k3s settings', () => {
 
 describe('in a rollout of k3s settings,', () => {
   test('the leader is updated only after all other servers', async () => {
-    const { plan, changed, apply, must, done, first, second, leader } = await setUp()
+    const { plan, changed, apply, must: mustApply, done, first, second, leader } = await setUp()
     let next = changed(plan, { version: NEW })
     expect(apply(next, { kind: 'upgrade', node: leader.id })).toBeNull()
     for (const server of [first, second]) {
-      next = must(next, { kind: 'upgrade', node: server.id })
+      next = mustApply(next, { kind: 'upgrade', node: server.id })
       expect(apply(next, { kind: 'upgrade', node: leader.id })).toBeNull()
-      next = must(next, done(next, server))
+      next = mustApply(next, done(next, server))
     }
-    expect(must(next, { kind: 'upgrade', node: leader.id }).act).toMatchObject({ node: leader.id })
+    expect(mustApply(next, { kind: 'upgrade', node: leader.id }).act).toMatchObject({ node: leader.id })
   })
 
   test('a server counts as updated only after it sends a signed result for the new settings', async () => {
-    const { plan, changed, apply, must, done, first, second } = await setUp()
-    const held = must(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
+    const { plan, changed, apply, must: mustApply, done, first, second } = await setUp()
+    const held = mustApply(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
     expect(apply(held, done(held, first, { revision: 0 }))).toBeNull()
     expect(apply(held, done(held, first, { clusterId: 'other' }))).toBeNull()
     expect(apply(held, done(held, second, { node: first.id }))).toBeNull()
     expect(apply(held, done(held, first, { attempt: 1 }))).toBeNull()
-    const next = must(held, done(held, first))
+    const next = mustApply(held, done(held, first))
     expect(next.act).toBeNull()
     expect(next.rollout?.moved).toEqual([first.id])
     expect(revisionFor(next, first.id)).toMatchObject({ revision: 1 })
   })
 
   test('a server keeps the new settings if an operator breaks the disruption lock during the server’s update', async () => {
-    const { plan, changed, must, first, second } = await setUp()
-    const held = must(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
+    const { plan, changed, must: mustApply, first, second } = await setUp()
+    const held = mustApply(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
     const { rollout = null } = haltedWithoutLock(held, 'a person')
     expect(rollout?.state).toBe('halted')
     const broken = { ...held, act: null, rollout }
@@ -213,29 +213,36 @@ describe('in a rollout of k3s settings,', () => {
   })
 
   test('no agent is updated until the servers have been updated', async () => {
-    const { plan, changed, apply, must, done, first, second, leader, agent, other } = await setUp()
+    const { plan, changed, apply, must: mustApply, done, first, second, leader, agent, other } = await setUp()
     let next = changed(plan, { version: NEW })
     for (const server of [first, second, leader]) {
       expect(apply(next, { kind: 'turn', node: agent.id })).toBeNull()
-      next = must(
-        must(next, { kind: 'upgrade', node: server.id }),
+      next = mustApply(
+        mustApply(next, { kind: 'upgrade', node: server.id }),
         done({ ...next, act: null, acts: next.acts }, server, { attempt: next.acts + 1 }),
       )
     }
     expect(apply(next, { kind: 'rolled', number: 1 })).toBeNull()
-    next = must(next, { kind: 'turn', node: agent.id })
+    next = mustApply(next, { kind: 'turn', node: agent.id })
     expect(apply(next, { kind: 'turn', node: other.id })).toBeNull()
-    next = must(next, { kind: 'turned', node: agent.id, number: 1 })
-    next = must(must(next, { kind: 'turn', node: other.id }), { kind: 'turned', node: other.id, number: 1 })
-    expect(must(next, { kind: 'rolled', number: 1 }).rollout).toMatchObject({ state: 'done', before: null })
+    next = mustApply(next, { kind: 'turned', node: agent.id, number: 1 })
+    next = mustApply(mustApply(next, { kind: 'turn', node: other.id }), {
+      kind: 'turned',
+      node: other.id,
+      number: 1,
+    })
+    expect(mustApply(next, { kind: 'rolled', number: 1 }).rollout).toMatchObject({
+      state: 'done',
+      before: null,
+    })
   })
 
   test('a halt lets the current server finish its update, but keeps the next server from starting', async () => {
-    const { plan, changed, apply, must, done, first, second } = await setUp()
-    const held = must(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
-    const halted = must(held, { kind: 'halt', node: first.id, number: 1, reason: 'it burns' })
+    const { plan, changed, apply, must: mustApply, done, first, second } = await setUp()
+    const held = mustApply(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
+    const halted = mustApply(held, { kind: 'halt', node: first.id, number: 1, reason: 'it burns' })
     expect(halted.act).toEqual(held.act)
-    const next = must(halted, done(halted, first))
+    const next = mustApply(halted, done(halted, first))
     expect(next.rollout).toMatchObject({ state: 'halted', reason: 'it burns', moved: [first.id] })
     expect(apply(next, { kind: 'upgrade', node: second.id })).toBeNull()
   })
@@ -254,12 +261,13 @@ describe('when a rollout of k3s settings reaches a server, that server', () => {
     const { name } = rolloutIn(world)?.snapshot ?? { name: '' }
     expect(orderOf(holder)).toMatchObject({ revision: 0, version: OLD, snapshot: name })
     expect(orderOf(holder).prepare).toMatchObject({ revision: 1, settings: { version: NEW } })
-    const asked = (): number => sent(holder, 'permit.ask').filter(({ act }) => act === 'upgrade').length
+    const requestCount = (): number =>
+      sent(holder, 'permit.ask').filter(({ act }) => act === 'upgrade').length
     world.pass(30_000)
-    expect(asked()).toBe(0)
+    expect(requestCount()).toBe(0)
     work(world)
     world.pass(1_000)
-    expect(asked()).toBeGreaterThan(0)
+    expect(requestCount()).toBeGreaterThan(0)
     expect(orderOf(holder)).toMatchObject({ revision: 1, version: NEW, action: 'run' })
   })
 
@@ -311,13 +319,13 @@ describe('a k3s settings rollout', () => {
     configure(world, { version: NEW })
     workUntil(world, () => rolloutIn(world)?.state === 'done')
     const { history } = planIn(world.actor(0)).plan
-    const turns = history
+    const updateOrder = history
       .filter(({ cause }) => cause === 'upgraded' || cause === 'turned')
       .map(({ node }) => node)
     const servers = serversOf(world).map(({ id }) => id)
-    expect(turns).toHaveLength(5)
-    expect(new Set(turns.slice(0, 3))).toEqual(new Set(servers))
-    expect(turns[2]).toBe(leader.id)
+    expect(updateOrder).toHaveLength(5)
+    expect(new Set(updateOrder.slice(0, 3))).toEqual(new Set(servers))
+    expect(updateOrder[2]).toBe(leader.id)
     for (const actor of world.actors) expect(orderOf(actor)).toMatchObject({ revision: 1, version: NEW })
     expect(statusIn(world, world.actor(0)).rollout).toMatchObject({ state: 'done', target: NEW })
   })

@@ -28,14 +28,14 @@ describe('a server that joins k3s during a rollout', () => {
     const { world, late } = await changed(server('--disable', 'servicelb'))
     expect(orderOf(late)).toMatchObject({ revision: 0, settings: { server: { args: [] } } })
     expect(orderOf(late).members).toHaveLength(2)
-    // The server must not switch while it is a learner, which lacks data that k3s reads at start-up.
+    // The server must keep the old settings while it is an etcd learner, which lacks data that k3s reads at start-up.
     world.tell(late, { kind: 'distribution', facts: factsOf(world, late, { healthy: false, voter: false }) })
     world.pass(100)
     expect(orderOf(late).revision).toBe(0)
     work(world)
     world.pass(100)
     expect(orderOf(late)).toMatchObject({ revision: 1, action: 'join' })
-    // The server does not vote while it restarts for the change.
+    // During the restart for the new settings, the server reports that it is not an etcd voter.
     world.tell(late, { kind: 'distribution', facts: factsOf(world, late, { healthy: false, voter: false }) })
     world.pass(100)
     expect(orderOf(late).revision).toBe(1)

@@ -8,12 +8,12 @@ import { defined } from '../../defined.ts'
 import { steered } from '../os-harness.ts'
 import { DEPARTED, holding, type PlanFixture, planFixture } from './full-plan.ts'
 
-let here: PlanFixture
+let fixture: PlanFixture
 beforeAll(async () => {
-  here = await planFixture()
+  fixture = await planFixture()
 })
 
-const applied = (...given: Parameters<PlanFixture['apply']>): Plan => defined(here.apply(...given))
+const applied = (...given: Parameters<PlanFixture['apply']>): Plan => defined(fixture.apply(...given))
 
 describe('removing a machine from the plan', () => {
   const gone = (i: number, why: DepartedMember['why']): DepartedMember => ({
@@ -26,12 +26,12 @@ describe('removing a machine from the plan', () => {
   })
 
   test('discards the oldest record of a non-revoked former member if the list of former members is full', () => {
-    const { datastore, leader, server, other: node } = here
+    const { datastore, leader, server, other: node } = fixture
     const leftAfter = (reasons: (i: number) => DepartedMember['why']): readonly NodeId[] | null => {
       const departed = Array.from({ length: DEPARTED_MAX }, (_, i) => gone(i, reasons(i)))
       const lock = { kind: 'remove', node, attempt: 5, why: 'dead', successor: null } as const
       const out = holding({ ...datastore({ members: [leader, server] }), departed }, lock)
-      return here.apply([out, { kind: 'left', node, attempt: 5 }])?.departed.map(({ id }) => id) ?? null
+      return fixture.apply([out, { kind: 'left', node, attempt: 5 }])?.departed.map(({ id }) => id) ?? null
     }
     const left = leftAfter((i) => (i === 1 ? 'dead' : 'revoked'))
     expect(left).toHaveLength(DEPARTED_MAX)
@@ -40,7 +40,7 @@ describe('removing a machine from the plan', () => {
     expect(left?.at(-1)).toBe(node)
     expect(leftAfter(() => 'revoked')).not.toContain(node)
     const full = {
-      ...here.plan,
+      ...fixture.plan,
       departed: Array.from({ length: DEPARTED_MAX }, (_, i) => gone(i, 'revoked')),
     }
     const member = defined(full.members[0])
@@ -48,18 +48,18 @@ describe('removing a machine from the plan', () => {
   })
 
   test('cannot be advanced or cancelled by a plan change that names a different machine', () => {
-    const { plan, server, other } = here
+    const { plan, server, other } = fixture
     const held = holding(plan, { kind: 'remove', node: other, attempt: 5, why: 'dead', successor: null })
     for (const kind of ['datastore-left', 'stay'] as const) {
-      expect(here.apply([held, { kind, node: server, attempt: 5 }])).toBeNull()
-      expect(here.apply([held, { kind, node: other, attempt: 5 }])).not.toBeNull()
+      expect(fixture.apply([held, { kind, node: server, attempt: 5 }])).toBeNull()
+      expect(fixture.apply([held, { kind, node: other, attempt: 5 }])).not.toBeNull()
     }
   })
 })
 
 describe('in a rollout,', () => {
   test('one agent’s update stays in progress when another agent’s update succeeds, fails or is cancelled', () => {
-    const { image, settings, agent, spare } = here
+    const { image, settings, agent, spare } = fixture
     const [own, others] = [
       { node: agent, attempt: 1 },
       { node: spare, attempt: 2 },
@@ -73,7 +73,7 @@ describe('in a rollout,', () => {
   })
 
   test('the state returns from "halted" to "running" when the last machine finishes its OS upgrade, unless another machine has failed', () => {
-    const { image, plan, agent: node } = here
+    const { image, plan, agent: node } = fixture
     const moved = plan.members.flatMap(({ id }) => (id === node ? [] : [id]))
     const stateAfter = (failed: NonNullable<Plan['os']>['failed']) =>
       applied([image({ state: 'halted', moved, failed }), { kind: 'os-moved', node, number: 4 }]).os?.state
@@ -83,20 +83,20 @@ describe('in a rollout,', () => {
 })
 
 test('`muster rollout` refuses to resume a running rollout, abort an aborted rollout, or restore a snapshot from a demoted server', () => {
-  const { image, server: node, agent } = here
+  const { image, server: node, agent } = fixture
   const after = (changes: Parameters<PlanFixture['image']>[0], to: Parameters<typeof steered>[1]) =>
     steered(image(changes), to)
   expect(after({}, 'resume')).toBe('the rollout is already running')
   expect(after({ state: 'paused' }, 'resume')).toMatchObject({ state: 'running' })
   expect(after({ state: 'aborted' }, 'abort')).toBe('the rollout was already aborted')
   expect(after({}, 'abort')).toMatchObject({ state: 'aborted' })
-  const back = (holder: NodeId) =>
+  const rollBack = (holder: NodeId) =>
     steered(
       image({ snapshot: { name: 'before', node: holder, generation: 0 } }),
       'rollback',
       DEFAULT_POLICY,
       true,
     )
-  expect(back(node)).toMatchObject({ isBack: true, restore: { node } })
-  expect(back(agent)).toContain('which is no longer a server')
+  expect(rollBack(node)).toMatchObject({ isBack: true, restore: { node } })
+  expect(rollBack(agent)).toContain('which is no longer a server')
 })

@@ -305,29 +305,29 @@ const CASES: Readonly<
   },
   'record a server’s uncoordinated reboot': ({ plan, server: node, other, agent }) => {
     const line = { index: 80, term: 1, cause: 'unguarded', node, at: 0, by: null }
-    const told: Plan = { ...plan, history: [line] }
+    const recorded: Plan = { ...plan, history: [line] }
     return [
-      [told, { kind: 'unguarded', node: other, since: 70 }],
+      [recorded, { kind: 'unguarded', node: other, since: 70 }],
       {
-        'it is already recorded': [told, { kind: 'unguarded', node, since: 70 }],
-        'an agent': [told, { kind: 'unguarded', node: agent, since: 70 }],
+        'it is already recorded': [recorded, { kind: 'unguarded', node, since: 70 }],
+        'an agent': [recorded, { kind: 'unguarded', node: agent, since: 70 }],
       },
     ]
   },
 }
 
 describe('a server that validates the leader’s proposals', () => {
-  let here: PlanFixture
+  let fixture: PlanFixture
   beforeAll(async () => {
-    here = await planFixture()
+    fixture = await planFixture()
   })
 
   test.each(Object.entries(CASES))(
     'accepts a proposal to %s if the plan meets the preconditions for that step, and rejects the proposal otherwise',
     (_kind, caseOf) => {
-      const [valid, others] = caseOf(here)
-      expect(here.apply(valid)).not.toBeNull()
-      for (const [why, given] of Object.entries(others)) expect(here.apply(given), why).toBeNull()
+      const [valid, others] = caseOf(fixture)
+      expect(fixture.apply(valid)).not.toBeNull()
+      for (const [why, given] of Object.entries(others)) expect(fixture.apply(given), why).toBeNull()
     },
   )
 })

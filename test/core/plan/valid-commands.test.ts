@@ -12,26 +12,26 @@ import { COMMANDS_MAX, type DepartedMember, type Plan } from '../../../src/core/
 import { target } from '../os-harness.ts'
 import { DEPARTED, holding, type PlanFixture, planFixture } from './full-plan.ts'
 
-const NUMBER = digest('a'.repeat(64))
+const COMMAND_ID = digest('a'.repeat(64))
 const OTHER = digest('b'.repeat(64))
 /** The log index of the proposed entry. */
 const AT = 90
 
-let here: PlanFixture
+let fixture: PlanFixture
 beforeAll(async () => {
-  here = await planFixture()
+  fixture = await planFixture()
 })
 
 /** Builds a command that, by default, was issued on the leader's own socket. */
-function asked(
+function causeOf(
   command: Command,
   targets: readonly NodeId[] = [],
   more: Partial<Omit<CommandCause, 'ordered'>> & { readonly ordered?: Partial<CommandCause['ordered']> } = {},
 ): CommandCause {
   const ordered = {
-    id: NUMBER,
+    id: COMMAND_ID,
     command,
-    origin: here.leader,
+    origin: fixture.leader,
     index: AT,
     who: 'ann',
     why: null,
@@ -50,7 +50,7 @@ function asked(
 }
 
 function execute(plan: Plan, what: CommandCause): Plan | string {
-  const done = change(here.keys.crypto, plan, { what, by: here.leader, term: 1, index: AT, at: 3 })
+  const done = change(fixture.keys.crypto, plan, { what, by: fixture.leader, term: 1, index: AT, at: 3 })
   if (done === null) throw new Error('it was not even refused')
   return isRefusal(done) ? done.refused : done
 }
@@ -74,55 +74,58 @@ const outOf = (plan: Plan, id: NodeId): Plan => ({
 
 describe('an administrative command', () => {
   test('is accepted from an agent only if an operator has signed that exact command', () => {
-    const { plan: bare, agent: origin, keys, other } = here
+    const { plan: bare, agent: origin, keys, other } = fixture
     const plan: Plan = { ...bare, settings: { ...bare.settings, operators: [keys.id] } }
-    expect(execute(plan, asked(CLOSE, [], { ordered: { origin } }))).toMatch('is unsigned')
+    expect(execute(plan, causeOf(CLOSE, [], { ordered: { origin } }))).toMatch('is unsigned')
     const statement = commandStatement(plan.era, CLOSE, AT)
     const operator = { operator: keys.id, index: AT, signature: keys.crypto.sign(statement) }
     const ordered = { id: keys.crypto.hash(statement), origin, operator }
     const of = (changes: object, command = CLOSE) =>
-      execute(plan, asked(command, [], { ordered: { ...ordered, ...changes } }))
+      execute(plan, causeOf(command, [], { ordered: { ...ordered, ...changes } }))
     expect(typeof of({})).toBe('object')
     const open: Command = { ...CLOSE, settings: { admission: 'open' } }
     const wrong = [
-      of({ id: NUMBER }),
+      of({ id: COMMAND_ID }),
       of({ index: AT - 1 }),
       of({ operator: { ...operator, operator: other } }),
       of({ id: keys.crypto.hash(commandStatement(plan.era, open, AT)) }, open),
-      execute(bare, asked(CLOSE, [], { ordered })),
+      execute(bare, causeOf(CLOSE, [], { ordered })),
     ]
     expect(new Set(wrong)).toEqual(new Set(['no operator of this cluster signed the command']))
   })
 
   test('is refused if it has already run, has expired, or exceeds the limit on the number of recent commands', () => {
-    const { plan } = here
-    const beside = (commands: Plan['commands']): Plan | string => execute({ ...plan, commands }, asked(CLOSE))
-    expect(beside([{ id: NUMBER, index: AT - 1 }])).toBe('this command was already carried out')
+    const { plan } = fixture
+    const executeAfter = (commands: Plan['commands']): Plan | string =>
+      execute({ ...plan, commands }, causeOf(CLOSE))
+    expect(executeAfter([{ id: COMMAND_ID, index: AT - 1 }])).toBe('this command was already carried out')
     for (const index of [AT + 1, AT - COMMAND_WINDOW - 1])
-      expect(execute(plan, asked(CLOSE, [], { ordered: { index } }))).toContain(
+      expect(execute(plan, causeOf(CLOSE, [], { ordered: { index } }))).toContain(
         `issued for revision ${index}`,
       )
     const others = (index: number) => Array.from({ length: COMMANDS_MAX }, () => ({ id: OTHER, index }))
-    expect(beside(others(AT))).toMatch(/^too many commands: the cluster accepts at most \d+/)
-    expect(beside(others(AT - COMMAND_WINDOW - 1))).toMatchObject({ commands: [{ id: NUMBER, index: AT }] })
+    expect(executeAfter(others(AT))).toMatch(/^too many commands: the cluster accepts at most \d+/)
+    expect(executeAfter(others(AT - COMMAND_WINDOW - 1))).toMatchObject({
+      commands: [{ id: COMMAND_ID, index: AT }],
+    })
   })
 
   test('is refused if the leader would apply the command to a different node than the operator named', () => {
-    const { plan, agent, spare, recordOf } = here
+    const { plan, agent, spare, recordOf } = fixture
     const records = [recordOf(spare), recordOf(agent)]
     const approve: Command = { verb: 'approve', node: agent, as: 'agent' }
     const without = outOf(outOf(plan, agent), spare)
-    const { members } = executed(without, asked(approve, [agent], { records }))
+    const { members } = executed(without, causeOf(approve, [agent], { records }))
     expect(members.map(({ id }) => id)).toEqual([...without.members.map(({ id }) => id), agent].sort())
-    expect(execute(without, asked(approve, [agent]))).toBe(`no node is called ${agent}`)
-    expect(execute(without, asked(approve, [spare], { records }))).toBe(`no node is called ${agent}`)
+    expect(execute(without, causeOf(approve, [agent]))).toBe(`no node is called ${agent}`)
+    expect(execute(without, causeOf(approve, [spare], { records }))).toBe(`no node is called ${agent}`)
   })
 })
 
 describe('a server that processes a `muster node` command', () => {
   test('refuses to revoke a node that is unknown or already revoked', () => {
-    const { plan, agent: node, server, other, recordOf } = here
-    const revoke = asked({ verb: 'revoke', node }, [node])
+    const { plan, agent: node, server, other, recordOf } = fixture
+    const revoke = causeOf({ verb: 'revoke', node }, [node])
     const stranger = outOf(plan, node)
     expect(execute(stranger, revoke)).toBe(`no node is called ${node}`)
     const own = recordOf(node)
@@ -139,17 +142,17 @@ describe('a server that processes a `muster node` command', () => {
     // A removal that is already in progress continues.
     const lock = { kind: 'remove', node: server, attempt: 5, why: 'demoted', successor: null } as const
     const leaving = holding(plan, lock)
-    expect(executed(leaving, asked({ verb: 'revoke', node: server }, [server])).act).toEqual({
+    expect(executed(leaving, causeOf({ verb: 'revoke', node: server }, [server])).act).toEqual({
       ...lock,
       why: 'revoked',
     })
-    expect(execute(leaving, asked({ verb: 'revoke', node: other }, [other]))).toContain('lock 5 is held')
+    expect(execute(leaving, causeOf({ verb: 'revoke', node: other }, [other]))).toContain('lock 5 is held')
   })
 
   test('refuses to demote an agent, or to demote a server while the disruption lock is held', () => {
-    const { plan, agent, server } = here
+    const { plan, agent, server } = fixture
     const busy = holding(plan, { kind: 'join', node: server, attempt: 5 })
-    const demote = (on: Plan, node: NodeId) => execute(on, asked({ verb: 'demote', node }, [node]))
+    const demote = (on: Plan, node: NodeId) => execute(on, causeOf({ verb: 'demote', node }, [node]))
     expect(demote(plan, agent)).toBe('the node is not a server')
     expect(demote(busy, server)).toContain('lock 5 is held')
     expect(demote(plan, server)).toMatchObject({ act: { kind: 'remove', node: server, why: 'demoted' } })
@@ -157,34 +160,36 @@ describe('a server that processes a `muster node` command', () => {
     expect(
       executed(
         holding(plan, { kind: 'run', node: server, attempt: 5, acceptDowntime: false }),
-        asked({ verb: 'remove', node: agent }, [agent]),
+        causeOf({ verb: 'remove', node: agent }, [agent]),
       ).act,
     ).toMatchObject({ attempt: 5 })
   })
 
   test('makes a replacement machine eligible to be a server if the machine that it replaces was eligible', () => {
-    const { plan, agent, spare, server } = here
+    const { plan, agent, spare, server } = fixture
     const serving = (mayServe: boolean): Plan => ({
       ...plan,
       members: plan.members.map((member) => ({ ...member, mayServe: member.id === spare && mayServe })),
     })
-    const replace = asked({ verb: 'replace', old: spare, new: agent }, [spare, agent])
+    const replace = causeOf({ verb: 'replace', old: spare, new: agent }, [spare, agent])
     for (const mayServe of [true, false])
       expect(executed(serving(mayServe), replace).members.find(({ id }) => id === agent)).toMatchObject({
         mayServe,
       })
     const busy = holding(plan, { kind: 'join', node: spare, attempt: 5 })
-    expect(execute(busy, asked({ verb: 'replace', old: server, new: agent }, [server, agent]))).toContain(
+    expect(execute(busy, causeOf({ verb: 'replace', old: server, new: agent }, [server, agent]))).toContain(
       'lock 5',
     )
   })
 
   test('refuses to promote a node that is already a server, or to add an eighth server', () => {
-    const { plan, agent: node, spare, server } = here
+    const { plan, agent: node, spare, server } = fixture
     const promote = (on: Plan, id = node, sealedTo = id): Plan | string =>
       execute(
         on,
-        asked({ verb: 'promote', node: id }, [id], { sealed: { node: sealedTo, sealed: new Uint8Array(4) } }),
+        causeOf({ verb: 'promote', node: id }, [id], {
+          sealed: { node: sealedTo, sealed: new Uint8Array(4) },
+        }),
       )
     expect(promote(plan)).toMatchObject({ voters: expect.arrayContaining([node]) })
     expect(promote(plan, node, spare)).toBe(`no node is called ${node}`)
@@ -195,21 +200,21 @@ describe('a server that processes a `muster node` command', () => {
 })
 
 describe('breaking the disruption lock', () => {
-  const ended = (plan: Plan, attempt = 5) => execute(plan, asked({ verb: 'act-break', attempt }))
+  const breakLock = (plan: Plan, attempt = 5) => execute(plan, causeOf({ verb: 'act-break', attempt }))
 
   test('cancels the lock holder’s operation, such as a datastore join, but only if the operator gives the current lock number', () => {
-    const { plan, datastore, settings, server: node, other } = here
-    expect(ended(holding(plan, { kind: 'join', node, attempt: 5 }), 4)).toMatch('lock 4 is not held')
-    expect(ended(holding(plan, { kind: 'join', node, attempt: 5 }))).toMatchObject({
+    const { plan, datastore, settings, server: node, other } = fixture
+    expect(breakLock(holding(plan, { kind: 'join', node, attempt: 5 }), 4)).toMatch('lock 4 is not held')
+    expect(breakLock(holding(plan, { kind: 'join', node, attempt: 5 }))).toMatchObject({
       datastore: { aborted: [node] },
     })
-    expect(ended(holding(plan, { kind: 'run', node, attempt: 5, acceptDowntime: false }))).toMatchObject({
+    expect(breakLock(holding(plan, { kind: 'run', node, attempt: 5, acceptDowntime: false }))).toMatchObject({
       datastore: { aborted: [] },
     })
-    expect(ended(holding(settings({}), { kind: 'upgrade', node, attempt: 5 }))).toMatchObject({
+    expect(breakLock(holding(settings({}), { kind: 'upgrade', node, attempt: 5 }))).toMatchObject({
       rollout: { state: 'halted' },
     })
-    expect(ended(holding(settings({}), { kind: 'join', node, attempt: 5 }))).toMatchObject({
+    expect(breakLock(holding(settings({}), { kind: 'join', node, attempt: 5 }))).toMatchObject({
       rollout: { state: 'running' },
     })
     const from = (...nodes: NodeId[]) =>
@@ -218,12 +223,12 @@ describe('breaking the disruption lock', () => {
         node,
         attempt: 5,
       })
-    expect(ended(from(node, other))).toMatchObject({ datastore: { remains: { nodes: [other] } } })
-    expect(ended(from(node))).toMatchObject({ datastore: { remains: { nodes: [node] } } })
+    expect(breakLock(from(node, other))).toMatchObject({ datastore: { remains: { nodes: [other] } } })
+    expect(breakLock(from(node))).toMatchObject({ datastore: { remains: { nodes: [node] } } })
   })
 
   test('abandons a running datastore restore on k3s, but leaves the restore pending on k0s', () => {
-    const { datastore, server: node, other } = here
+    const { datastore, server: node, other } = fixture
     const remains = { clusterId: 'ds-1', nodes: [node, other] }
     const plan = holding(datastore({ clusterId: null, members: [], remains, backup: OTHER as Digest }), {
       kind: 'reset',
@@ -231,7 +236,7 @@ describe('breaking the disruption lock', () => {
       attempt: 5,
     })
     const backupOf = (on: Plan) => {
-      const { datastore: after } = executed(on, asked({ verb: 'act-break', attempt: 5 }))
+      const { datastore: after } = executed(on, causeOf({ verb: 'act-break', attempt: 5 }))
       return [after.backup, after.remains?.nodes]
     }
     expect(backupOf(plan)).toEqual([undefined, [other]])
@@ -244,10 +249,10 @@ describe('breaking the disruption lock', () => {
 
 describe('a server that validates an operator’s command', () => {
   const configured = (plan: Plan, settings: Partial<Plan['settings']>) =>
-    execute(plan, asked({ verb: 'config', settings, acceptDowntime: false }))
+    execute(plan, causeOf({ verb: 'config', settings, acceptDowntime: false }))
 
   test('rejects settings that do not fit the cluster, such as a `max_nodes` below the current node count', () => {
-    const { plan } = here
+    const { plan } = fixture
     const { vpnCidr } = plan.settings
     expect(typeof configured(plan, { vpnCidr, servers: 5 })).toBe('object')
     expect(configured(plan, { k3s: null })).toContain('a k3s or k0s cluster must have Kubernetes settings')
@@ -258,9 +263,9 @@ describe('a server that validates an operator’s command', () => {
   })
 
   test('accepts `muster rollout pause` during a settings rollout, but refuses `muster rollout rollback`', () => {
-    const { plan, settings } = here
+    const { plan, settings } = fixture
     const steered = (on: Plan, to: 'pause' | 'resume' | 'rollback' | 'limit', limits = {}) =>
-      execute(on, asked({ verb: 'rollout', to, limits }))
+      execute(on, causeOf({ verb: 'rollout', to, limits }))
     expect(steered(settings({}), 'pause')).toMatchObject({ rollout: { state: 'paused' } })
     expect(steered(settings({}), 'resume')).toBe('the rollout is already running')
     expect(steered(settings({}), 'rollback')).toContain('does not support `rollback`')
@@ -272,19 +277,19 @@ describe('a server that validates an operator’s command', () => {
   })
 
   test('refuses an OS upgrade during a settings rollout, and a datastore restore during a server’s reboot', () => {
-    const { plan, settings, image, agent, server: node } = here
-    const upgrade = asked({ verb: 'upgrade', target: target('good-2'), policy: DEFAULT_POLICY })
+    const { plan, settings, image, agent, server: node } = fixture
+    const upgrade = causeOf({ verb: 'upgrade', target: target('good-2'), policy: DEFAULT_POLICY })
     expect(execute(settings({}), upgrade)).toBe('a rollout of Kubernetes settings is under way')
     const rotated = plan.members.flatMap(({ id, role }) =>
       role === 'server' ? [{ node: id, sealed: new Uint8Array(4) }] : [],
     )
-    const rotate = asked({ verb: 'rotate', acceptDowntime: false }, [], { rotated })
+    const rotate = causeOf({ verb: 'rotate', acceptDowntime: false }, [], { rotated })
     expect(execute(plan, rotate)).toMatchObject({ agentGeneration: 1 })
     expect(execute(plan, { ...rotate, rotated: rotated.slice(1) })).toMatch('servers were added or removed')
     expect(execute(image({ under: [{ node: agent, attempt: 1 }] }), rotate)).toMatch(
       /cannot rotate .* rollout/,
     )
-    const restore = asked({ verb: 'restore', node, backup: OTHER }, [node])
+    const restore = causeOf({ verb: 'restore', node, backup: OTHER }, [node])
     expect(execute(holding(plan, { kind: 'reboot', node, attempt: 5 }), restore)).toContain('lock 5 is held')
     expect(execute(holding(plan, { kind: 'join', node, attempt: 5 }), restore)).toMatchObject({
       act: { kind: 'reset' },

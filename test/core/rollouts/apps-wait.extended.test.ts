@@ -11,13 +11,13 @@ function workFor(world: TestWorld, ms: number): void {
   workUntil(world, () => world.now >= end)
 }
 
-function give(world: TestWorld, command: Command): void {
+function runCommand(world: TestWorld, command: Command): void {
   const request = `${world.now}`
   world.tell(leaderOf(world), { kind: 'command', request, command, who: 'root', why: null, operator: null })
   world.pass(1_000)
 }
 
-/** Starts a rollout, and waits until the first server is in its step. */
+/** Starts a rollout, and waits until the first server holds the disruption lock. */
 async function rolling(shortBefore: readonly string[] = []): Promise<TestWorld> {
   const world = await running({ count: 3 })
   world.shortApps = shortBefore
@@ -42,9 +42,9 @@ describe('a rollout', () => {
 
   test('does not wait for an app that already lacked replicas before the rollout began', async () => {
     const world = await rolling(['default/broken'])
-    const begun = world.now
+    const startedAt = world.now
     workUntil(world, isDone(world))
-    expect(world.now - begun).toBeLessThan(60_000)
+    expect(world.now - startedAt).toBeLessThan(60_000)
   })
 
   test('waits only for apps that lost replicas during the rollout, and not for apps that were already broken, even after the leader changes', async () => {
@@ -77,8 +77,8 @@ describe('a rollout', () => {
         hint: expect.stringContaining('muster rollout pause'),
       }),
     )
-    give(world, { verb: 'rollout', to: 'pause' })
-    give(world, { verb: 'rollout', to: 'resume' })
+    runCommand(world, { verb: 'rollout', to: 'pause' })
+    runCommand(world, { verb: 'rollout', to: 'resume' })
     workUntil(world, isDone(world))
   })
 

@@ -46,7 +46,7 @@ const orderOf = (actor: Actor): GuardedCommandOrder | null =>
 function hosts(world: TestWorld, run: (actor: Actor) => string | null | 'runs' = () => null): Hosts {
   const began: Actor[] = []
   const known = new Map<Actor, number>()
-  const look = (actor: Actor): void => {
+  const runHost = (actor: Actor): void => {
     const order = orderOf(actor)
     if (!actor.isOn || order === null) return
     const { attempt, reboots } = order
@@ -70,13 +70,13 @@ function hosts(world: TestWorld, run: (actor: Actor) => string | null | 'runs' =
     began,
     until: (isTrue) =>
       world.until(() => {
-        for (const actor of world.actors) look(actor)
+        for (const actor of world.actors) runHost(actor)
         return isTrue()
       }),
   }
 }
 
-function give(world: TestWorld, actor: Actor, command: Command): Answer {
+function runCommand(world: TestWorld, actor: Actor, command: Command): Answer {
   const request = `${command.verb} ${world.now}`
   world.tell(actor, { kind: 'command', request, command, who: 'root', why: 'weekly', operator: null })
   const find = () =>
@@ -99,7 +99,7 @@ describe('a command rollout (`muster run --all`)', () => {
   test('runs once on each machine in sequence, with the leader last, and is then removed from the plan', async () => {
     const world = await ready()
     const first = leaderOf(world)
-    expect(give(world, first, RUN_ALL)).toMatchObject({ ok: true })
+    expect(runCommand(world, first, RUN_ALL)).toMatchObject({ ok: true })
     const { began, until } = hosts(world)
     until(() => guardedCommandIn(world) === undefined)
     expect(new Set(began).size).toBe(3)
@@ -110,14 +110,14 @@ describe('a command rollout (`muster run --all`)', () => {
       ...['run', 'ran', 'run', 'ran', 'run', 'ran'],
       'errand-done',
     ])
-    // A release that does not know the field would refuse the plan.
+    // The field must be absent, because a muster release that does not know it would refuse the plan.
     expect(Object.keys(planIn(leaderOf(world)).plan)).not.toContain('errand')
     for (const { disk } of world.actors) expect(durableSchema.parse(disk)).toEqual(disk)
   })
 
   test('is shown in the status with each machine’s progress, first as "running" and finally as "done"', async () => {
     const world = await ready()
-    give(world, leaderOf(world), RUN_ALL)
+    runCommand(world, leaderOf(world), RUN_ALL)
     let isHeld = true
     const { began, until } = hosts(world, () => (isHeld ? 'runs' : null))
     until(() => began.length === 1)
@@ -140,8 +140,8 @@ describe('a command rollout (`muster run --all`)', () => {
     const world = await slotted({ count: 3 })
     const leader = leaderOf(world)
     upgrade(world, leader, 'good-1')
-    give(world, leader, { verb: 'rollout', to: 'abort' })
-    give(world, leader, RUN_ALL)
+    runCommand(world, leader, { verb: 'rollout', to: 'abort' })
+    runCommand(world, leader, RUN_ALL)
     hosts(world).until(() => guardedCommandIn(world) === undefined)
     expect(statusIn(world, leader)).toMatchObject({
       rollout: { state: 'done', command: expect.stringContaining('weekly') },
@@ -155,20 +155,20 @@ describe('a command rollout (`muster run --all`)', () => {
     world.bad.set('panics-1', 'it died')
     upgrade(world, leaderOf(world), 'panics-1')
     world.workUntil(() => planIn(leaderOf(world)).plan.os?.state === 'halted')
-    expect(give(world, leaderOf(world), RUN_ALL)).toMatchObject({ ok: true })
+    expect(runCommand(world, leaderOf(world), RUN_ALL)).toMatchObject({ ok: true })
     hosts(world).until(() => guardedCommandIn(world) === undefined)
     expect(shown()).toMatchObject({
       rollout: { state: 'done', command: expect.stringContaining('weekly') },
       beside: { state: 'halted' },
     })
-    give(world, leaderOf(world), { verb: 'rollout', to: 'resume' })
+    runCommand(world, leaderOf(world), { verb: 'rollout', to: 'resume' })
     world.workUntil(() => planIn(leaderOf(world)).plan.os?.state === 'halted')
     expect(shown()).toMatchObject({ rollout: { state: 'halted' }, beside: null })
   })
 
   test('halts and shows the command’s error if the command fails on a machine, and retries that machine when the operator resumes the rollout', async () => {
     const world = await ready()
-    give(world, leaderOf(world), RUN_ALL)
+    runCommand(world, leaderOf(world), RUN_ALL)
     let fault: string | null = 'the command exited with code 100: E: Unable to lock'
     const { began, until } = hosts(world, () => fault)
     until(() => guardedCommandIn(world)?.state === 'halted')
@@ -185,7 +185,7 @@ describe('a command rollout (`muster run --all`)', () => {
       expect.objectContaining({ code: 'errand.halted', message: expect.stringContaining('Unable to lock') }),
     )
     fault = null
-    expect(give(world, leaderOf(world), { verb: 'rollout', to: 'resume' }).ok).toBe(true)
+    expect(runCommand(world, leaderOf(world), { verb: 'rollout', to: 'resume' }).ok).toBe(true)
     until(() => guardedCommandIn(world) === undefined)
     expect(began).toHaveLength(4)
     expect(began.filter((actor) => actor === one)).toHaveLength(2)
@@ -193,7 +193,7 @@ describe('a command rollout (`muster run --all`)', () => {
 
   test('does not start the command on the next machine while the previous machine is rebooting', async () => {
     const world = await ready()
-    give(world, leaderOf(world), { ...RUN_ALL, reboots: true })
+    runCommand(world, leaderOf(world), { ...RUN_ALL, reboots: true })
     const { began, until } = hosts(world, () => 'runs')
     until(() => began.length === 1)
     const [one] = atLeast(1, began)
@@ -214,7 +214,7 @@ describe('a command rollout (`muster run --all`)', () => {
 
   test('halts, and does not repeat the command, if a machine loses power while the command runs', async () => {
     const world = await ready()
-    give(world, leaderOf(world), RUN_ALL)
+    runCommand(world, leaderOf(world), RUN_ALL)
     const { began, until } = hosts(world, () => 'runs')
     until(() => began.length === 1)
     const [one] = atLeast(1, began)
@@ -230,7 +230,7 @@ describe('a command rollout (`muster run --all`)', () => {
 
   test('halts if the command times out on a machine, and that machine keeps the disruption lock until the command exits', async () => {
     const world = await ready()
-    give(world, leaderOf(world), { ...RUN_ALL, timeoutMs: 60_000 })
+    runCommand(world, leaderOf(world), { ...RUN_ALL, timeoutMs: 60_000 })
     let isHeld = true
     const { began, until } = hosts(world, () => (isHeld ? 'runs' : null))
     until(() => guardedCommandIn(world)?.state === 'halted')
@@ -243,7 +243,7 @@ describe('a command rollout (`muster run --all`)', () => {
 
   test('halts and tells the operator to reboot a machine if the command was expected to reboot that machine but did not', async () => {
     const world = await ready()
-    give(world, leaderOf(world), { ...RUN_ALL, reboots: true, timeoutMs: 60_000 })
+    runCommand(world, leaderOf(world), { ...RUN_ALL, reboots: true, timeoutMs: 60_000 })
     const { began, until } = hosts(world)
     until(() => guardedCommandIn(world)?.state === 'halted')
     const [one] = atLeast(1, began)
@@ -255,7 +255,7 @@ describe('a command rollout (`muster run --all`)', () => {
       expect(waitingFor.join()).toContain(`${name} to reboot`)
       expect(problems.find(({ code }) => code === 'errand.halted')?.hint).toContain(`reboot ${name}`)
     }
-    give(world, leaderOf(world), { verb: 'rollout', to: 'abort' })
+    runCommand(world, leaderOf(world), { verb: 'rollout', to: 'abort' })
     const hints = (actor: Actor): string[] => statusIn(world, actor).problems.map(({ hint }) => hint)
     expect(statusIn(world, one).problems.map(({ code }) => code)).toEqual(['act.no-reboot'])
     expect(hints(leaderOf(world))).toEqual([expect.stringContaining('muster lock break')])
@@ -270,16 +270,16 @@ describe('a command rollout (`muster run --all`)', () => {
     const abort = { verb: 'rollout', to: 'abort' } as const
     let fault: string | null = null
     const { until } = hosts(world, () => fault)
-    give(world, leaderOf(world), RUN_ALL)
+    runCommand(world, leaderOf(world), RUN_ALL)
     until(() => guardedCommandIn(world) === undefined)
-    expect(give(world, leaderOf(world), abort)).toMatchObject({
+    expect(runCommand(world, leaderOf(world), abort)).toMatchObject({
       ok: false,
       message: 'no rollout is under way',
     })
     fault = 'the command exited with code 1'
-    give(world, leaderOf(world), { ...RUN_ALL, words: ['false'] })
+    runCommand(world, leaderOf(world), { ...RUN_ALL, words: ['false'] })
     until(() => guardedCommandIn(world)?.state === 'halted')
-    give(world, leaderOf(world), abort)
+    runCommand(world, leaderOf(world), abort)
     const { rollout } = statusIn(world, leaderOf(world))
     expect(rollout).toMatchObject({ state: 'aborted', command: 'false; weekly' })
     expect(rollout?.nodes.map(({ state }) => state).sort()).toEqual(['failed', 'waiting', 'waiting'])
@@ -296,25 +296,25 @@ describe('a command rollout (`muster run --all`)', () => {
       expect(JSON.stringify([status, history])).not.toMatch(/muster1|\u202e/)
       expect(JSON.stringify([publicStatus(status), publicHistory(history)])).not.toMatch(/enrol|hunter2/)
     }
-    give(world, leaderOf(world), { ...RUN_ALL, words: ['enrol', token, 'hunter2', '\u202e'] })
+    runCommand(world, leaderOf(world), { ...RUN_ALL, words: ['enrol', token, 'hunter2', '\u202e'] })
     until(() => began.length === 1)
     expectHidden()
     fault = 'the command exited with code 1: hunter2 is wrong'
     until(() => guardedCommandIn(world)?.state === 'halted')
     expectHidden()
     fault = null
-    give(world, leaderOf(world), { verb: 'rollout', to: 'resume' })
+    runCommand(world, leaderOf(world), { verb: 'rollout', to: 'resume' })
     until(() => guardedCommandIn(world) === undefined)
     expectHidden()
   })
 
   test('releases the disruption lock without running the command if an operator aborts the rollout just before the command would start', async () => {
     const world = await ready()
-    give(world, leaderOf(world), RUN_ALL)
+    runCommand(world, leaderOf(world), RUN_ALL)
     world.until(() => world.actors.some((actor) => orderOf(actor) !== null))
     const holder = world.actor(world.actors.findIndex((actor) => orderOf(actor) !== null))
     const attempt = orderOf(holder)?.attempt ?? 0
-    give(world, leaderOf(world), { verb: 'rollout', to: 'abort' })
+    runCommand(world, leaderOf(world), { verb: 'rollout', to: 'abort' })
     world.until(() => orderOf(holder) === null)
     world.tell(holder, { kind: 'errand.begin', request: 'late', attempt, process: '7 7', reboots: false })
     world.until(() => planIn(leaderOf(world)).plan.act === null)
@@ -323,12 +323,12 @@ describe('a command rollout (`muster run --all`)', () => {
 
   test('is removed from the plan if the operator aborts the rollout, but a command that is already running on a machine may finish', async () => {
     const world = await ready()
-    give(world, leaderOf(world), RUN_ALL)
+    runCommand(world, leaderOf(world), RUN_ALL)
     let isHeld = true
     const { began, until } = hosts(world, () => (isHeld ? 'runs' : 'it failed'))
     until(() => began.length === 1)
-    expect(give(world, leaderOf(world), RUN_ALL)).toMatchObject({ ok: false, later: true })
-    expect(give(world, leaderOf(world), { verb: 'rollout', to: 'abort' }).ok).toBe(true)
+    expect(runCommand(world, leaderOf(world), RUN_ALL)).toMatchObject({ ok: false, later: true })
+    expect(runCommand(world, leaderOf(world), { verb: 'rollout', to: 'abort' }).ok).toBe(true)
     expect(Object.keys(planIn(leaderOf(world)).plan)).not.toContain('errand')
     isHeld = false
     const [one] = atLeast(1, began)

@@ -6,7 +6,7 @@ import { defined } from '../../defined.ts'
 import { type Actor, amend, leaderOf, planIn } from '../harness.ts'
 import { OLD, osOrderOf, reportSlots, slotted, upgrade, upgrading } from '../os-harness.ts'
 
-test('a server keeps the disruption lock in an OS rollout while the server’s health check fails, even after the wait for permission to reboot has timed out', async () => {
+test('in an OS rollout, a server that gets no permission to reboot keeps the disruption lock while its health check fails', async () => {
   const world = await slotted({ count: 3 })
   world.drop = (_from, _to, { kind }) => kind === 'permit'
   upgrade(world, leaderOf(world), 'good-1')
@@ -24,14 +24,14 @@ test('an agent that has postponed its OS upgrade skips draining its pods only if
   const world = await slotted({ count: 5 })
   const { voters } = planIn(leaderOf(world)).plan
   upgrade(world, leaderOf(world), 'good-1')
-  const isTold = (actor: Actor): boolean =>
+  const mustDrain = (actor: Actor): boolean =>
     !voters.includes(actor.id) && osOrderOf(actor)?.step.kind === 'drain'
-  for (let i = 0; !world.actors.some(isTold); i++) {
+  for (let i = 0; !world.actors.some(mustDrain); i++) {
     if (i > 4_000) throw new Error('waited in vain')
     world.work()
-    for (let j = 0; j < 10 && !world.actors.some(isTold); j++) world.pass(50)
+    for (let j = 0; j < 10 && !world.actors.some(mustDrain); j++) world.pass(50)
   }
-  const agent = defined(world.actors.find(isTold))
+  const agent = defined(world.actors.find(mustDrain))
   const { plan, base } = planIn(agent)
   const attempt = plan.os?.under.find(({ node }) => node === agent.id)?.attempt ?? 0
   const stepAfter = (era: typeof base) => {
@@ -41,7 +41,7 @@ test('an agent that has postponed its OS upgrade skips draining its pods only if
   }
   expect(stepAfter(plan.era)).toBe('stage')
   expect(stepAfter(base)).toBe('drain')
-  // The step may be meant for the clone that has a copy of this disk.
+  // A cloned node takes no action, because the rollout step may be meant for the other copy.
   agent.state.blocked = { code: 'node.cloned', message: '', hint: '' }
   expect(stepAfter(base)).toBeUndefined()
 })

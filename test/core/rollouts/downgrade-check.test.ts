@@ -11,15 +11,23 @@ const binary = (letter: string): KubernetesSettings['artefacts'] => [
 ]
 const UPGRADED = { version: NEW, artefacts: binary('a') }
 const UNNAMED = { version: null, artefacts: [] }
-const ASKS = { ok: false, hint: expect.stringContaining('--allow-downgrade') }
+const NEEDS_FLAG = { ok: false, hint: expect.stringContaining('--allow-downgrade') }
 
-function ask(world: TestWorld, k3s: Partial<KubernetesSettings>, isMeant = false, why: string | null = null) {
+function requestChange(
+  world: TestWorld,
+  k3s: Partial<KubernetesSettings>,
+  allowsDowngrade = false,
+  why: string | null = null,
+) {
   const leader = leaderOf(world)
   const before = planIn(leader).plan.settings.k3s
   if (before === null) throw new Error('it runs k3s')
   const request = `change ${world.now}`
   const command = { verb: 'config', settings: { k3s: { ...before, ...k3s } }, acceptDowntime: true } as const
-  sendCommand(world, leader, isMeant ? { ...command, allowDowngrade: true } : command, { request, why })
+  sendCommand(world, leader, allowsDowngrade ? { ...command, allowDowngrade: true } : command, {
+    request,
+    why,
+  })
   world.pass(2_000)
   return leader.effects.find((effect) => effect.kind === 'answer' && effect.request === request)
 }
@@ -33,39 +41,39 @@ async function cluster(k3s: Partial<KubernetesSettings>): Promise<TestWorld> {
 describe('the k3s downgrade check', () => {
   test.each([
     ['a change to an older k3s patch release', { version: OLD }],
-    ['a change that removes both the k3s version and the download URL from the settings', UNNAMED],
+    ['a change that removes both the k3s version and the download entry from the settings', UNNAMED],
     [
       'a change to another k3s binary whose version the settings do not specify',
       { version: null, artefacts: binary('b') },
     ],
   ])('requires --allow-downgrade for %s', async (_, k3s) => {
     const world = await cluster(UPGRADED)
-    expect(ask(world, k3s)).toMatchObject(ASKS)
+    expect(requestChange(world, k3s)).toMatchObject(NEEDS_FLAG)
     expect(planIn(leaderOf(world)).plan.settings.k3s).toMatchObject(UPGRADED)
-    expect(ask(world, k3s, true)).toMatchObject({ ok: true })
+    expect(requestChange(world, k3s, true)).toMatchObject({ ok: true })
   })
 
   test('requires --allow-downgrade for a version that is older than the k3s binary preinstalled on the machines', async () => {
     const world = await cluster(UNNAMED)
     work(world, () => ({ version: NEW }))
     world.pass(2_000)
-    expect(ask(world, { version: OLD })).toMatchObject(ASKS)
+    expect(requestChange(world, { version: OLD })).toMatchObject(NEEDS_FLAG)
   })
 
   test('lets an operator replace a requested k3s version with a lower one if no machine has begun the upgrade yet', async () => {
     const world = await cluster({ version: OLD })
-    expect(ask(world, { version: 'v1.30.44+k3s1' })).toMatchObject({ ok: true })
-    expect(ask(world, { version: NEW })).toMatchObject({ ok: true })
+    expect(requestChange(world, { version: 'v1.30.44+k3s1' })).toMatchObject({ ok: true })
+    expect(requestChange(world, { version: NEW })).toMatchObject({ ok: true })
   })
 
   test('refuses an older minor version even with --allow-downgrade', async () => {
     const world = await cluster(UNNAMED)
-    ask(world, { version: NEXT_MINOR })
+    requestChange(world, { version: NEXT_MINOR })
     const first = serversOf(world).find((server) => server !== leaderOf(world))
     const isFirstDone = (): boolean => planIn(world.actor(0)).plan.rollout?.moved.length === 1
     workUntil(world, isFirstDone, (actor) => (actor === first ? {} : { prepared: 0 }))
     for (const back of [{ version: OLD }, UNNAMED])
-      expect(ask(world, back, true)).toMatchObject({
+      expect(requestChange(world, back, true)).toMatchObject({
         ok: false,
         message: expect.stringContaining('older minor version'),
       })
@@ -78,18 +86,20 @@ test.each([
   ['no downgrade', 'v1.30.4+k3s1', 'v1.30.4-rc1+k3s1', false],
   ['no downgrade', 'v1.30.10+k3s1', 'v1.30.9+k3s1', false],
   ['no downgrade', 'v1.31.0+k0s.0', 'v1.30.9+k0s.1', false],
-])('the Kubernetes version check reports %s if %s replaces %s', (_, version, before, isOne) => {
-  expect(downgradeIn({ ...UNNAMED, version: before }, { ...UNNAMED, version }, [before]) !== null).toBe(isOne)
+])('the Kubernetes version check reports %s if %s replaces %s', (_, version, before, isDowngrade) => {
+  expect(downgradeIn({ ...UNNAMED, version: before }, { ...UNNAMED, version }, [before]) !== null).toBe(
+    isDowngrade,
+  )
 })
 
-test('removing either the k3s version or the k3s download URL from the settings, but not both, does not count as a downgrade', () => {
+test('removing either the k3s version or the k3s download entry from the settings, but not both, does not count as a downgrade', () => {
   for (const half of [{ version: null }, { artefacts: [] }])
     expect(downgradeIn(UPGRADED, { ...UPGRADED, ...half }, [NEW])).toBeNull()
 })
 
 test('the new k3s version appears both in the reply to an upgrade request and in the cluster history', async () => {
   const world = await cluster({ version: OLD })
-  expect(ask(world, { version: NEW })).toMatchObject({
+  expect(requestChange(world, { version: NEW })).toMatchObject({
     message: `k3s ${NEW} goes to every machine, one after another`,
   })
   workUntil(world, () => planIn(leaderOf(world)).plan.rollout?.state === 'done')

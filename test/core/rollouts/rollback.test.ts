@@ -14,7 +14,7 @@ import {
   upgrade,
 } from '../os-harness.ts'
 
-const back = (world: SlotWorld): string =>
+const rollBack = (world: SlotWorld): string =>
   command(world, leaderOf(world), { verb: 'rollout', to: 'rollback' })
 
 describe('an OS rollback', () => {
@@ -22,7 +22,7 @@ describe('an OS rollback', () => {
     const world = await slotted({ count: 5 }, null)
     upgrade(world, leaderOf(world), 'good-1')
     world.workUntil(() => isOver(world))
-    expect(back(world)).toBe('ok')
+    expect(rollBack(world)).toBe('ok')
     expect(statusIn(world, leaderOf(world)).rollout).toMatchObject({
       number: 2,
       target: 'the image before good-1',
@@ -41,7 +41,7 @@ describe('an OS rollback', () => {
     world.bad.set('good-1', 'it died')
     world.workUntil(() => osIn(world)?.state === 'halted')
     const [first, fallen] = atLeast(2, world.boots)
-    expect(back(world)).toBe('ok')
+    expect(rollBack(world)).toBe('ok')
     world.workUntil(() => isOver(world))
     expect(world.boots).toEqual([first, fallen, first])
     expect(statusIn(world, fallen).problems).toEqual([])
@@ -53,7 +53,7 @@ describe('an OS rollback', () => {
     world.workUntil(() => isOver(world))
     const stuck = defined(serversIn(world).find((actor) => actor !== leaderOf(world)))
     reportSlots(world, stuck, { isReversible: false })
-    back(world)
+    rollBack(world)
     world.workUntil(() => osIn(world)?.state === 'halted')
     expect(world.actors.filter((actor) => bootedBy(world, actor) === 'good-1')).toEqual([stuck])
     expect(osIn(world)?.reason).toMatch(/^host-\d: there is nothing to roll back to/)
@@ -70,7 +70,7 @@ describe('an OS rollback', () => {
     const agent = defined(agentsIn(world)[0])
     world.tell(agent, { kind: 'mesh', facts: { up: false, peers: [], problems: [] } })
     world.until(() => statusIn(world, agent).self.stage !== 'ready')
-    back(world)
+    rollBack(world)
     world.workUntil(() => world.boots.slice(5).includes(agent))
     expect(bootedBy(world, agent)).toBeNull()
   })

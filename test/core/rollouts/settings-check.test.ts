@@ -11,7 +11,7 @@ const answers = (world: TestWorld): { ok: boolean; message: string; hint: string
   world.actors.flatMap(({ effects }) => effects.filter((effect) => effect.kind === 'answer'))
 
 /** Changes the settings as an operator, and returns the response. */
-function ask(world: TestWorld, k3s: Partial<KubernetesSettings>) {
+function requestChange(world: TestWorld, k3s: Partial<KubernetesSettings>) {
   const before = answers(world).length
   configure(world, k3s, true)
   world.until(() => answers(world).length > before)
@@ -25,24 +25,24 @@ const withArgs = (...args: string[]): Partial<KubernetesSettings> => ({
 describe('an upgrade to a k3s release with etcd 3.6', () => {
   test('is refused until every server runs an intermediate k3s release that repairs etcd’s member list', async () => {
     const world = await running({ count: 3 }, { version: OLD_ETCD })
-    expect(ask(world, { version: NEW_ETCD })).toMatchObject({
+    expect(requestChange(world, { version: NEW_ETCD })).toMatchObject({
       ok: false,
       message: expect.stringContaining(`upgrade every server to ${BETWEEN} first`),
     })
-    expect(ask(world, { version: BETWEEN })).toMatchObject({ ok: true })
+    expect(requestChange(world, { version: BETWEEN })).toMatchObject({ ok: true })
     const [first] = serversOf(world).filter((server) => server !== leaderOf(world))
     const isFirstDone = (): boolean => planIn(world.actor(0)).plan.rollout?.moved.length === 1
     workUntil(world, isFirstDone, (actor) => (actor === first ? {} : { prepared: 0 }))
-    expect(ask(world, { version: NEW_ETCD })).toMatchObject({ ok: false })
+    expect(requestChange(world, { version: NEW_ETCD })).toMatchObject({ ok: false })
     workUntil(world, () => planIn(world.actor(0)).plan.rollout?.state === 'done')
     work(world)
     world.pass(2_000)
-    expect(ask(world, { version: NEW_ETCD })).toMatchObject({ ok: true })
+    expect(requestChange(world, { version: NEW_ETCD })).toMatchObject({ ok: true })
   })
 
   test('is accepted directly from a release with an older etcd if the cluster uses an external datastore', async () => {
     const world = await running({ count: 3 }, { version: OLD_ETCD, external: true })
-    expect(ask(world, { version: NEW_ETCD })).toMatchObject({ ok: true })
+    expect(requestChange(world, { version: NEW_ETCD })).toMatchObject({ ok: true })
   })
 
   test('is refused while a powered-off server still has the old etcd', async () => {
@@ -53,7 +53,7 @@ describe('an upgrade to a k3s release with etcd 3.6', () => {
     world.pass(60_000)
     work(world, () => ({ version: BETWEEN }))
     world.pass(2_000)
-    expect(ask(world, { version: NEW_ETCD })?.message).toContain(OLD_ETCD)
+    expect(requestChange(world, { version: NEW_ETCD })?.message).toContain(OLD_ETCD)
   })
 })
 
@@ -66,7 +66,7 @@ describe('changing the k3s flags of an existing cluster', () => {
     'is refused if the change adds %s, which k3s accepts only at cluster creation',
     async (argument, flag) => {
       const world = await running({ count: 3 })
-      const reply = ask(world, withArgs(argument))
+      const reply = requestChange(world, withArgs(argument))
       expect(reply).toMatchObject({
         ok: false,
         message: expect.stringContaining(`k3s accepts ${flag} only when`),
@@ -84,22 +84,22 @@ describe('changing the k3s flags of an existing cluster', () => {
       '10.52.0.0/16',
       '--service-cidr=10.43.0.0/16',
     ]
-    expect(ask(world, withArgs(...same, '--disable=traefik'))).toMatchObject({ ok: true })
+    expect(requestChange(world, withArgs(...same, '--disable=traefik'))).toMatchObject({ ok: true })
   })
 
   test('may reset --cluster-cidr to the default only if an earlier change of --cluster-cidr has left the servers not ready', async () => {
     const world = await running({ count: 5 })
     const changed = withArgs('--cluster-cidr=10.52.0.0/16')
-    // An earlier release accepted this change, and it reached all nodes.
+    // Simulate a cluster in which an older muster release has applied this change to all nodes.
     for (const actor of world.actors) {
       const { plan } = planIn(actor)
       Object.assign(plan, { settings: { ...plan.settings, k3s: { ...plainKubernetes(), ...changed } } })
     }
     work(world)
     world.pass(2_000)
-    expect(ask(world, withArgs())).toMatchObject({ ok: false })
+    expect(requestChange(world, withArgs())).toMatchObject({ ok: false })
     work(world, (actor) => (agentsOf(world).includes(actor) ? {} : { ready: false }))
     world.pass(2_000)
-    expect(ask(world, withArgs())?.message).not.toContain('only when a cluster is created')
+    expect(requestChange(world, withArgs())?.message).not.toContain('only when a cluster is created')
   })
 })

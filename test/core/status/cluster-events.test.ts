@@ -240,8 +240,8 @@ describe('cluster events', () => {
   it('include server.lost for a server in a planned reboot only if the server stays unreachable beyond the time allowed for maintenance', () => {
     const watcher = watching()
     const act = { kind: 'reboot', node: 'rack-2', attempt: 4, ageMs: 0, by: null }
-    for (const turn of [{ act }, { act: null, turns: [act] }]) {
-      watcher.change({ nodes: [node(0), node(1, { alive: false })], problems: [unreachable], ...turn })
+    for (const maintenance of [{ act }, { act: null, turns: [act] }]) {
+      watcher.change({ nodes: [node(0), node(1, { alive: false })], problems: [unreachable], ...maintenance })
       expect(watcher.events()).toEqual([])
     }
     expect(watcher.events(MAINTENANCE_EVENT_DELAY_MS - 1)).toEqual([])
