@@ -35,7 +35,7 @@ const MEMORY_MIB = 1_024
 const SLOW_MS = 4 * 3_600_000
 const PAUSE_MS = 20_000
 /** The path of the registry's CA certificate in the guest. */
-const AUTHORITY = '/etc/ssl/registry.pem'
+const CA_FILE = '/etc/ssl/registry.pem'
 
 const directory = useSharedDirectory(PARENT)
 let registry: Registry
@@ -51,7 +51,7 @@ beforeAll(async () => {
   publish(registry, system('v2'), 'v2')
 
   operator = new RemoteOperator(built.muster, directory)
-  const registries = [{ host: REGISTRY, ca_file: AUTHORITY }]
+  const registries = [{ host: REGISTRY, ca_file: CA_FILE }]
   const cloudConfig = join(directory, 'cloud-config.yaml')
   const settings = await operator.settings(MACHINES, { registries })
   writeFileSync(cloudConfig, `#cloud-config\nmuster: ${settings}\n`, { mode: 0o600 })
@@ -84,7 +84,7 @@ async function debian({ deb }: MusterBuild): Promise<Buffer> {
 function ownLayer(version: string): Buffer {
   const tree = join(directory, `own-${version}`)
   mkdirSync(join(tree, 'etc/ssl'), { recursive: true })
-  writeFileSync(join(tree, AUTHORITY), readFileSync(registry.caFile))
+  writeFileSync(join(tree, CA_FILE), readFileSync(registry.caFile))
   writeFileSync(join(tree, 'etc/issue'), `shop ${version}\n`)
   return tarOf(tree)
 }

@@ -91,7 +91,7 @@ it('the USB installer starts over if a power cut interrupts the installation on 
   await onScreen(machine, IS_UP)
 })
 
-it('the installer overwrites a disk that has data only if --wipe names the machine', async () => {
+it('the installer overwrites a disk that has data without confirmation only if --wipe names the machine', async () => {
   const photos = await zeros('photos', '2G')
   await execa('mke2fs', ['-q', '-F', '-t', 'ext4', '-L', 'photos', photos])
   {
@@ -111,7 +111,7 @@ it('the installer prompts on the machine’s screen, and erases Windows only aft
   const windows = await makeWindowsDisk(join(directory, 'windows.img'), 2e9)
   await using machine = await machineWith(windows, await stickFor('asking'))
   await machine.powerOn()
-  /** Each screen gets its prompt when it is ready to read. */
+  /** Waits for the prompt, which shows that the console accepts input. Then types `keys` and waits for `then`. */
   const answers = async (prompt: string, keys: string, then: string): Promise<void> => {
     await machine.shows(prompt, Math.max(0, machine.console.length - 2 * prompt.length))
     const from = machine.console.length
@@ -142,7 +142,7 @@ it('the installer reports a disk that is too small, and does not write to it', a
   expect(await machine.isUntouched(small)).toBe(true)
 })
 
-/** Changes a byte of the first program on the disk, or changes it back. */
+/** Inverts one byte of the boot loader in the disk image. A second call restores the byte. */
 async function corrupt(): Promise<void> {
   const file = await open(image, 'r+')
   const { buffer } = await file.read(Buffer.alloc(1), 0, 1, MIB)
@@ -180,7 +180,7 @@ it('`image serve` installs the OS on BIOS and UEFI machines in a LAN that alread
   expect(bios.console).toContain(broken)
   await corrupt()
   await using uefi = await switchedOn(lan, disk, lan.machine(2, 'UEFI'))
-  // BIOS boots from the network again, and the disk from there.
+  // The BIOS machine boots from the network again, and the network boot loader then starts the installed disk.
   await Promise.all([bios, uefi].map((machine) => onScreen(machine, IS_UP)))
   expect(uefi.console).toContain('starting Boot4D55 "muster"')
   expect(old.console).toContain('the system is for x86-64')

@@ -20,7 +20,7 @@ const EXAMPLE = join(import.meta.dirname, '../../config/kairos.yaml')
 export const SPARE_GIB = 8
 export const SLOW_MS = 3 * 3_600_000
 /** The guest's clock counts instructions, so that no timeout of systemd or immucore depends on this computer's load. */
-const OWN_TIME = ['-icount', 'shift=2']
+const INSTRUCTION_CLOCK = ['-icount', 'shift=2']
 /** The mount point of the second disk, which contains the images. */
 const STICK = '/run/stick'
 
@@ -77,7 +77,7 @@ export function useKairosMachine(base: string) {
     setVersion(root, 'v2')
     await makeSlotImage(root, at('images/v2'))
     setVersion(root, 'v3')
-    // muster runs in this image, so the image is accepted. Its kernel finds no root, and panics.
+    // The image passes validation because it contains muster, but its corrupt initrd makes the kernel panic.
     rmSync(join(root, 'boot/initrd'))
     writeFileSync(join(root, 'boot/initrd'), 'no archive')
     await makeSlotImage(root, at('images/v3'))
@@ -87,7 +87,7 @@ export function useKairosMachine(base: string) {
     lan = await startLan(1)
     const stick = ['-drive', `file=${at('stick')},format=raw,if=virtio,readonly=on`]
     shell = new SerialShell(at('shell'))
-    const devices = [...lan.card(1), ...stick, ...shell.port, ...OWN_TIME]
+    const devices = [...lan.card(1), ...stick, ...shell.port, ...INSTRUCTION_CLOCK]
     const diskGiB = Math.ceil(statSync(at('disk')).size / 2 ** 30) + SPARE_GIB
     machine = await QemuMachine.on(directory, at('disk'), { memoryMiB: 2_048, diskGiB, devices })
   }, SLOW_MS)

@@ -32,12 +32,12 @@ import { leaveOut } from '../left-out.ts'
 
 const EXAMPLE = join(import.meta.dirname, '../../config/one-machine.yaml')
 const SLOW_MS = 3_600_000
-/** skopeo looks for it there. */
-const AUTHORITY = `/etc/containers/certs.d/${REGISTRY}/ca.crt`
-const WANTED = 'usr/lib/systemd/system/multi-user.target.wants/muster.service'
+/** The path at which skopeo expects the registry's CA certificate. */
+const CA_FILE = `/etc/containers/certs.d/${REGISTRY}/ca.crt`
+const SERVICE_LINK = 'usr/lib/systemd/system/multi-user.target.wants/muster.service'
 /** The guest's clock counts instructions, so that none of its timeouts depends on this computer's load. */
-const OWN_TIME = ['-icount', 'shift=1']
-const ORDER = '--accept-downtime --yes'
+const INSTRUCTION_CLOCK = ['-icount', 'shift=1']
+const FLAGS = '--accept-downtime --yes'
 
 const base = fileIn(process.env, 'BOOTC_ROOT', constants.R_OK)
 if (base === null) leaveOut('a machine with the real bootc', 'BOOTC_ROOT')
@@ -46,11 +46,11 @@ else describe('muster on a bootc machine', { timeout: SLOW_MS }, () => runScenar
 const put = (tree: string, path: string, text: string, mode = 0o644): string =>
   putFile(join(tree, path), text, mode)
 
-/** What all images add to the base. The journal goes to the serial console. */
+/** Builds the container layer that installs and configures muster, and sends the journal to the serial console. */
 async function musterLayer(tree: string, { caFile }: Registry): Promise<Buffer> {
   const { tarball } = await buildMuster()
-  put(tree, AUTHORITY, readFileSync(caFile, 'utf8'))
-  const own = `  distribution: {kind: none}\n  os: {registries: [{host: ${REGISTRY}, ca_file: ${AUTHORITY}}]}\n`
+  put(tree, CA_FILE, readFileSync(caFile, 'utf8'))
+  const own = `  distribution: {kind: none}\n  os: {registries: [{host: ${REGISTRY}, ca_file: ${CA_FILE}}]}\n`
   put(tree, 'etc/muster/muster.yaml', readFileSync(EXAMPLE, 'utf8') + own, 0o600)
   put(tree, 'usr/lib/systemd/journald.conf.d/serial.conf', '[Journal]\nForwardToConsole=yes\n')
   await execa('tar', ['-xzf', tarball, '-C', join(tree, 'usr'), '--strip-components=1'])
@@ -61,8 +61,8 @@ async function musterLayer(tree: string, { caFile }: Registry): Promise<Buffer> 
 function ownLayer(tree: string, version: string): Buffer {
   put(tree, 'usr/share/shop/version', version)
   if (version !== 'idle') {
-    mkdirSync(dirname(join(tree, WANTED)), { recursive: true })
-    symlinkSync('../muster.service', join(tree, WANTED))
+    mkdirSync(dirname(join(tree, SERVICE_LINK)), { recursive: true })
+    symlinkSync('../muster.service', join(tree, SERVICE_LINK))
   }
   return tarOf(tree)
 }
@@ -93,7 +93,7 @@ function runScenario(base: string): void {
     layOut(at('layout'), image('v1'))
     publish(registry, image('v2'), 'v2')
     publish(registry, image('idle'), 'idle')
-    // A layout may lack blobs. bootc has these layers, and an emulated machine would take minutes to copy them.
+    // Omit the layers that bootc already has from the OCI layout, because copying them under emulation takes minutes.
     const thin = layOut(at('thin'), image('v3'))
     for (const layer of common) rmSync(join(thin, 'blobs/sha256', digestOf(layer)))
     putFile(at('data/v3.tar'), tarOf(thin))
@@ -101,7 +101,7 @@ function runScenario(base: string): void {
 
     lan = await startLan(1, Number(registry.host.split(':')[1]))
     shell = new SerialShell(at('shell'))
-    const devices = [...lan.card(1), ...shell.port, ...bootLoader, ...OWN_TIME]
+    const devices = [...lan.card(1), ...shell.port, ...bootLoader, ...INSTRUCTION_CLOCK]
     machine = await QemuMachine.on(directory, disk, { memoryMiB: 2_048, diskGiB: null, devices })
   }, SLOW_MS)
   beforeEach(({ onTestFailed }) => {
@@ -138,19 +138,19 @@ function runScenario(base: string): void {
   })
 
   it('`muster upgrade` boots a bootc machine into a new OS image from a container registry', async () => {
-    await shell.run(`muster upgrade docker://${REGISTRY}/os/test:v2 ${ORDER}`)
+    await shell.run(`muster upgrade docker://${REGISTRY}/os/test:v2 ${FLAGS}`)
     await listener.endOfRolloutStep()
     await expectToRun('v2')
   })
 
   it('`muster rollout rollback` returns a bootc machine to its previous OS image', async () => {
-    await shell.run(`muster rollout rollback ${ORDER}`)
+    await shell.run(`muster rollout rollback ${FLAGS}`)
     await listener.endOfRolloutStep()
     await expectToRun('v1')
   })
 
   it('an OS upgrade halts, and leaves no image staged in bootc, if the new OS image would not start muster', async () => {
-    await shell.run(`muster upgrade docker://${REGISTRY}/os/test:idle ${ORDER}`)
+    await shell.run(`muster upgrade docker://${REGISTRY}/os/test:idle ${FLAGS}`)
     await listener.endOfRolloutStep()
     const { rollout } = await ended()
     expect(rollout).toMatchObject({
@@ -166,10 +166,10 @@ function runScenario(base: string): void {
     await shell.run('muster rollout abort')
   })
 
-  // OSTree puts what is staged in front of a queued rollback, and bootc goes on showing both.
+  // OSTree boots a staged image in preference to a queued rollback, although `bootc status` still shows both.
   it('`muster upgrade` installs an OS image archive even if the user has queued a rollback with `bootc rollback`', async () => {
     await shell.run('bootc rollback')
-    await shell.run(`muster upgrade /var/data/v3.tar --named v3 ${ORDER}`)
+    await shell.run(`muster upgrade /var/data/v3.tar --named v3 ${FLAGS}`)
     await listener.endOfRolloutStep()
     await expectToRun('v3')
   })

@@ -26,7 +26,7 @@ function defineTests(base: string): void {
     expect(membersIn(status)).toEqual(membersIn(initial))
   })
 
-  // `muster node reset` refuses the only server of a cluster, so the test gives the same order.
+  // `muster node reset` refuses to reset a cluster's only server, so the test performs that command's steps itself.
   it('a machine gets a new node ID after the Kairos boot entry `statereset` has erased its data', async () => {
     await machine.run(
       `echo ${Buffer.from(KAIROS_ORDER_TEXT).toString('base64')} | base64 -d >/${KAIROS_ORDER}`,

@@ -22,13 +22,13 @@ muster:
   token: muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK
   distribution: {kind: none}
 `
-/** A watchdog, no network interface, and a clock that resets to 2010 after each power cut. */
+/** The machine has a watchdog, no network interface, and a clock that resets to 2010 after each power cut. */
 const DEVICES = ['-device', 'i6300esb', '-rtc', 'base=2010-01-01']
 
 let directory: string
 let machine: QemuMachine
 let login: SerialLogin
-let begins: ReadonlyMap<string, number>
+let offsets: ReadonlyMap<string, number>
 
 async function built(): Promise<string> {
   for (const [path, text] of Object.entries(SerialLogin.FILES)) {
@@ -51,7 +51,7 @@ beforeAll(async () => {
   const table: { partitiontable: { partitions: { name: string; start: number }[] } } = JSON.parse(
     (await execa('sfdisk', ['--json', disk])).stdout,
   )
-  begins = new Map(table.partitiontable.partitions.map(({ name, start }) => [name, start * 512]))
+  offsets = new Map(table.partitiontable.partitions.map(({ name, start }) => [name, start * 512]))
   login = await SerialLogin.at(join(directory, 'login'))
   const devices = [...DEVICES, ...login.devices]
   machine = await QemuMachine.on(directory, disk, { memoryMiB: 1_024, diskGiB: 12, devices })
@@ -65,7 +65,7 @@ afterAll(async () => {
 /** Overwrites the beginning of a partition, while the machine is off. */
 async function destroy(partition: string, bytes: number): Promise<void> {
   const [disk = ''] = globSync(join(directory, 'machine-*/disk.qcow2'))
-  await execa('qemu-io', ['-c', `write -P 0 ${begins.get(partition)} ${bytes}`, disk])
+  await execa('qemu-io', ['-c', `write -P 0 ${offsets.get(partition)} ${bytes}`, disk])
 }
 
 /** @returns what the console has shown since this call */
@@ -119,7 +119,7 @@ it('the recovery system repairs an erased superblock of the persistent partition
 
 it('a machine boots the recovery system with its node identity intact if its normal boot repeatedly times out', async () => {
   const shown = watchConsole()
-  // Simulate two hung boots, of which the recovery system requested the last.
+  // Set the boot counters as if two boots had hung, and the recovery system had already requested a retry.
   const counts = '# GRUB Environment Block\\nmuster_active=2\\nmuster_stood_in=recovery\\n'
   await login.run('cd /run/initramfs/cos-state; mount -o remount,rw .; echo 3 >/oem/boot-deadline')
   await login.run(`printf '${counts}' | dd of=boot_assessment conv=notrunc; mount -o remount,ro .; sync`)

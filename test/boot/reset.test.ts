@@ -99,7 +99,7 @@ const untilShown = (shown: () => string, text: string) =>
 
 async function joinsAsNew(): Promise<StatusNode> {
   const isNew = ({ id, role, stage }: StatusNode): boolean =>
-    role === 'agent' && stage === 'ready' && identities.every((life) => life.id !== id)
+    role === 'agent' && stage === 'ready' && identities.every((identity) => identity.id !== id)
   const node = await until('a new machine', async () => (await server.status())?.nodes.find(isNew), {
     timeoutMs: SLOW_MS,
     everyMs: 2_000,

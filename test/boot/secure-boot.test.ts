@@ -11,7 +11,7 @@ import { useSharedDirectory } from '../directories.ts'
 
 const MAIN = join(import.meta.dirname, '../../src/main.ts')
 const TOKEN = 'muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK'
-const AS_SOLD: Board = { firmware: 'Secure Boot', nvmeSerial: 'S5GXNF0R' }
+const SECURE_BOOT_PC: Board = { firmware: 'Secure Boot', nvmeSerial: 'S5GXNF0R' }
 
 const directory = useSharedDirectory('/var/tmp')
 let blank: string
@@ -46,7 +46,7 @@ async function switchedOn(board: Board, devices: readonly string[], lan?: Instal
   return machine
 }
 
-/** @returns QEMU's arguments */
+/** Creates a USB installer from the disk image, and returns the QEMU arguments that attach it. */
 async function stickOf(from: string): Promise<readonly string[]> {
   const stick = join(mkdtempSync(join(directory, 'stick-')), 'stick.img')
   await onBareLaptop('stick', from, stick)
@@ -69,7 +69,7 @@ async function expectInstalled(machine: QemuMachine, output = IS_SECURE): Promis
 it('`image serve` installs the OS on a Secure Boot machine in a LAN that already has a DHCP server', async () => {
   await using lan = await InstallLan.of(directory, 1)
   await using laptop = await lan.serve(image)
-  await using machine = await switchedOn(AS_SOLD, lan.card(1), lan)
+  await using machine = await switchedOn(SECURE_BOOT_PC, lan.card(1), lan)
   await expectInstalled(machine)
   expect(laptop.text).toMatch(/is loading the signed GRUB[\s\S]*Installed\./)
   expect(laptop.text).not.toContain('Secure Boot off')
@@ -79,13 +79,13 @@ it('`image serve --dhcp` installs the OS on a Secure Boot machine in a LAN that 
   await using lan = await InstallLan.of(directory, 1)
   lan.endDhcp()
   await using _ = await lan.serve(image, '--dhcp')
-  await using machine = await switchedOn(AS_SOLD, lan.card(1), lan)
+  await using machine = await switchedOn(SECURE_BOOT_PC, lan.card(1), lan)
   await expectInstalled(machine)
 })
 
 it('the same USB installer installs the OS on both a Secure Boot machine and a BIOS machine', async () => {
   const stick = await stickOf(image)
-  await using machine = await switchedOn(AS_SOLD, stick)
+  await using machine = await switchedOn(SECURE_BOOT_PC, stick)
   await expectInstalled(machine)
   await using older = await switchedOn({ firmware: 'BIOS' }, stick)
   await expectInstalled(older, IS_UP)
@@ -95,14 +95,14 @@ it('`image serve --unsigned` names the unsigned boot loader as the cause if a Se
   await using lan = await InstallLan.of(directory, 1)
   await using laptop = await lan.serve(image, '--unsigned')
   expect(laptop.text).toContain('machines need Secure Boot off')
-  await using machine = await switchedOn(AS_SOLD, lan.card(1), lan)
+  await using machine = await switchedOn(SECURE_BOOT_PC, lan.card(1), lan)
   await machine.shows('Access Denied')
   await machine.cutPower()
   await laptop.until('That program is not signed')
 })
 
 it('the installer installs the OS on arm64 Secure Boot machines, both from a USB stick and over the network', async () => {
-  const board: Board = { ...AS_SOLD, arch: 'arm64' }
+  const board: Board = { ...SECURE_BOOT_PC, arch: 'arm64' }
   const arm = await makeImage('arm64')
   await using first = await switchedOn(board, await stickOf(arm))
   await expectInstalled(first)

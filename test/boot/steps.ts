@@ -4,10 +4,10 @@
  */
 import { expect, it } from 'vitest'
 
-export function stepsOf(timeout: number): (claim: string, runScenario: () => Promise<void>) => void {
+export function stepsOf(timeout: number): (title: string, runScenario: () => Promise<void>) => void {
   let hasFailed = false
-  return (claim, runScenario) =>
-    it(claim, { timeout }, async () => {
+  return (title, runScenario) =>
+    it(title, { timeout }, async () => {
       expect(hasFailed, 'an earlier step has failed').toBe(false)
       hasFailed = true
       await runScenario()

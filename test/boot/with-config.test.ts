@@ -1,4 +1,4 @@
-/** `muster upgrade --with-config` on machines in QEMU. In each group a test builds on the last. */
+/** Tests `muster upgrade --with-config` on QEMU machines. Within a suite, each test depends on the previous one. */
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
@@ -24,7 +24,7 @@ const IS_NEXT = `test -s /etc/authorized-keys/anna && ! id bob && ! grep -w bob 
   grep open /etc/till && grep shop.test /run/systemd/resolve/resolv.conf && grep -x next /${ARCHIVE}`
 const UPGRADE = ['--with-config', '--accept-downtime', '--yes']
 
-const ending = new AsyncDisposableStack()
+const cleanup = new AsyncDisposableStack()
 let directory: string
 let operator: RemoteOperator
 let rack: Rack
@@ -76,17 +76,17 @@ const holdsOnAll = (script: string) => done(...ON_ALL, script)
 
 beforeAll(async () => {
   directory = mkdtempSync('/var/tmp/muster-with-config-')
-  ending.defer(() => rmSync(directory, { recursive: true, force: true }))
+  cleanup.defer(() => rmSync(directory, { recursive: true, force: true }))
   pair = await siteOf(2)
   await build(pair, 'next', NEXT)
 }, SLOW_MS)
 beforeEach(({ onTestFailed }) => onTestFailed(() => void process.stderr.write(rack.screens)))
-afterAll(() => ending.disposeAsync())
+afterAll(() => cleanup.disposeAsync())
 
 describe('a machine upgraded from muster 0.2.0 with `upgrade --with-config`', { timeout: SLOW_MS }, () => {
   beforeAll(async () => {
     const [site, released] = [await siteOf(1), await release(LEVEL_15_RELEASE)]
-    ending.defer(() => rmSync(released.directory, { recursive: true }))
+    cleanup.defer(() => rmSync(released.directory, { recursive: true }))
     await build(
       site,
       'installed',
@@ -144,7 +144,7 @@ describe('`muster upgrade --with-config` on a two-machine cluster', { timeout: S
     })
     await operator.order('rollout', 'abort')
     await operator.order(...ON_ALL, IS_NEXT)
-    // The status goes on showing the aborted rollout.
+    // Poll the history for the command's result, because the status still shows the aborted OS rollout.
     await expect
       .poll(() => operator.order('history'), { timeout: 600_000, interval: 20_000 })
       .toContain('has run the command on every machine')

@@ -5,7 +5,7 @@ import { documentOf, run } from './run.ts'
 const lab = useDaemon()
 const adopt = (...options: string[]): string[] => ['adopt', '--socket', lab().socket, ...options]
 
-it('`muster adopt`, which accepts a disk moved from another machine, sends its request to the daemon and prints the reply', async () => {
+it('`muster adopt` asks the daemon to accept a disk that was moved from another machine, and prints the reply', async () => {
   await lab().start()
   lab().daemon.answer = { ok: true, message: 'this disk is of this machine now', hint: null, later: false }
   expect(await run(adopt())).toEqual({ code: 0, stdout: 'this disk is of this machine now\n', stderr: '' })

@@ -40,7 +40,7 @@ it('the CLI does not expand the command aliases `page` and `act` where they appe
     expect(resolveAlias(line.split(' ')).join(' ')).toBe(line)
 })
 
-it('`muster act`, an alias of `muster lock`, works on a remote cluster selected with --cluster NAME', async () => {
+it('the alias `muster act list` for `muster lock list` works on a remote cluster selected with --cluster NAME', async () => {
   const { newKey, type } = laptop(lab().directory)
   const key = await newKey('me.pem')
   const member = await startMember()

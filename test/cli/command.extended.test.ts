@@ -39,15 +39,12 @@ describe('the CLI, when given an unknown command,', () => {
     [['node', 'aprove'], 'unknown command node aprove', 'did you mean approve?'],
     [['lock', 'start'], 'unknown command lock start', 'list, break'],
     [['rollout', 'stop'], 'unknown command rollout stop', 'status, pause, resume, abort, rollback'],
-  ])(
-    'exits with 2 and suggests a valid subcommand in place of the second word of %j',
-    async (argv, message, hint) => {
-      const { code, stderr } = await run(argv)
-      expect(code).toBe(2)
-      expect(stderr).toContain(message)
-      expect(stderr).toContain(hint)
-    },
-  )
+  ])('exits with 2 and suggests a valid subcommand if the arguments are %j', async (argv, message, hint) => {
+    const { code, stderr } = await run(argv)
+    expect(code).toBe(2)
+    expect(stderr).toContain(message)
+    expect(stderr).toContain(hint)
+  })
 
   it('prints a JSON error with --json', async () => {
     const ran = await run(['install', '--json'])

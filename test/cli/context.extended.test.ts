@@ -12,7 +12,7 @@ import { documentOf, Screen } from './run.ts'
 
 const lab = useDaemon()
 
-async function met() {
+async function withContext() {
   const here = laptop(lab().directory)
   const key = await here.newKey('me.pem')
   const member = await startMember()
@@ -22,7 +22,7 @@ async function met() {
   return { ...here, key, member, added }
 }
 
-const drafted: RecoverySurvey = {
+const recoverySurvey: RecoverySurvey = {
   era: null,
   nodes: [],
   proposal: {
@@ -45,7 +45,7 @@ const contextOf = (key: string, addresses: readonly string[], members: readonly 
 
 describe('the CLI, when managing a remote cluster,', () => {
   it('prints the cluster’s status for `status --cluster NAME` after `context add` has saved that cluster', async () => {
-    const { type, added, member, contexts } = await met()
+    const { type, added, member, contexts } = await withContext()
     expect(added.stdout).toContain(member.id)
     expect(added.stdout).toContain('Network shop-12')
     expect(statSync(contexts).mode & 0o777).toBe(0o600)
@@ -57,7 +57,7 @@ describe('the CLI, when managing a remote cluster,', () => {
   })
 
   it('signs commands with the operator key that the context names', async () => {
-    const { type, member, key } = await met()
+    const { type, member, key } = await withContext()
     const ran = await type(['--cluster', 'shop', 'node', 'revoke', 'rack-3', '--yes'])
     expect(ran).toMatchObject({ code: 0 })
     expect(member.daemon.orders).toMatchObject([
@@ -66,7 +66,7 @@ describe('the CLI, when managing a remote cluster,', () => {
   })
 
   it('exits with 1 and sends no command if the server at the saved address presents a key that the context does not list', async () => {
-    const { type, member, key } = await met()
+    const { type, member, key } = await withContext()
     await member.stop()
     const other = await startMember(Number(member.address.split(':')[1]))
     other.lets({ operators: [key.id] })
@@ -78,7 +78,7 @@ describe('the CLI, when managing a remote cluster,', () => {
   })
 
   it('tries the context’s next address if the first does not respond, and saves the address that worked', async () => {
-    const { type, member, contexts } = await met()
+    const { type, member, contexts } = await withContext()
     const unreachable = createServer()
     const port = await listenOnLoopback(unreachable)
     const text = readFileSync(contexts, 'utf8')
@@ -94,7 +94,7 @@ describe('the CLI, when managing a remote cluster,', () => {
   })
 
   it('exits with 3 and a clear message if no member responds', async () => {
-    const { type, member } = await met()
+    const { type, member } = await withContext()
     await member.stop()
     const ran = await type(['--cluster', 'shop', 'status'])
     expect(ran.code).toBe(3)
@@ -102,7 +102,7 @@ describe('the CLI, when managing a remote cluster,', () => {
   })
 
   it('tries the context’s next address if the first member has not yet authorized the user’s operator key', async () => {
-    const { type, member, key, contexts } = await met()
+    const { type, member, key, contexts } = await withContext()
     const late = await startMember()
     const text = readFileSync(contexts, 'utf8')
     const named = text.replace(`- ${member.address}`, `- ${late.address}\n      - ${member.address}`)
@@ -113,7 +113,7 @@ describe('the CLI, when managing a remote cluster,', () => {
   })
 
   it('exits with 3 and does not switch to another member if the connected member goes down during `muster recover`', async () => {
-    const { type, member, key, contexts } = await met()
+    const { type, member, key, contexts } = await withContext()
     const other = await startMember()
     other.lets({ operators: [key.id] })
     const text = readFileSync(contexts, 'utf8')
@@ -122,7 +122,7 @@ describe('the CLI, when managing a remote cluster,', () => {
       contexts,
       named.replace('members:', `members:\n      ${other.id}: {name: other, server: true}`),
     )
-    for (const { daemon } of [member, other]) daemon.surveyAnswer = drafted
+    for (const { daemon } of [member, other]) daemon.surveyAnswer = recoverySurvey
     const survey = member.daemon.survey.bind(member.daemon)
     member.daemon.survey = async (...asked) => {
       setTimeout(() => void member.stop(), 0)
@@ -133,22 +133,22 @@ describe('the CLI, when managing a remote cluster,', () => {
   })
 
   it('runs `recover` on the second member in the context if the first member does not know the operator key', async () => {
-    const { contexts, type, key, member } = await met()
+    const { contexts, type, key, member } = await withContext()
     const late = await startMember()
-    member.daemon.surveyAnswer = drafted
+    member.daemon.surveyAnswer = recoverySurvey
     writeFileSync(contexts, contextOf(key.file, [late.address, member.address], [late, member]))
     expect((await type(['--cluster', 'shop', 'recover', '--yes'])).stderr).toBe('')
     expect(member.daemon.recoveries).toHaveLength(1)
   })
 
   it('sends all requests of `muster recover` to the same member, even through a load balancer', async () => {
-    const { contexts, type, key, member } = await met()
+    const { contexts, type, key, member } = await withContext()
     const other = await startMember()
     other.lets({ operators: [key.id] })
-    for (const { daemon } of [member, other]) daemon.surveyAnswer = drafted
-    const turns = [member, other, other, member]
+    for (const { daemon } of [member, other]) daemon.surveyAnswer = recoverySurvey
+    const backends = [member, other, other, member]
     const balancer = createServer((socket) => {
-      const { address } = turns.shift() ?? other
+      const { address } = backends.shift() ?? other
       const behind = connect(Number(address.split(':')[1]), '127.0.0.1')
       for (const end of [socket, behind]) end.on('error', () => undefined)
       socket.pipe(behind).pipe(socket)
@@ -158,7 +158,7 @@ describe('the CLI, when managing a remote cluster,', () => {
     const recover = ['--cluster', 'shop', 'recover', '--yes']
     expect((await type(recover)).stderr).toBe('')
     expect([member.daemon.recoveries.length, other.daemon.recoveries.length]).toEqual([1, 0])
-    turns.push(member)
+    backends.push(member)
     const ran = await type(recover)
     expect([ran.code, ran.stderr]).toEqual([3, expect.stringMatching(/address of a\s+single\s+server/)])
     expect([member.daemon.recoveries.length, other.daemon.recoveries.length]).toEqual([1, 0])
@@ -166,7 +166,7 @@ describe('the CLI, when managing a remote cluster,', () => {
   })
 
   it('exits with 3 and a clear message if the connection breaks mid-response', async () => {
-    const { type, member } = await met()
+    const { type, member } = await withContext()
     const stdout = new Screen()
     member.daemon.answers.set('rack-1', async function* () {
       yield { at: null, source: 'muster', level: 'info', text: 'the beginning', fields: {} }
@@ -177,8 +177,8 @@ describe('the CLI, when managing a remote cluster,', () => {
     expect([ran.code, ran.stderr]).toEqual([3, expect.stringMatching(/the connection broke/)])
   })
 
-  it('adds a context only if the responding server has the ID given with --member', async () => {
-    const { type, key, member } = await met()
+  it('rejects `context add --member ID` if the responding server has a different ID', async () => {
+    const { type, key, member } = await withContext()
     const add = (id: string) =>
       type(['context', 'add', 'pinned', member.address, '--key', key.file, '--member', id])
     expect((await add('12D3KooWOther')).code).toBe(1)
@@ -186,7 +186,7 @@ describe('the CLI, when managing a remote cluster,', () => {
   })
 
   it('adds no context unless the user confirms the server’s identity', async () => {
-    const { type, key, member } = await met()
+    const { type, key, member } = await withContext()
     const words = ['context', 'add', 'again', member.address, '--key', key.file]
     expect((await type(words)).code).toBe(2)
     expect((await type(words, { stdin: 'n\n', isInteractive: true })).code).toBe(1)
@@ -211,7 +211,7 @@ describe('the shared address of a remote cluster', () => {
   }
 
   it('is saved by `context add`, so that the CLI still connects if the member whose address the user entered is down', async () => {
-    const { type, key, member, contexts } = await met()
+    const { type, key, member, contexts } = await withContext()
     expect(addressesIn(contexts)).toEqual([member.address])
     const holder = await startMember(portOf(member), SHARED)
     const next = await startMember()
@@ -231,7 +231,7 @@ describe('the shared address of a remote cluster', () => {
   })
 
   it('is updated in the CLI context when the cluster reports a new shared address, without affecting addresses that the user entered', async () => {
-    const { type, member, contexts } = await met()
+    const { type, member, contexts } = await withContext()
     const learned = async (address: string | null): Promise<string[]> => {
       formCluster([member], address)
       expect((await type(['--cluster', 'shop', 'status'])).code).toBe(0)
@@ -239,21 +239,21 @@ describe('the shared address of a remote cluster', () => {
     }
     expect(await learned(SHARED)).toEqual([member.address, expect.stringMatching(/^127\.0\.0\.2:\d+ #/)])
     expect(await learned('127.0.0.3')).toEqual([member.address, expect.stringMatching(/^127\.0\.0\.3:\d+ #/)])
-    // An earlier release reports no shared address either.
+    // A status without a shared address may also come from an older muster release.
     expect(await learned(null)).toEqual([member.address])
     expect(await learned('127.0.0.1')).toEqual([member.address])
   })
 
   it('is saved in the CLI context as soon as the user changes the address with `config set address`', async () => {
-    const { type, member, contexts } = await met()
-    // TEST-NET-2. The order is the last request, so nothing is sent there.
+    const { type, member, contexts } = await withContext()
+    // The address is reserved for documentation. The CLI never contacts it, because the change is the last request.
     const change = ['--cluster', 'shop', 'config', 'set', 'address', '198.51.100.10', '--yes']
     expect(await type(change)).toMatchObject({ code: 0, stderr: '' })
     expect(addressesIn(contexts)[1]).toContain(`198.51.100.10:${portOf(member)}`)
   })
 
   it('is treated by the CLI as unreachable (exit code 3) if a machine of another cluster responds at that address', async () => {
-    const { type, member } = await met()
+    const { type, member } = await withContext()
     formCluster([member], SHARED)
     await type(['--cluster', 'shop', 'status'])
     const elsewhere = await startMember(portOf(member), SHARED)
@@ -265,7 +265,7 @@ describe('the shared address of a remote cluster', () => {
 
 describe('selecting a remote cluster with a CLI context', () => {
   it('`context use NAME` sends later commands to the named cluster, unless they have the --socket option', async () => {
-    const { type } = await met()
+    const { type } = await withContext()
     await lab().start()
     lab().daemon.current = {
       ...lab().daemon.current,
@@ -285,7 +285,7 @@ describe('selecting a remote cluster with a CLI context', () => {
   })
 
   it('local-only commands such as `muster reset` exit with 2 and send nothing to the remote cluster', async () => {
-    const { type, member } = await met()
+    const { type, member } = await withContext()
     for (const words of [['reset', '--yes'], ['adopt'], ['act', 'run', '--', 'true'], ['doctor'], ['up']]) {
       const ran = await type(['--cluster', 'shop', ...words])
       expect([words, ran.code]).toEqual([words, 2])
@@ -297,14 +297,14 @@ describe('selecting a remote cluster with a CLI context', () => {
   })
 
   it('an error hint includes --cluster NAME in the command that it suggests', async () => {
-    const { type, member } = await met()
+    const { type, member } = await withContext()
     member.daemon.answer = { ok: false, message: 'no', hint: 'see `muster status`', later: false }
     const ran = await type(['--cluster', 'shop', 'node', 'remove', 'rack-1', '--yes'])
     expect(ran.stderr).toContain('see `muster --cluster shop status`')
   })
 
   it('`context list` no longer shows a context after `context remove`', async () => {
-    const { type } = await met()
+    const { type } = await withContext()
     await type(['context', 'use', 'shop'])
     expect((await type(['context', 'remove', 'shop'])).code).toBe(0)
     expect(documentOf(await type(['context', 'list', '--json']))).toMatchObject({ contexts: [] })
@@ -314,7 +314,7 @@ describe('selecting a remote cluster with a CLI context', () => {
 
 describe('the CLI, when using contexts.yaml,', () => {
   it('accepts a byte order mark and CRLF line endings, and preserves comments when updating the file', async () => {
-    const { type, contexts } = await met()
+    const { type, contexts } = await withContext()
     const text = `# mine\n${readFileSync(contexts, 'utf8')}`.replaceAll('\n', '\r\n')
     writeFileSync(contexts, `\uFEFF${text}`)
     expect((await type(['--cluster', 'shop', 'status'])).code).toBe(0)
@@ -359,7 +359,7 @@ describe('the CLI, when using contexts.yaml,', () => {
   })
 
   it('can use the valid contexts if one context is invalid, and does not drop the invalid context from the file', async () => {
-    const { type, contexts } = await met()
+    const { type, contexts } = await withContext()
     writeFileSync(
       contexts,
       readFileSync(contexts, 'utf8').replace('contexts:\n', 'contexts:\n  till: {addresses: a, key: b}\n'),
@@ -376,7 +376,7 @@ describe('the CLI, when using contexts.yaml,', () => {
   })
 
   it('accepts an empty `contexts:` key and an unquoted numeric context name', async () => {
-    const { type, contexts, key, member } = await met()
+    const { type, contexts, key, member } = await withContext()
     writeFileSync(contexts, 'contexts:\n')
     const add = ['context', 'add', '012', member.address, '--key', key.file, '--yes']
     expect((await type(add)).code).toBe(0)
@@ -393,7 +393,7 @@ describe('the CLI, when using contexts.yaml,', () => {
   })
 
   it('keeps a context that is a YAML alias usable after `context remove` deletes the context with the YAML anchor', async () => {
-    const { type, contexts } = await met()
+    const { type, contexts } = await withContext()
     const text = readFileSync(contexts, 'utf8').replace('shop:', 'shop: &shop')
     writeFileSync(contexts, `${text.replace(/ {4}(reached|seen): .*\n/g, '')}  same: *shop\n`)
     for (const words of [
@@ -406,7 +406,7 @@ describe('the CLI, when using contexts.yaml,', () => {
   })
 
   it('keeps the other contexts usable after `context remove` deletes the context whose YAML anchor defines their key path', async () => {
-    const { type, contexts, key, member } = await met()
+    const { type, contexts, key, member } = await withContext()
     const entry = (word: string) =>
       `{addresses: [${member.address}], key: ${word}, members: {${member.id}: {name: x, server: true}}}`
     const others = `  b: ${entry('*k')}\n  c: ${entry('*k')}\n`
@@ -418,13 +418,13 @@ describe('the CLI, when using contexts.yaml,', () => {
   })
 
   it('suggests `chmod 600` if the file is group-writable', async () => {
-    const { type, contexts } = await met()
+    const { type, contexts } = await withContext()
     chmodSync(contexts, 0o620)
     expect((await type(['--cluster', 'shop', 'status'])).stderr).toContain(`chmod 600 ${contexts}`)
   })
 
   it('saves every new context if 12 `context add` commands run concurrently', async () => {
-    const { type, key, member } = await met()
+    const { type, key, member } = await withContext()
     const names = Array.from({ length: 12 }, (_, index) => `site-${index}`)
     const ran = await Promise.all(
       names.map((name) => type(['context', 'add', name, member.address, '--key', key.file, '--yes'])),

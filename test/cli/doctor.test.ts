@@ -44,7 +44,7 @@ describe('muster doctor', () => {
     ])
   })
 
-  it('tests connectivity to the configured peers', async () => {
+  it('checks that the TCP port of a peer in `discovery.peers` is reachable', async () => {
     const server = createServer()
     const port = await listenOnLoopback(server)
     const { code, stdout } = await doctor([

@@ -67,7 +67,7 @@ describe('`muster image build`', () => {
     expect(warnings).toEqual([expect.stringContaining(keyFile), expect.stringContaining(person.contexts)])
   })
 
-  it('creates a CLI context for which `muster status` suggests `context add`, because no member is known yet', async () => {
+  it('creates a CLI context without members, so that a remote `muster status` suggests `context add`', async () => {
     const { keyFile } = await admitted(`${MUSTER}  address: 192.0.2.10\n`)
     const ran = await run(['--cluster', 'shop-12', 'status'], { env: { MUSTER_CONTEXTS: person.contexts } })
     expect(ran.stderr).toContain(`muster context add shop-12 192.0.2.10:7948 --key ${keyFile}`)

@@ -1,4 +1,4 @@
-/** test/boot covers the resulting disk images. */
+/** Tests how the `muster image` commands validate their input. test/boot covers the resulting disk images. */
 import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
@@ -169,7 +169,7 @@ it.each([
   },
 )
 
-it('`image serve` warns and continues if the cloud-config has a setting that only a newer muster release knows', () => {
+it('`image serve` warns and continues if the cloud-config has a setting that this muster release does not know', () => {
   const warnings: string[] = []
   const file = configured(`#cloud-config\nmuster: {token: ${tokenFor(3)}, teleport: true}\n`)
   expect(clusterIn(file, (text) => warnings.push(text))).toBeNull()

@@ -29,7 +29,7 @@ const file = (name: string, text: string, mode = 0o755): string =>
 const program = (version: string): string => `#!/bin/sh\necho "k3s version ${version} (0123abcd)"\n`
 
 describe('the Kubernetes upgrade command (`muster k3s upgrade` or `muster k0s upgrade`)', () => {
-  it('uploads a local binary and rolls it out to all machines', async () => {
+  it('passes a local k3s binary to the daemon, and requests a rollout of that binary’s version', async () => {
     const path = file('k3s', program('v1.36.3+k3s1'))
     const { code, stderr } = await muster('k3s', 'upgrade', path, '--yes')
     expect([code, stderr]).toEqual([0, expect.stringContaining('muster rollout status --watch')])

@@ -10,7 +10,7 @@ const muster = (words: string, stdin = '') =>
   run([...words.split(' '), '--socket', lab().socket], { stdin, isInteractive: stdin !== '' })
 const carriedOut = () => lab().daemon.orders.flatMap(({ command }) => ('dryRun' in command ? [] : command))
 
-/** rack-2 has 0.2.0 in its other slot, and rack-1 in its recovery system. */
+/** Sets the cluster's format level. rack-2's passive slot and rack-1's recovery system support only level 15. */
 function atLevel(level: number, failoverAfterMs?: number): void {
   const { daemon } = lab()
   const nodes = daemon.current.nodes.map((node) => {
@@ -69,21 +69,18 @@ it('`level status --json` prints the current and highest format levels, and list
 
 it.each([
   [
-    'to a k3s environment variable',
+    'stores the default of 6 s in a k3s environment variable',
     15,
     0,
     { k3s: { server: { env: { MUSTER_FAILOVER_AFTER_MS: '6000' } } } },
   ],
-  ['over a configured value of 20 s', 16, 20_000, { failoverAfterMs: 6_000 }],
-  ['to a plan that lacks the setting', 16, undefined, { failoverAfterMs: 6_000 }],
-])(
-  '`config unset failover_after` writes the default of 6 s %s at format level %i',
-  async (_, level, ms, settings) => {
-    atLevel(level, ms)
-    await muster('config unset failover_after --yes')
-    expect(carriedOut()).toMatchObject([{ settings }])
-  },
-)
+  ['replaces a configured 20 s with the default of 6 s', 16, 20_000, { failoverAfterMs: 6_000 }],
+  ['adds the default of 6 s to a plan without the setting', 16, undefined, { failoverAfterMs: 6_000 }],
+])('`config unset failover_after` %s if the format level is %i', async (_, level, ms, settings) => {
+  atLevel(level, ms)
+  await muster('config unset failover_after --yes')
+  expect(carriedOut()).toMatchObject([{ settings }])
+})
 
 it('`config set` refuses to set the k3s environment variable MUSTER_FAILOVER_AFTER_MS, and suggests the setting failover_after', async () => {
   const { stderr } = await muster('config set distribution.env.MUSTER_FAILOVER_AFTER_MS 3600000 --yes')

@@ -64,17 +64,17 @@ it('`muster logs --follow` runs until it is interrupted', async () => {
   await lab().start()
   const leaving = new AbortController()
   const stdout = new Screen()
-  let isLeft = false
+  let isAborted = false
   lab().daemon.answers.set('rack-1', async function* (_, signal) {
     yield LINES[0]
     await new Promise((resolve) => signal.addEventListener('abort', resolve))
-    isLeft = true
+    isAborted = true
   })
   const running = run(logs('--follow', '--k3s'), { leaving: leaving.signal, stdout })
   await eventually(() => expect(stdout.text).toContain('store.failed'))
   leaving.abort()
   expect((await running).code).toBe(0)
-  await eventually(() => expect(isLeft).toBe(true))
+  await eventually(() => expect(isAborted).toBe(true))
 })
 
 it('`muster logs` exits with 1 if the named machine is unreachable, with 2 if an option is invalid, and with 3 if no daemon is running', async () => {

@@ -8,7 +8,7 @@ import { run } from './run.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
 
-/** Comments and strings, with `…` for interpolated values. */
+/** Returns a source file's comments and strings, with `…` in place of interpolated values. */
 function textsOf({ program, comments }: SourceFile): string[] {
   const texts = comments.map(({ value }) => value)
   new Visitor({

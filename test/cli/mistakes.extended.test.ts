@@ -1,4 +1,4 @@
-/** Checks rules 23 to 25 of docs/protocol.md for single commands. */
+/** Tests the CLI's safeguards against operator mistakes (rules 23 to 25 of docs/protocol.md). */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'

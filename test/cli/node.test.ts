@@ -31,7 +31,7 @@ describe('the muster CLI', () => {
     ],
     [['rollout', 'abort', '--os'], { verb: 'rollout', to: 'abort', kind: 'os' }],
   ])(
-    'sends the command and the reason in --why to the daemon when run with the arguments %j',
+    'sends the command %j to the daemon, together with the reason given in --why',
     async (words, command) => {
       const ran = await run(at(...words, '--why', 'a new shop'))
       expect(ran).toEqual({ code: 0, stdout: 'done\n', stderr: '' })

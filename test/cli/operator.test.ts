@@ -67,7 +67,7 @@ describe('signing CLI commands with an operator key (--key)', () => {
     [['node', 'approve', 'rack-3', '--server'], { verb: 'approve', node: 'rack-3', as: 'server' }],
     [['act', 'break', '7', '--yes'], { verb: 'act-break', attempt: 7 }],
   ])(
-    'the CLI creates a signature that is valid only for the current plan revision when run with the arguments %j',
+    'the signature of the command %j covers both the command and the plan’s current index',
     async (words, command) => {
       await lab().start()
       const act = { kind: 'join', node: 'rack-3', attempt: 7, ageMs: 65_000, by: null }

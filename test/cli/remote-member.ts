@@ -36,13 +36,13 @@ afterEach(async () => {
 })
 
 /** These timeouts are long enough for any slow machine. A test of a timeout overrides it. */
-const PATIENT = { handshakeMs: 3_600_000, firstRequestMs: 3_600_000 }
+const LONG_TIMEOUTS = { handshakeMs: 3_600_000, firstRequestMs: 3_600_000 }
 
 /** Starts a member. Pass the port of a stopped member to take its place. */
 export async function startMember(
   port?: number,
   host = '127.0.0.1',
-  limits: Pick<RemoteOptions, keyof typeof PATIENT> = {},
+  limits: Pick<RemoteOptions, keyof typeof LONG_TIMEOUTS> = {},
 ): Promise<RemoteMember> {
   const { privateKey } = generateKeyPairSync('ed25519')
   const id = defined(peerIdOf(privateKey))
@@ -64,7 +64,7 @@ export async function startMember(
       listen: [host],
       credentials,
       log,
-      ...PATIENT,
+      ...LONG_TIMEOUTS,
       ...limits,
     })
     running.push(remote)

@@ -141,18 +141,18 @@ describe('muster rollout status --watch', () => {
     ['server', { act }],
     ['agent', { turns: [act] }],
   ])(
-    'waits for an unreachable %s’s rollout step to time out before exiting with 1 if the rollout was aborted',
-    async (_, way) => {
-      const failingRequests = (lastSeenMs: number, reason: string | null): StatusDocument => ({
+    'keeps watching an aborted rollout until an unreachable %s’s step times out, and then exits with 1',
+    async (_, lock) => {
+      const abortedStatus = (lastSeenMs: number, reason: string | null): StatusDocument => ({
         ...withRollout({ state: 'aborted', reason }),
-        ...way,
+        ...lock,
         nodes: readyStatus().nodes.map((node) => ({ ...node, name: 'rack-2', lastSeenMs })),
       })
-      lab().daemon.current = failingRequests(60_000, null)
+      lab().daemon.current = abortedStatus(60_000, null)
       const stdout = new Screen()
       const watching = run(status('--watch'), { stdout })
       await expect.poll(() => stdout.text).toContain('aborted, 1 of 4 done')
-      lab().daemon.become(failingRequests(OS_ROLLOUT_STEP_MS + 1, 'rack-2 is lost'))
+      lab().daemon.become(abortedStatus(OS_ROLLOUT_STEP_MS + 1, 'rack-2 is lost'))
       const { code, stderr } = await watching
       expect(code).toBe(1)
       expect(stdout.text).toContain('rack-2 is lost')

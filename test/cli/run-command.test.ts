@@ -20,7 +20,7 @@ const holding = (node: string, by: NonNullable<StatusDocument['act']>['by'] = nu
 })
 
 /** Starts a fake daemon that grants the disruption lock immediately, and releases it when the command exits. */
-async function giving(): Promise<void> {
+async function startGrantingDaemon(): Promise<void> {
   await lab().start()
   const { daemon } = lab()
   daemon.answer = YES
@@ -39,7 +39,7 @@ const noted = (): string => readFileSync(join(directory, 'note'), 'utf8')
 
 describe('muster run', () => {
   it('runs the user’s command while holding the disruption lock, and exits with that command’s exit code', async () => {
-    await giving()
+    await startGrantingDaemon()
     const ran = await lockRun(script(`printf '%s' "$0" > ${directory}/note; exit 7`))
     expect(ran.code).toBe(7)
     expect(noted()).toBe('/bin/sh')
@@ -56,7 +56,7 @@ describe('muster run', () => {
   })
 
   it('exits with 125 without starting the user’s command if --drain is given and the node cannot be drained', async () => {
-    await giving()
+    await startGrantingDaemon()
     const { daemon } = lab()
     daemon.drainAnswers.push(LATER('this machine is being drained'))
     const drained = await lockRun(script('exit 7'), {}, '--drain')
@@ -77,8 +77,8 @@ describe('muster run', () => {
     expect(daemon.errands).toEqual([{ cancelled: 7 }])
   })
 
-  it('starts the user’s command only after a majority of the servers has given permission', async () => {
-    await giving()
+  it('retries while the daemon awaits permission from a majority of the servers, and then runs the user’s command', async () => {
+    await startGrantingDaemon()
     const { daemon } = lab()
     daemon.guardedCommandAnswers.push(LATER('a majority of the servers must permit it'))
     let seen = ''
@@ -101,7 +101,7 @@ describe('muster run', () => {
       [['true'], ['--reboots'], true],
       [['systemctl', 'restart', 'sshd'], [], false],
     ] as const) {
-      await giving()
+      await startGrantingDaemon()
       const { daemon } = lab()
       // The reboot commands never run, because the fake daemon never permits the start.
       daemon.guardedCommandAnswers = Array(60).fill(LATER('not yet'))
@@ -140,7 +140,7 @@ describe('muster run', () => {
   })
 
   it('releases the disruption lock and exits with 125 if it times out waiting for permission to start the user’s command', async () => {
-    await giving()
+    await startGrantingDaemon()
     const { daemon } = lab()
     daemon.guardedCommandAnswers = Array(60).fill(LATER('not yet'))
     const timeout = new AbortController()
@@ -157,7 +157,7 @@ describe('muster run', () => {
   })
 
   it('releases the disruption lock and exits with 130 if SIGINT arrives before the user’s command has started', async () => {
-    await giving()
+    await startGrantingDaemon()
     const { daemon } = lab()
     daemon.guardedCommandAnswers = Array(60).fill(LATER('not yet'))
     let interrupt = (): void => undefined
@@ -178,7 +178,7 @@ describe('muster run', () => {
   })
 
   it('forwards SIGTERM to the running command', async () => {
-    await giving()
+    await startGrantingDaemon()
     const { daemon } = lab()
     let end = (): void => undefined
     const { onGuardedCommand } = daemon
@@ -207,7 +207,7 @@ describe('muster run', () => {
   })
 
   it('prints the lock number and exit code as one JSON document with --json', async () => {
-    await giving()
+    await startGrantingDaemon()
     const ran = await lockRun(script('exit 3'), {}, '--json')
     expect(ran.code).toBe(3)
     expect(documentOf(ran)).toEqual({ act: 7, exitCode: 3, returned: true })
@@ -219,7 +219,7 @@ describe('muster run', () => {
   ])(
     'exits with $1 if the user’s command exits with $0 and a health check of the machine then fails',
     async (exitCode, expected) => {
-      await giving()
+      await startGrantingDaemon()
       const { daemon } = lab()
       const failed = 'the dns check fails: timeout'
       const nodes = readyStatus().nodes.map((node) => ({ ...node, serving: { failed } }))
@@ -233,7 +233,7 @@ describe('muster run', () => {
   )
 
   it('warns that the machine still holds the disruption lock if the wait for the lock’s release times out', async () => {
-    await giving()
+    await startGrantingDaemon()
     const { daemon } = lab()
     const timeout = new AbortController()
     daemon.onGuardedCommand = (report) => {

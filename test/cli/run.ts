@@ -36,7 +36,7 @@ export interface CliRunOptions {
   /** Makes all waits time out when it is aborted, so that the test controls the timing. */
   readonly timeout?: AbortSignal
   /** Receives a function that delivers a signal to the command. */
-  readonly onSignal?: (heard: (name: NodeJS.Signals) => void) => void
+  readonly onSignal?: (handler: (name: NodeJS.Signals) => void) => void
   /** Provides the terminal for a full-screen command. */
   readonly openFullScreen?: (listener: KeyListener) => FullScreen
   readonly runDaemon?: (inputs: ConfigInputs, version: string) => Promise<number>
@@ -68,8 +68,8 @@ export async function run(argv: readonly string[], runOptions: CliRunOptions = {
     now: () => NOW,
     timeout: () => timeout ?? new AbortController().signal,
     leaving: () => leaving ?? new AbortController().signal,
-    onSignal: (heard) => {
-      onSignal?.(heard)
+    onSignal: (handler) => {
+      onSignal?.(handler)
       return () => undefined
     },
     openFullScreen: async (listener) => {

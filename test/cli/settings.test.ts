@@ -27,7 +27,7 @@ const k3s = {
     replaceEnv: false,
   },
 }
-const PROGRAM_ALONE = { ...plainKubernetes(), version: k3s.version, artefacts: k3s.artefacts }
+const BINARY_ONLY = { ...plainKubernetes(), version: k3s.version, artefacts: k3s.artefacts }
 const settings: ClusterSettings = { ...CLUSTER, maxNodes: 1_000, distribution: 'k3s', k3s }
 
 async function config(
@@ -136,7 +136,7 @@ describe('`muster config set` or `unset`', () => {
   it.each([
     ['a misspelt key', ['servrs', '3'], 'muster.servrs: unknown key', 'did you mean muster.servers?'],
     ['an even server count', ['servers', '4'], 'muster.servers: must be auto, 1, 3, 5 or 7, not 4', 'hint'],
-    ['a key without a value', ['servers'], 'servers has no value', 'muster config unset servers'],
+    ['a key but given no value', ['servers'], 'servers has no value', 'muster config unset servers'],
     [
       'a subkey of a scalar setting',
       ['servers.many', '3'],
@@ -155,7 +155,12 @@ describe('`muster config set` or `unset`', () => {
       'muster.vpn.cidr: cannot change after the cluster has formed',
       'create a new cluster',
     ],
-    ['a group of keys', ['distribution', '{}'], 'muster.distribution: is a group of settings', 'name one'],
+    [
+      'the whole `distribution` block',
+      ['distribution', '{}'],
+      'muster.distribution: is a group of settings',
+      'name one',
+    ],
     [
       'the per-machine key distribution.bin',
       ['distribution.bin', './k3s'],
@@ -164,7 +169,7 @@ describe('`muster config set` or `unset`', () => {
     ],
     ['a list setting to a string', ['distribution.args', '--disable=traefik'], 'write it in [ ]', 'hint'],
     [
-      'malformed YAML',
+      'a value that is malformed YAML',
       ['distribution.args', '[--disable'],
       'the value is not valid YAML',
       'write a list as [a, b]',
@@ -314,7 +319,7 @@ describe('muster config apply', () => {
     await asked('k')
     expect(ordered()).toMatchObject({ settings: { k3s: { ...k3s, registry: true } } })
     await asked('y')
-    expect(ordered()).toMatchObject({ settings: { k3s: { ...PROGRAM_ALONE, registry: true } } })
+    expect(ordered()).toMatchObject({ settings: { k3s: { ...BINARY_ONLY, registry: true } } })
   })
 
   it('exits with 2 before showing any prompt if the reason in --why is blank', async () => {
@@ -341,7 +346,7 @@ describe('muster config apply', () => {
       expect.stringContaining('distribution.args: without --disable=traefik'),
     ])
     expect(stderr).toContain('No file sets distribution.version: it stays v1.35.1+k3s1')
-    expect(ordered()).toMatchObject({ settings: { k3s: PROGRAM_ALONE } })
+    expect(ordered()).toMatchObject({ settings: { k3s: BINARY_ONLY } })
   })
 
   it('clears `distribution.version` if --allow-downgrade is given and the configuration file names no version', async () => {
@@ -351,7 +356,7 @@ describe('muster config apply', () => {
 
   it('keeps the download source of the k3s binary if the configuration file names the k3s version that the cluster already runs', async () => {
     await config(['apply', '--yes', file(', version: v1.35.1+k3s1')])
-    expect(ordered()).toMatchObject({ settings: { k3s: PROGRAM_ALONE } })
+    expect(ordered()).toMatchObject({ settings: { k3s: BINARY_ONLY } })
   })
 
   it('refuses a configuration file that names an older k3s version, and suggests --allow-downgrade', async () => {
@@ -395,7 +400,7 @@ describe('muster config apply', () => {
 
   it('keeps the cluster’s custom mesh CIDR if the configuration file omits `vpn.cidr`', async () => {
     await config(['apply', '--yes', file('')], {}, { ...settings, vpnCidr: '10.99.0.0/24', maxNodes: 250 })
-    expect(ordered()).toMatchObject({ settings: { k3s: PROGRAM_ALONE } })
+    expect(ordered()).toMatchObject({ settings: { k3s: BINARY_ONLY } })
     expect(ordered()).not.toHaveProperty('settings.vpnCidr')
   })
 

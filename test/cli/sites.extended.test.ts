@@ -12,7 +12,7 @@ import { documentOf, Screen } from './run.ts'
 const lab = useDaemon()
 
 /** Creates contexts for single-machine clusters named `site-0`, `site-1` and so on. */
-async function knowing(count: number) {
+async function withSites(count: number) {
   const here = laptop(lab().directory)
   const key = await here.newKey('me.pem')
   const members: RemoteMember[] = []
@@ -33,10 +33,10 @@ const rowsOf = ({ stdout }: { readonly stdout: string }): string[] => stdout.tri
 
 describe('muster sites', () => {
   it('lists unreachable sites first, then unhealthy sites, then the rest', async () => {
-    const { type, members, contexts } = await knowing(4)
-    const [well, unhealthy, gone] = members
+    const { type, members, contexts } = await withSites(4)
+    const [healthy, unhealthy, gone] = members
     expect(rowsOf(await type(['sites']))).toHaveLength(4)
-    if (well === undefined || unhealthy === undefined || gone === undefined) throw new Error('too few')
+    if (healthy === undefined || unhealthy === undefined || gone === undefined) throw new Error('too few')
     const problem = {
       code: 'x',
       severity: 'error',
@@ -64,14 +64,14 @@ describe('muster sites', () => {
     expect(readFileSync(contexts, 'utf8')).toContain('seen: 20')
   })
 
-  it('shows "no access" instead of "unreachable" for a cluster that no longer authorizes the user’s operator key', async () => {
-    const { type, members } = await knowing(1)
+  it('shows "no access" instead of "unreachable" for a cluster that no longer authorizes the user’s key', async () => {
+    const { type, members } = await withSites(1)
     members[0]?.lets({})
     expect((await type(['sites'])).stdout).toMatch(/site-0 +no access .*not authorized/)
   })
 
   it('prints a security warning if it cannot save a cluster’s trusted members in contexts.yaml', async () => {
-    const { type, members, contexts } = await knowing(1)
+    const { type, members, contexts } = await withSites(1)
     writeFileSync(contexts, `    site: ${members[0]?.id}\n`, { flag: 'a' })
     // A directory in place of a stale lock file prevents writing, even for root.
     mkdirSync(`${contexts}.lock`)
@@ -82,7 +82,7 @@ describe('muster sites', () => {
   })
 
   it('gets the status of all 20 responsive sites even if 20 other sites never answer', async () => {
-    const { type, members, contexts } = await knowing(40)
+    const { type, members, contexts } = await withSites(40)
     const unreachable = createServer()
     const port = await listenOnLoopback(unreachable)
     const text = readFileSync(contexts, 'utf8')
@@ -97,7 +97,7 @@ describe('muster sites', () => {
   })
 
   it('shows the status from a cluster’s second saved address if the member at the first address reports no leader', async () => {
-    const { type, members, contexts } = await knowing(2)
+    const { type, members, contexts } = await withSites(2)
     const [isolated, other] = members
     if (isolated === undefined || other === undefined) throw new Error('too few')
     const { cluster } = isolated.daemon.current
@@ -113,7 +113,7 @@ describe('muster sites', () => {
   })
 
   it('keeps showing the site list until the user interrupts the command if --watch is given', async () => {
-    const { type } = await knowing(1)
+    const { type } = await withSites(1)
     const leaving = new AbortController()
     const stdout = new Screen(true)
     const watching = type(['sites', '--watch'], { stdout, leaving: leaving.signal })
@@ -123,8 +123,8 @@ describe('muster sites', () => {
     expect(stdout.text).toContain('Ctrl-C to quit')
   })
 
-  it('uses the operator key in MUSTER_KEY_FILE instead of the context’s key, and leaves contexts.yaml unchanged', async () => {
-    const { type, contexts } = await knowing(1)
+  it('uses the key in MUSTER_KEY_FILE instead of the context’s key, and leaves contexts.yaml unchanged', async () => {
+    const { type, contexts } = await withSites(1)
     const text = readFileSync(contexts, 'utf8').replace('me.pem', 'absent.pem')
     writeFileSync(contexts, text)
     const env = { MUSTER_KEY_FILE: `${lab().directory}/me.pem` }
@@ -133,23 +133,15 @@ describe('muster sites', () => {
     expect(readFileSync(contexts, 'utf8')).toBe(text)
   })
 
-  it.for(['sites', 'context list', 'status'])(
-    'if MUSTER_CONTEXTS names a file that does not exist, `muster %s` exits with 2',
-    async (line) => {
-      const { code, stderr } = await laptop(lab().directory).type(line.split(' '))
-      expect([code, stderr]).toEqual([2, expect.stringContaining('which does not exist')])
-    },
-  )
-
   it('suggests `muster context add` if there are no contexts', async () => {
-    const { type } = await knowing(0)
+    const { type } = await withSites(0)
     const ran = await type(['sites'])
     expect([ran.code, ran.stdout]).toEqual([0, expect.stringMatching(/muster context add/)])
   })
 })
 
 it('`muster sites` lists clusters that have an unavailable app or an overdue backup before healthy clusters', async () => {
-  const { type, members } = await knowing(3)
+  const { type, members } = await withSites(3)
   const apps = [
     { kind: 'Deployment', namespace: 'shop', name: 'till', ready: 0, wanted: 1, why: null },
   ] as const
@@ -162,3 +154,11 @@ it('`muster sites` lists clusters that have an unavailable app or an overdue bac
     /site-1 .* the app shop\/till is down\nsite-2 .* overdue\nsite-0 /,
   )
 })
+
+it.for(['sites', 'context list', 'status'])(
+  '`muster %s` exits with 2 if MUSTER_CONTEXTS names a file that does not exist',
+  async (line) => {
+    const { code, stderr } = await laptop(lab().directory).type(line.split(' '))
+    expect([code, stderr]).toEqual([2, expect.stringContaining('which does not exist')])
+  },
+)

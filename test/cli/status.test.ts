@@ -8,10 +8,10 @@ import { type CommandResult, documentOf, run, Screen } from './run.ts'
 const lab = useDaemon({ isStarted: true })
 const status = (...options: string[]): string[] => ['status', '--socket', lab().socket, ...options]
 
-const until = (claim: () => void): Promise<void> => vi.waitFor(claim, 120_000)
+const until = (check: () => void): Promise<void> => vi.waitFor(check, 120_000)
 
 /** Runs the command, and times it out after it has polled twice. */
-async function waitInVain(options: readonly string[]): Promise<CommandResult> {
+async function runUntilTimeout(options: readonly string[]): Promise<CommandResult> {
   const over = new AbortController()
   const asked = vi.spyOn(lab().daemon, 'status').mockClear()
   const waiting = run(status(...options), { timeout: over.signal })
@@ -111,14 +111,14 @@ describe('muster status --wait', () => {
     async (stage, wanted) => {
       const ready = readyStatus()
       lab().daemon.current = { ...ready, self: { ...ready.self, stage } }
-      expect((await waitInVain(['--wait', wanted])).code).toBe(1)
+      expect((await runUntilTimeout(['--wait', wanted])).code).toBe(1)
       expect((await run(status('--wait', stage))).code).toBe(0)
     },
   )
 
   it('times out waiting for "ready" during a datastore restore, and names the machines that have not loaded the snapshot yet', async () => {
     lab().daemon.current = { ...readyStatus(), restore: { waitsFor: ['rack-2', 'rack-3'] } }
-    const { code, stderr } = await waitInVain(['--wait', 'ready'])
+    const { code, stderr } = await runUntilTimeout(['--wait', 'ready'])
     expect(code).toBe(1)
     expect(stderr).toContain('the restore is still under way after 60 s: rack-2, rack-3 must still load')
     expect((await run(status())).stdout).toMatch(/^shop-12: a restore is under way, /)
@@ -149,14 +149,14 @@ describe('muster status --wait', () => {
     const waitingFor = ['1 more machine: 2 of 3 are here (since 2026-01-02T03:04:20.000Z)']
     const forming = { ...formingStatus(), waitingFor, problems: [problem, warning] }
     lab().daemon.current = forming
-    const { code, stdout, stderr } = await waitInVain(['--wait', 'ready', '--timeout', '5m'])
+    const { code, stdout, stderr } = await runUntilTimeout(['--wait', 'ready', '--timeout', '5m'])
     expect([code, stdout]).toEqual([1, ''])
     expect(stderr).toBe(`muster: rack-1 is founding, not ready, after 5 min
   waiting for 1 more machine: 2 of 3 are here, for 40 s
   warning: no mesh path to rack-2 (check UDP)
   hint: see \`muster status\`; allow more time with --timeout
 `)
-    const ran = await waitInVain(['--wait', 'ready', '--json'])
+    const ran = await runUntilTimeout(['--wait', 'ready', '--json'])
     expect(ran.code).toBe(1)
     expect(documentOf(ran)).toMatchObject({ error: { code: 'MUSTER_E_NOT_REACHED' }, status: forming })
   })
@@ -168,7 +168,7 @@ describe('muster status --wait', () => {
     expect(stderr).toContain('no daemon answers')
   })
 
-  it('exits with 1 and prints "the daemon no longer answers" if the daemon stops during the wait', async () => {
+  it('exits with 1 and prints "the daemon no longer answers" at the timeout if the daemon stopped during the wait', async () => {
     lab().daemon.current = formingStatus()
     const over = new AbortController()
     const waiting = run(status('--wait', 'ready'), { timeout: over.signal })
@@ -176,14 +176,14 @@ describe('muster status --wait', () => {
     await until(() => expect(asked.mock.calls.length).toBeGreaterThan(1))
     await lab().stop()
     let connections = 0
-    const deaf = createServer((socket) => {
+    const closingServer = createServer((socket) => {
       connections += 1
       socket.destroy()
     }).listen(lab().socket)
     await until(() => expect(connections).toBeGreaterThan(1))
     over.abort()
     const { code, stderr } = await waiting
-    deaf.close()
+    closingServer.close()
     expect(code).toBe(1)
     expect(stderr).toContain('rack-1 is founding, not ready, after 60 s')
     expect(stderr).toContain('the daemon no longer answers: no daemon answers at')
@@ -260,7 +260,7 @@ describe('muster status --watch', () => {
 })
 
 it.for(['', '--wait=ready', '--watch'])(
-  '`muster status` exits with 1 if the daemon returns an error and the command’s option string is %j',
+  '`muster status` with the options %j exits with 1 if the daemon returns an error',
   async (option) => {
     lab().daemon.status = () => {
       throw new Error('detail')

@@ -24,29 +24,29 @@ const seen = (status: StatusDocument = readyStatus(), more: Partial<TopData> = {
   },
   ...more,
 })
-const room = (rows = 30, columns = 100, env = {}): ScreenSize => ({
+const screenSize = (rows = 30, columns = 100, env = {}): ScreenSize => ({
   rows,
   terminal: terminalOf({ isTTY: true, columns, write: () => true }, env),
   now: new Date('2026-01-02T03:06:05.678Z'),
 })
-const plainRoom = (rows?: number, columns?: number) => room(rows, columns, { NO_COLOR: '1' })
-const crowd = (count: number) => ({
+const plainScreen = (rows?: number, columns?: number) => screenSize(rows, columns, { NO_COLOR: '1' })
+const statusWithNodes = (count: number) => ({
   ...readyStatus(),
   nodes: Array.from({ length: count }, (_, at) => node(at)),
 })
 /** Returns the state after these key presses, or null if a key quit the program. */
-const stateAfter = (what: TopData, where: ScreenSize, ...keys: readonly string[]): TopState | null =>
+const stateAfter = (data: TopData, size: ScreenSize, ...keys: readonly string[]): TopState | null =>
   keys.reduce<TopState | null>(
-    (state, key) => (state === null ? null : stateAfterKey(state, key, scrollRange(what, state, where))),
+    (state, key) => (state === null ? null : stateAfterKey(state, key, scrollRange(data, state, size))),
     INITIAL_STATE,
   )
-const shown = (what: TopData, where: ScreenSize, ...keys: readonly string[]): string =>
-  screenLines(what, stateAfter(what, where, ...keys) ?? INITIAL_STATE, where).join('\n')
+const shown = (data: TopData, size: ScreenSize, ...keys: readonly string[]): string =>
+  screenLines(data, stateAfter(data, size, ...keys) ?? INITIAL_STATE, size).join('\n')
 
 describe('the screen of muster top', () => {
   it('shows the machines, traffic and history of a healthy cluster', () => {
     const rates = new Map([['12D3KooWBravo', { received: 2_100_000, sent: 940 }]])
-    expect(shown(seen(readyStatus(), { rates }), plainRoom(18)).split('\n')).toEqual([
+    expect(shown(seen(readyStatus(), { rates }), plainScreen(18)).split('\n')).toEqual([
       'shop-12: formed, 4 of 4 machines, leader rack-2; this machine rack-1 (server, 10.86.0.1) is ready',
       'datastore  etcd 3.4.23, healthy: rack-1, rack-2, rack-3',
       'plan       14 of term 2, cluster 4f1d9a0c4f1d',
@@ -69,7 +69,7 @@ describe('the screen of muster top', () => {
   })
 
   it('shows a rollout’s progress bar, the machine being changed, and the cluster’s problems with their hints', () => {
-    const text = shown(seen(busyStatus()), plainRoom())
+    const text = shown(seen(busyStatus()), plainScreen())
     expect(text).toContain('progress     [########......................] 1 of 4, now rack-3')
     expect(text).toMatch(/error: two servers are silent .*\n.*\n {2}hint: switch them on/)
   })
@@ -80,9 +80,9 @@ describe('the screen of muster top', () => {
     [24, 80],
     [60, 200],
   ])('fits into %d rows of %d columns, and keeps the selected machine visible', (rows, columns) => {
-    const busy = seen({ ...busyStatus(), nodes: crowd(300).nodes })
+    const busy = seen({ ...busyStatus(), nodes: statusWithNodes(300).nodes })
     for (const keys of [[], ['end'], ['down', 'down']]) {
-      const lines = shown(busy, room(rows, columns), ...keys).split('\n')
+      const lines = shown(busy, screenSize(rows, columns), ...keys).split('\n')
       expect(lines).toHaveLength(rows)
       for (const line of lines) expect(widthOf(line)).toBeLessThanOrEqual(columns)
       expect(lines.some((line) => line.includes('> rack-'))).toBe(true)
@@ -90,13 +90,13 @@ describe('the screen of muster top', () => {
   })
 
   it('has no colours with NO_COLOR or a dumb terminal', () => {
-    expect(shown(seen(busyStatus()), room())).toContain('\x1b[')
+    expect(shown(seen(busyStatus()), screenSize())).toContain('\x1b[')
     for (const env of [{ NO_COLOR: '1' }, { TERM: 'dumb' }])
-      expect(shown(seen(busyStatus()), room(30, 100, env))).not.toContain('\x1b')
+      expect(shown(seen(busyStatus()), screenSize(30, 100, env))).not.toContain('\x1b')
   })
 
   it('keeps the last status and shows an error if the daemon stops responding', () => {
-    const text = shown(seen(readyStatus(), { daemonError: 'no daemon answers' }), plainRoom())
+    const text = shown(seen(readyStatus(), { daemonError: 'no daemon answers' }), plainScreen())
     expect(text).toMatch(/rack-2[\s\S]*\nno daemon answers$/)
   })
 
@@ -112,54 +112,56 @@ describe('the screen of muster top', () => {
 describe('keyboard input in muster top', () => {
   it('opens the selected machine’s details on Enter and its log on "l", and goes back one view on Escape', () => {
     const log = Array.from({ length: 100 }, (_, at) => `line ${at}`)
-    const what = seen(readyStatus(), { log })
-    const at = plainRoom(12)
-    expect(shown(what, at, 'down', 'return')).toMatch(
+    const data = seen(readyStatus(), { log })
+    const at = plainScreen(12)
+    expect(shown(data, at, 'down', 'return')).toMatch(
       /^rack-2, 1 to 9 of 10\n[\s\S]*\naddress {4}10\.86\.0\.2\n/,
     )
-    expect(shown(what, at, 'j', 'l')).toMatch(/^log of rack-2, 92 to 100 of 100\n[\s\S]*\nline 99\n/)
-    expect(shown(what, at, 'j', 'l', 'up', 'up')).toMatch(/\nline 97\n(?!line)/)
-    expect(stateAfter(what, at, 'j', 'l', 'escape')).toMatchObject({
+    expect(shown(data, at, 'j', 'l')).toMatch(/^log of rack-2, 92 to 100 of 100\n[\s\S]*\nline 99\n/)
+    expect(shown(data, at, 'j', 'l', 'up', 'up')).toMatch(/\nline 97\n(?!line)/)
+    expect(stateAfter(data, at, 'j', 'l', 'escape')).toMatchObject({
       view: 'machine',
       machine: '12D3KooWBravo',
     })
-    expect(stateAfter(what, at, 'j', 'l', 'escape', 'escape')).toMatchObject({ view: 'cluster' })
+    expect(stateAfter(data, at, 'j', 'l', 'escape', 'escape')).toMatchObject({ view: 'cluster' })
   })
 
-  it('applies the keys Enter (details) and "l" (log) to the machine that a search has found', () => {
-    const what = seen()
+  it('opens the details or log of the matching machine if the user presses Enter or "l" after a search', () => {
+    const data = seen()
     for (const key of ['return', 'l']) {
-      const state = stateAfter(what, plainRoom(), '/', 'a', 'g', 'e', 'n', 't', 'return', key)
+      const state = stateAfter(data, plainScreen(), '/', 'a', 'g', 'e', 'n', 't', 'return', key)
       expect(state?.machine).toBe('12D3KooWDelta')
-      expect(screenLines(what, state ?? INITIAL_STATE, plainRoom())[0]).toContain('rack-4')
+      expect(screenLines(data, state ?? INITIAL_STATE, plainScreen())[0]).toContain('rack-4')
     }
-    expect(stateAfter(what, plainRoom(), '/', '~', 'return', 'l')?.view).toBe('cluster')
+    expect(stateAfter(data, plainScreen(), '/', '~', 'return', 'l')?.view).toBe('cluster')
   })
 
   it('does not move the selection or scroll position beyond the first or last row of a list', () => {
-    const what = seen(crowd(50))
-    expect(stateAfter(what, plainRoom(), 'G', 'down', 'pagedown')?.machine).toBe('12D3KooWNode49')
-    expect(stateAfter(what, plainRoom(), 'end', 'home', 'up')?.machine).toBe('12D3KooWAlpha')
-    expect(stateAfter(what, plainRoom(), 'h', 'end', 'down')?.scroll).toBe(0)
+    const data = seen(statusWithNodes(50))
+    expect(stateAfter(data, plainScreen(), 'G', 'down', 'pagedown')?.machine).toBe('12D3KooWNode49')
+    expect(stateAfter(data, plainScreen(), 'end', 'home', 'up')?.machine).toBe('12D3KooWAlpha')
+    expect(stateAfter(data, plainScreen(), 'h', 'end', 'down')?.scroll).toBe(0)
     expect(
-      stateAfter(seen({ ...readyStatus(), nodes: [] }), plainRoom(), 'down', 'return')?.machine,
+      stateAfter(seen({ ...readyStatus(), nodes: [] }), plainScreen(), 'down', 'return')?.machine,
     ).toBeNull()
   })
 
   it('filters the machine list by the search term that the user types after "/"', () => {
-    const what = seen()
+    const data = seen()
     const typed = ['/', 'A', 'g', 'x', 'backspace', 'e', 'n', 't']
-    expect(shown(what, plainRoom(), ...typed)).toMatch(/\n\/Agent_/)
-    expect(shown(what, plainRoom(), ...typed, 'return')).toMatch(/\(only with "Agent"\)\n> rack-4[^\n]*\n\n/)
-    expect(stateAfter(what, plainRoom(), '/', 'q', 'escape')).toEqual(INITIAL_STATE)
+    expect(shown(data, plainScreen(), ...typed)).toMatch(/\n\/Agent_/)
+    expect(shown(data, plainScreen(), ...typed, 'return')).toMatch(
+      /\(only with "Agent"\)\n> rack-4[^\n]*\n\n/,
+    )
+    expect(stateAfter(data, plainScreen(), '/', 'q', 'escape')).toEqual(INITIAL_STATE)
   })
 
   it.each(['q', 'f10', 'ctrl-c', '? q', '/ ctrl-c'])('quits the program on the key sequence "%s"', (keys) => {
-    expect(stateAfter(seen(), plainRoom(), ...keys.split(' '))).toBeNull()
+    expect(stateAfter(seen(), plainScreen(), ...keys.split(' '))).toBeNull()
   })
 
   it('opens a help screen that lists the key bindings when the user presses "?"', () => {
-    expect(shown(seen(), plainRoom(), '?')).toMatch(/^keys\n\n↑ ↓.*\nEnter/)
+    expect(shown(seen(), plainScreen(), '?')).toMatch(/^keys\n\n↑ ↓.*\nEnter/)
   })
 })
 
@@ -191,7 +193,7 @@ describe('muster top', () => {
     expect(await running).toMatchObject({ code: 0, stderr: '' })
   })
 
-  it('requests the cluster’s event history again if the first request fails', async () => {
+  it('requests the history of plan changes again if the first request fails', async () => {
     const { daemon } = lab()
     let asked = 0
     daemon.history = () => {

@@ -10,8 +10,8 @@ import { documentOf, run } from './run.ts'
 
 const lab = useDaemon({ isStarted: true })
 const SUM = 'a'.repeat(64)
-const ADDRESS = 'https://files.example.org/os-v2.img'
-const IMAGE = `${ADDRESS}@sha256:${SUM}`
+const IMAGE_URL = 'https://files.example.org/os-v2.img'
+const IMAGE = `${IMAGE_URL}@sha256:${SUM}`
 const ordered = () =>
   lab()
     .daemon.orders.map(({ command }) => command)
@@ -36,7 +36,7 @@ describe('muster upgrade', () => {
       verb: 'upgrade',
       target: {
         version: 'v2',
-        images: [{ digest: SUM, arch: null, size: null, source: ADDRESS, signature: null }],
+        images: [{ digest: SUM, arch: null, size: null, source: IMAGE_URL, signature: null }],
       },
       policy: {
         canary: 1,
@@ -55,7 +55,7 @@ describe('muster upgrade', () => {
       writeFileSync(path, `signature ${name}`)
       return path
     })
-    const arm = `arm64=${ADDRESS}@sha256:${'b'.repeat(64)}`
+    const arm = `arm64=${IMAGE_URL}@sha256:${'b'.repeat(64)}`
     const { code } = await upgrade(`amd64=${IMAGE}`, arm, '--signature', first ?? '', second ?? '', '--yes')
     expect(code).toBe(0)
     expect(lab().daemon.orders[0]?.command).toMatchObject({
@@ -90,7 +90,7 @@ describe('muster upgrade', () => {
   })
 
   it.each(['oci:r.test/os:1', 'ocifile:/os.tar', 'ocidir:/os:v1', 'dir:/root', 'file:/os.img', 'ref:dup'])(
-    'exits with 1 and starts no rollout if the image reference %j points to no existing image',
+    'exits with 1 and starts no rollout if the daemon cannot find the image %j',
     async (source) => {
       const { code, stderr } = await upgrade(source, '--yes')
       expect(code).toBe(1)
@@ -152,9 +152,9 @@ nothing stands in the way of the upgrade
   })
 
   it.for<readonly [string, string[], string]>([
-    ['an image URL without a digest', [ADDRESS], 'is not an image'],
+    ['an image URL without a digest', [IMAGE_URL], 'is not an image'],
     ['a k3s version instead of an image', ['v1.34.1+k3s1'], '`muster k3s upgrade VERSION`'],
-    ['a malformed digest', [`${ADDRESS}@sha256:abc`], 'is not an image'],
+    ['a malformed digest', [`${IMAGE_URL}@sha256:abc`], 'is not an image'],
     [
       'a container image plus a second image',
       [IMAGE, 'docker://registry.example.org/os:v2'],
@@ -164,7 +164,7 @@ nothing stands in the way of the upgrade
     ['--arch without a container image', [IMAGE, '--arch', 'arm64'], '--arch'],
     ['an overlong version name in --named', [IMAGE, '--named', 'v'.repeat(257)], '--named'],
     ['a malformed --health-deadline', [IMAGE, '--health-deadline', 'soon'], 'not a duration'],
-    ['a too short --health-deadline', [IMAGE, '--health-deadline', '1s'], '--health-deadline: '],
+    ['a --health-deadline of only 1 s', [IMAGE, '--health-deadline', '1s'], '--health-deadline: '],
     ['a --canary count above 64', [IMAGE, '--canary', '65'], '--canary: '],
     ['a malformed --window', [IMAGE, '--window', 'nights'], '--window: must be hours such as'],
     ['a zero-length --window', [IMAGE, '--window', '02:00-02:00'], '--window: must not begin and end'],
@@ -252,7 +252,7 @@ describe('muster upgrade --yes --json', () => {
     ['done', false],
     ['halted', true],
   ] as const)(
-    'answers a request for the already running OS image, after a rollout that ended as "%s", with `"changed": %s`',
+    'reports `changed` as $1 if all machines already run the requested OS image and the last rollout’s state is $0',
     async ([state, changed]) => {
       report(1, state, SUM)
       expect(documentOf(await upgrade(IMAGE, '--yes', '--json'))).toMatchObject({ changed })

@@ -129,7 +129,7 @@ write_files:
     ['a cloud-config without a `muster:` block', 'no `muster:` block', '#cloud-config\nruncmd: []\n', []],
     ['a token_file key', 'replace token_file with the token itself', 'muster: {token_file: /etc/token}', []],
     [
-      'a manifest path that write_files does not create',
+      'a relative manifest path that write_files does not create',
       'add the file to `write_files`',
       `${BLOCK}  distribution: {manifests: [shop.yaml]}\n`,
       [],
