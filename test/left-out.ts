@@ -1,4 +1,4 @@
-/** A test that cannot run here is still listed: as skipped, and with the reason in its name. */
+/** Helpers that report a test that cannot run here as skipped, together with the reason. */
 import { it, type TestContext } from 'vitest'
 
 declare module 'vitest' {
@@ -7,7 +7,7 @@ declare module 'vitest' {
   }
 }
 
-/** .ci/tests.mjs and summary-reporter.ts look for these words. */
+/** Lists a test as skipped. .ci/tests.mjs and summary-reporter.ts search test names for the "left out" marker. */
 export const leaveOut = (name: string, needs: string): void =>
   it(`${name} [left out: needs ${needs}]`, ({ skip }) => skip())
 

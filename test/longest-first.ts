@@ -1,8 +1,8 @@
-/** The order of test files: those that take minutes first, or one of them would run alone at the end. */
+/** Starts the slowest test files first, so that no slow file runs alone at the end. */
 import { basename } from 'node:path'
 import { BaseSequencer, type TestSpecification } from 'vitest/node'
 
-/** The others follow by their last duration, or by size. */
+/** The files to start first. Vitest orders the remaining files by their last duration, or by size. */
 const LONG = [
   'demo-modes',
   'survival',
@@ -23,13 +23,13 @@ const LONG = [
   'nat',
 ]
 
-const placeOf = ({ moduleId }: TestSpecification): number => {
-  const place = LONG.indexOf(basename(moduleId).replace(/\..*/, ''))
-  return place === -1 ? LONG.length : place
+const rankOf = ({ moduleId }: TestSpecification): number => {
+  const rank = LONG.indexOf(basename(moduleId).replace(/\..*/, ''))
+  return rank === -1 ? LONG.length : rank
 }
 
 export class LongestFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
-    return (await super.sort(files)).toSorted((a, b) => placeOf(a) - placeOf(b))
+    return (await super.sort(files)).toSorted((a, b) => rankOf(a) - rankOf(b))
   }
 }

@@ -1,4 +1,4 @@
-/** Before each test file: property tests always draw the same cases. TEST_SEED=N selects others. */
+/** Seeds the property tests, so that every run generates the same cases. TEST_SEED=N selects other cases. */
 import fc from 'fast-check'
 import { TEST_SEED } from './options.ts'
 

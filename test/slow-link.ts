@@ -8,26 +8,26 @@ export interface SlowLink {
 }
 
 /** Forwards to a local port, and delays the first response on each connection. */
-export const slowLink = (to: number, heldMs: number): Promise<SlowLink> =>
-  openLink(to, (near, far) => {
-    near.pipe(far)
-    setTimeout(() => far.pipe(near), heldMs)
+export const slowLink = (to: number, delayMs: number): Promise<SlowLink> =>
+  openLink(to, (client, upstream) => {
+    client.pipe(upstream)
+    setTimeout(() => upstream.pipe(client), delayMs)
   })
 
 /** Forwards to a local port, and delays all data in both directions. */
 export const delayedLink = (to: number, ms: number): Promise<SlowLink> =>
-  openLink(to, (near, far) => {
-    near.on('data', (bytes) => setTimeout(() => far.write(bytes), ms))
-    far.on('data', (bytes) => setTimeout(() => near.write(bytes), ms))
+  openLink(to, (client, upstream) => {
+    client.on('data', (bytes) => setTimeout(() => upstream.write(bytes), ms))
+    upstream.on('data', (bytes) => setTimeout(() => client.write(bytes), ms))
   })
 
-async function openLink(to: number, join: (near: Socket, far: Socket) => void): Promise<SlowLink> {
+async function openLink(to: number, join: (client: Socket, upstream: Socket) => void): Promise<SlowLink> {
   const sockets = new Set<Socket>()
-  const server = createServer((near) => {
-    const far = connect(to, '127.0.0.1')
+  const server = createServer((client) => {
+    const upstream = connect(to, '127.0.0.1')
     for (const [one, other] of [
-      [near, far],
-      [far, near],
+      [client, upstream],
+      [upstream, client],
     ] as const) {
       sockets.add(one)
       one.on('error', () => undefined)
@@ -36,7 +36,7 @@ async function openLink(to: number, join: (near: Socket, far: Socket) => void): 
         other.destroy()
       })
     }
-    join(near, far)
+    join(client, upstream)
   })
   const port = await listenOnLoopback(server)
   return {

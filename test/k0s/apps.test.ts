@@ -4,21 +4,21 @@ import { startAll } from '../e2e/cluster.ts'
 import { type AppCluster, appChecks } from '../k3s/app-checks.ts'
 import { createK0sCluster, expectControllers, type K0sCluster } from './clusters.ts'
 
-let made: K0sCluster
+let k0sCluster: K0sCluster
 let apps: AppCluster
 
 beforeAll(async () => {
-  made = await createK0sCluster({ name: 'k0s-apps', hosts: 1 })
-  const server = made.cluster.host(1)
+  k0sCluster = await createK0sCluster({ name: 'k0s-apps', hosts: 1 })
+  const server = k0sCluster.cluster.host(1)
   await startAll([server])
-  await expectControllers(made, 1)
+  await expectControllers(k0sCluster, 1)
   apps = {
     server,
     members: [server],
     call: (method, path, body) => callAs(server, ADMINS.k0s, method, path, body),
-    share: (name, text) => made.cluster.lab.share(name, text),
+    share: (name, text) => k0sCluster.cluster.lab.share(name, text),
   }
 })
-afterAll(() => made.cluster.lab.destroy())
+afterAll(() => k0sCluster.cluster.lab.destroy())
 
 appChecks(() => apps)

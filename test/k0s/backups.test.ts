@@ -26,7 +26,7 @@ const FILE = `${SHARED_PATH}/last.backup`
 
 describe('three k0s servers and an agent', () => {
   let k0sCluster: K0sCluster
-  let authority: string
+  let caChecksum: string
   /** The mesh address of the machine that saved the backup. */
   let address: string | null
 
@@ -36,7 +36,7 @@ describe('three k0s servers and an agent', () => {
   })
   afterAll(() => k0sCluster.cluster.lab.destroy())
 
-  const authorityOf = async (host: LabHost): Promise<string> =>
+  const caChecksumOf = async (host: LabHost): Promise<string> =>
     (await host.exec(['sha256sum', '/var/lib/k0s/pki/ca.crt'])).stdout
 
   /** Restores the backup on a controller whose address differs from that of the controller that saved it. */
@@ -45,38 +45,43 @@ describe('three k0s servers and an agent', () => {
     const found = await Promise.all(
       (await expectControllers(k0sCluster, 3)).map(async (host) => ({ host, status: await statusOf(host) })),
     )
-    const by = defined(found.find(({ status }) => status.self.address !== address)?.host)
-    await runMuster(by, 'snapshot', 'restore', backup, '--yes', '--why', 'fire')
-    const restored = async () => (await historyOf(by)).filter(({ cause }) => cause === 'restored').length
+    const controller = defined(found.find(({ status }) => status.self.address !== address)?.host)
+    await runMuster(controller, 'snapshot', 'restore', backup, '--yes', '--why', 'fire')
+    const restored = async () =>
+      (await historyOf(controller)).filter(({ cause }) => cause === 'restored').length
     await untilSeen(hosts, 'the datastore was restored', async () => (await restored()) > 0)
     return expectControllers(k0sCluster, 3)
   }
 
-  itNeeds([], 'can restore a datastore backup on one server that was saved on another server', async () => {
-    const [by] = atLeast(1, await expectControllers(k0sCluster, 3))
-    address = (await statusOf(by)).self.address
-    authority = await authorityOf(by)
-    await createConfigMap(by, 'kept')
-    await runMuster(by, 'snapshot', 'save', 'last')
+  itNeeds([], 'can restore a datastore backup on a server that did not save the backup', async () => {
+    const [controller] = atLeast(1, await expectControllers(k0sCluster, 3))
+    address = (await statusOf(controller)).self.address
+    caChecksum = await caChecksumOf(controller)
+    await createConfigMap(controller, 'kept')
+    await runMuster(controller, 'snapshot', 'save', 'last')
     copyFileSync(
-      join(by.place.stateDirectory, 'backups/last.backup'),
+      join(controller.place.stateDirectory, 'backups/last.backup'),
       join(k0sCluster.cluster.lab.directory, 'shared/last.backup'),
     )
-    await createConfigMap(by, 'too-late')
+    await createConfigMap(controller, 'too-late')
     const after = await restore('last')
     await expectConfigMaps(after, 'kept')
     for (const host of after)
       expect(await callAs(host, ADMINS.k0s, 'GET', `${NOTES}/too-late`)).toMatchObject({ status: 404 })
   })
 
-  itNeeds([], 'restore a backup on new machines after the loss of all machines', async () => {
-    const { hosts, cluster } = k0sCluster
-    await replaceMachines(cluster.lab, hosts)
-    await startAll(hosts)
-    for (const host of await expectControllers(k0sCluster, 3))
-      expect(await authorityOf(host)).not.toBe(authority)
-    const after = await restore(FILE)
-    for (const host of after) expect(await authorityOf(host)).toBe(authority)
-    await expectConfigMaps(after, 'kept')
-  })
+  itNeeds(
+    [],
+    'can be restored from a backup file on new machines after the loss of all machines',
+    async () => {
+      const { hosts, cluster } = k0sCluster
+      await replaceMachines(cluster.lab, hosts)
+      await startAll(hosts)
+      for (const host of await expectControllers(k0sCluster, 3))
+        expect(await caChecksumOf(host)).not.toBe(caChecksum)
+      const after = await restore(FILE)
+      for (const host of after) expect(await caChecksumOf(host)).toBe(caChecksum)
+      await expectConfigMaps(after, 'kept')
+    },
+  )
 })

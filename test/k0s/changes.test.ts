@@ -17,7 +17,7 @@ import { itNeeds, testedK0s } from './tested-program.ts'
 
 const NEXT_VERSION = 'v1.37.0+k0s.0'
 /** An additional argument that is visible on the k0s command line. */
-const OTHER = '--api-server-stop-timeout=15s'
+const EXTRA_ARGUMENT = '--api-server-stop-timeout=15s'
 
 describe('four machines that download k0s', () => {
   const scratch = useSharedDirectory()
@@ -44,17 +44,17 @@ describe('four machines that download k0s', () => {
       { program: K0S, given: testedK0s.next ?? testedK0s.binary, version: NEXT_VERSION },
       here,
     )
-    // The configuration of all machines.
+    // Replace the configuration file that all machines start with.
     cluster.upWith('muster', { settings: settings(first) })
     await startAll(hosts)
   })
   afterAll(() => k0sCluster.cluster.lab.destroy())
 
-  const controllersAre = (count: number, isSo?: (view: LabView) => boolean) =>
-    expectControllers(k0sCluster, count, isSo)
+  const waitForControllers = (count: number, predicate?: (view: LabView) => boolean) =>
+    expectControllers(k0sCluster, count, predicate)
 
   itNeeds([], 'become three servers and an agent, and initialise the datastore once', async () => {
-    const [controller] = await controllersAre(3)
+    const [controller] = await waitForControllers(3)
     for (const host of k0sCluster.hosts) {
       const initialised = (await historyOf(host)).filter(({ cause }) => cause === 'initialised')
       expect(initialised).toHaveLength(1)
@@ -66,16 +66,16 @@ describe('four machines that download k0s', () => {
     ['versions'],
     'roll out the next k0s version and new settings one machine at a time, and lose no acknowledged write',
     async () => {
-      const controllers = await controllersAre(3)
+      const controllers = await waitForControllers(3)
       const [by] = atLeast(1, controllers)
       const view = await viewOf(controllers)
       const servers = [...view.values()].map(({ self }) => `https://${self.address}:6443`)
       const writer = K3sWriter.start(by, 'life', servers, '/var/lib/k0s/pki/admin.conf')
       await writer.untilWritten(20)
       const since = new Date().toISOString()
-      const [, path = ''] = k0sCluster.cluster.upWith('next', { settings: settings(next, OTHER) })
+      const [, path = ''] = k0sCluster.cluster.upWith('next', { settings: settings(next, EXTRA_ARGUMENT) })
       await runMuster(by, 'config', 'apply', path, '--yes', '--why', 'the next version')
-      await controllersAre(3, (seen) =>
+      await waitForControllers(3, (seen) =>
         [...seen.values()].every(
           ({ distribution, rollout }) => distribution.version === next.version && rollout?.state === 'done',
         ),
@@ -83,7 +83,7 @@ describe('four machines that download k0s', () => {
       expectRollingStop(controllers, since)
       for (const host of controllers)
         expect((await host.exec(['sh', '-c', 'cat /proc/[0-9]*/cmdline | tr "\\0" "\\n"'])).stdout).toContain(
-          OTHER,
+          EXTRA_ARGUMENT,
         )
       await writer.untilWritten(writer.written + 20)
       const count = await writer.end()
@@ -94,13 +94,12 @@ describe('four machines that download k0s', () => {
   )
 
   itNeeds(['node'], 'can promote an agent to a server, and demote a server to an agent', async () => {
-    const controllers = await controllersAre(3)
+    const controllers = await waitForControllers(3)
     const [by, , last] = atLeast(3, controllers)
     const worker = defined(k0sCluster.hosts.find((host) => !controllers.includes(host)))
-    // A worker is promoted only once it reports the newest plan.
     await runMuster(by, 'node', 'promote', worker.name)
-    await controllersAre(4)
+    await waitForControllers(4)
     await runMuster(by, 'node', 'demote', last.name, '--yes')
-    expect(await controllersAre(3)).not.toContain(last)
+    expect(await waitForControllers(3)).not.toContain(last)
   })
 })

@@ -48,7 +48,7 @@ export async function createK0sCluster({ settings: more, ...options }: ClusterOp
 export async function expectControllers(
   { cluster, hosts }: Pick<K0sCluster, 'cluster' | 'hosts'>,
   count: number,
-  isSo: (view: LabView) => boolean = () => true,
+  predicate: (view: LabView) => boolean = () => true,
 ): Promise<readonly LabHost[]> {
   const view = await untilView(
     hosts,
@@ -56,7 +56,7 @@ export async function expectControllers(
     (seen) =>
       isReady(seen, hosts.length) &&
       [...seen.values()].filter(({ self }) => self.role === 'server').length === count &&
-      isSo(seen),
+      predicate(seen),
     TIMEOUT_MS,
   )
   const controllers = hosts.filter((host) => view.get(host.index)?.self.role === 'server')

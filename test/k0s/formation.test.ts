@@ -23,13 +23,13 @@ describe('k0s servers managed by muster', () => {
   let c: K0sNode
   let d: K0sNode
 
-  const known = (
+  const planFor = (
     node: K0sNode,
     members: readonly K0sNode[],
     more: Partial<KubernetesOrder> = {},
   ): Partial<KubernetesOrder> => planOf(a, node, members, more)
   const runAll = async (servers: readonly K0sNode[], more: Partial<KubernetesOrder> = {}): Promise<void> => {
-    for (const server of servers) server.apply('run', known(server, servers, more))
+    for (const server of servers) server.apply('run', planFor(server, servers, more))
     for (const server of servers) await server.untilReady()
   }
   const waitFor = <T>(what: string, poll: () => Promise<T>): Promise<T> =>
@@ -57,7 +57,8 @@ describe('k0s servers managed by muster', () => {
       expect(JSON.parse(status.stdout)).toMatchObject({ Role: 'controller', Version: facts.version })
       const sum = await a.machine.host.exec(['sha256sum', '/var/lib/k0s/pki/ca.crt'])
       expect(sum.stdout).toContain(facts.clusterId)
-      // Without its data, the controller would try to join through itself.
+      // After a restart, the controller has a join token. If it lost its data, it would try to join through its own
+      // address instead of forming a second cluster.
       await a.machine.kill()
       await a.until('down', ({ ready }) => !ready)
       await a.untilReady()
@@ -75,7 +76,7 @@ describe('k0s servers managed by muster', () => {
     // Imitate the real k0s, whose API server starts some time after its etcd member becomes a voter.
     const later = { stages: { voter: { do: 'wait', ms: 5_000, times: 1 } } }
     if (testedK0s.binary === null) await b.machine.injectFailures(later)
-    for (const joiner of [b, c]) joiner.start().apply('join', known(joiner, [a]))
+    for (const joiner of [b, c]) joiner.start().apply('join', planFor(joiner, [a]))
     await expectOneByOne(a.machine, 3, () => a.programLog())
     await runAll([a, b, c])
     for (const joiner of [b, c]) expect(joiner.facts?.clusterId).toBe(a.facts?.clusterId)
@@ -89,9 +90,9 @@ describe('k0s servers managed by muster', () => {
 
   itNeeds(
     ['node'],
-    'let an agent join, and the agent stays ready after the server through which the agent joined has stopped',
+    'admit an agent, which stays ready even if the server that it joined through stops',
     async () => {
-      const order = { ...known(d, [b, a, c]), role: 'agent' as const, secret: null }
+      const order = { ...planFor(d, [b, a, c]), role: 'agent' as const, secret: null }
       d.start().apply('run', order)
       await d.untilReady()
       expect(d.facts).toMatchObject({ running: true, healthy: false, voter: false })
@@ -103,7 +104,7 @@ describe('k0s servers managed by muster', () => {
       )
       expect(a.facts?.nodes.find(({ name }) => name === 'node-4')?.ready).toBe(true)
       expect(await d.machine.pids()).toEqual(before)
-      b.start().apply('run', known(b, [a, b, c]))
+      b.start().apply('run', planFor(b, [a, b, c]))
       await b.untilReady()
     },
   )
@@ -118,18 +119,21 @@ describe('k0s servers managed by muster', () => {
     )
     expect(exitCode).toBe(1)
     expect(stderr).toContain('wrong token type kubelet-bootstrap, expected type: controller-bootstrap')
-    // A token that k0s itself made.
+    // A worker token that k0s itself created is rejected in the same way.
     const { stdout } = await a.machine.run('token', 'create', '--role', 'worker')
     await d.machine.host.exec(['sh', '-c', 'cat > /run/token'], { input: stdout.trim() })
     const again = await d.machine.run('controller', '--data-dir=/tmp/k0s', '--token-file', '/run/token')
     expect(again.stderr).toContain('wrong token type kubelet-bootstrap')
-    const ask = async ({ id, secret }: (typeof TOKENS)['agent']): Promise<string> => {
+    const statusWithToken = async ({ id, secret }: (typeof TOKENS)['agent']): Promise<string> => {
       const url = `https://${a.self.address}:9443/v1beta1/ca`
       const header = `Authorization: Bearer ${id}.${secret}`
       const curl = ['curl', '-sk', '-o', '/dev/null', '-w', '%{http_code}', '-H', header, url]
       return (await d.machine.host.exec(curl)).stdout
     }
-    expect([await ask(TOKENS.agent), await ask(TOKENS.server)]).toEqual(['401', '200'])
+    expect([await statusWithToken(TOKENS.agent), await statusWithToken(TOKENS.server)]).toEqual([
+      '401',
+      '200',
+    ])
   })
 
   itNeeds([], 'keep secrets in private files, and out of logs, arguments and the environment', async () => {
@@ -155,7 +159,7 @@ describe('k0s servers managed by muster', () => {
   })
 
   itNeeds([], 'keep running while the muster daemon is killed and started again', async () => {
-    await expectTakenOver(b, known(b, [a, b, c]))
+    await expectTakenOver(b, planFor(b, [a, b, c]))
   })
 
   itNeeds([], 'give an administrator a kubeconfig that points to a mesh address', async () => {
@@ -172,9 +176,13 @@ describe('k0s servers managed by muster', () => {
     expect(stdout).toBe('ok')
   })
 
-  itNeeds(['node'], 'are needed to get a kubeconfig, because an agent refuses to issue one', async () => {
-    expect(await d.kubeconfig('mesh')).toContain('only a server that runs k0s')
-  })
+  itNeeds(
+    ['node'],
+    'are the only machines that issue a kubeconfig: an agent refuses the request',
+    async () => {
+      expect(await d.kubeconfig('mesh')).toContain('only a server that runs k0s')
+    },
+  )
 
   itNeeds([], 'replace their join tokens after a token rotation without restarting k0s', async () => {
     const servers = [a, b, c]
@@ -192,7 +200,7 @@ describe('k0s servers managed by muster', () => {
     for (const server of servers)
       await server.until('changed', ({ revision, ready }) => revision === 2 && ready)
     expect(await Promise.all(servers.map(({ machine }) => machine.pids()))).toEqual(before)
-    // Back to the former settings, for the following tests.
+    // Restore the original tokens for the following tests.
     const back = { revision: 3, prepare: { ...prepare, revision: 3 } }
     await runAll(servers, { ...back, otherSecret: secret, otherAgentSecret: agentSecret })
   })
@@ -200,7 +208,7 @@ describe('k0s servers managed by muster', () => {
   itNeeds(['node'], 'delete a removed server’s Node and etcd member, which frees the node name', async () => {
     await c.stop()
     const two = { revision: 3, prepare: { revision: 3, settings: a.order('run').settings } }
-    for (const server of [a, b]) server.apply('run', known(server, [a, b], { ...two, gone: ['node-3'] }))
+    for (const server of [a, b]) server.apply('run', planFor(server, [a, b], { ...two, gone: ['node-3'] }))
     await waitFor('its node and its member are gone', async () => {
       const [nodes, members] = await Promise.all([
         a.machine.names('/api/v1/nodes'),
@@ -209,8 +217,8 @@ describe('k0s servers managed by muster', () => {
       return !nodes.includes('node-3') && !members.stdout.includes('node-3')
     })
     await c.machine.wipe()
-    for (const server of [a, b]) server.apply('run', known(server, [a, b], two))
-    c.start().apply('join', known(c, [a, b], two))
+    for (const server of [a, b]) server.apply('run', planFor(server, [a, b], two))
+    c.start().apply('join', planFor(c, [a, b], two))
     await c.untilHealthy()
     await runAll([a, b, c], two)
     await expectVoters(a.machine, ['node-1', 'node-2', 'node-3'])
@@ -223,7 +231,7 @@ describe('k0s servers managed by muster', () => {
       await d.stop()
       await d.machine.wipe()
       await d.machine.injectFailures({ stages: { 'member-added': { do: 'crash', times: 1 } } })
-      d.start().apply('join', known(d, [a, b, c]))
+      d.start().apply('join', planFor(d, [a, b, c]))
       await d.untilHealthy()
       await expectVoters(a.machine, ['node-1', 'node-2', 'node-3', 'node-4'])
     },

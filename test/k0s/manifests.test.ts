@@ -4,15 +4,15 @@ import { startAll } from '../e2e/cluster.ts'
 import { FIRST_DAY, type ManifestCluster, manifestChecks } from '../k3s/manifest-checks.ts'
 import { createK0sCluster, expectControllers } from './clusters.ts'
 
-let made: ManifestCluster
+let manifestCluster: ManifestCluster
 
 beforeAll(async () => {
   const { cluster, hosts } = await createK0sCluster({ name: 'k0s-manifests', hosts: 3, settings: FIRST_DAY })
   const get: ManifestCluster['get'] = (server, path) => callAs(server, ADMINS.k0s, 'GET', path)
-  made = { kind: 'k0s', cluster, hosts, servers: hosts, get }
+  manifestCluster = { kind: 'k0s', cluster, hosts, servers: hosts, get }
   await startAll(hosts)
-  await expectControllers(made, 3)
+  await expectControllers(manifestCluster, 3)
 })
-afterAll(() => made.cluster.lab.destroy())
+afterAll(() => manifestCluster.cluster.lab.destroy())
 
-manifestChecks(() => made)
+manifestChecks(() => manifestCluster)

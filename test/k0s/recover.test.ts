@@ -17,24 +17,24 @@ describe('a three-server k0s cluster', () => {
       const k0sCluster = await createK0sCluster({ name: 'k0s-recover', hosts: 3, more: { promote: 'any' } })
       const { lab } = k0sCluster.cluster
       onTestFinished(() => lab.destroy())
-      const [left, ...lost] = k0sCluster.hosts
-      if (left === undefined) throw new Error('there are three machines')
+      const [survivor, ...lost] = k0sCluster.hosts
+      if (survivor === undefined) throw new Error('there are three machines')
       await startAll(k0sCluster.hosts)
       await expectControllers(k0sCluster, 3)
-      await createConfigMap(left, 'kept')
+      await createConfigMap(survivor, 'kept')
 
       await Promise.all(lost.map((host) => lab.powerOff(host)))
-      await untilView([left], 'both quorums are lost', (seen) => {
-        const codes = seen.get(left.index)?.problems.map(({ code }) => code) ?? []
+      await untilView([survivor], 'both quorums are lost', (seen) => {
+        const codes = seen.get(survivor.index)?.problems.map(({ code }) => code) ?? []
         return ['leader.none', 'datastore-lost'].every((code) => codes.includes(code))
       })
-      await runMuster(left, 'recover', '--yes', '--why', 'fire')
+      await runMuster(survivor, 'recover', '--yes', '--why', 'fire')
       // Killing muster now leaves an etcd running on the data, which the next daemon must handle.
-      await untilSeen([left], 'a copy is made', () => logged(left, 'datastore.kept').length > 0)
-      await left.kill9()
-      await left.startDaemon()
-      await expectConfigMaps(await expectControllers({ ...k0sCluster, hosts: [left] }, 1), 'kept')
-      const causes = (await historyOf(left)).map(({ cause }) => cause)
+      await untilSeen([survivor], 'a copy is made', () => logged(survivor, 'datastore.kept').length > 0)
+      await survivor.kill9()
+      await survivor.startDaemon()
+      await expectConfigMaps(await expectControllers({ ...k0sCluster, hosts: [survivor] }, 1), 'kept')
+      const causes = (await historyOf(survivor)).map(({ cause }) => cause)
       expect(causes).toEqual(expect.arrayContaining(['recovered', 'restored']))
 
       for (const host of lost) {

@@ -9,14 +9,14 @@ import { createK0sCluster, expectControllers } from './clusters.ts'
 it('the k0s API server accepts an operator’s short-lived client certificate through muster’s remote access tunnel', async ({
   onTestFinished,
 }) => {
-  const made = await createK0sCluster({ name: 'k0s-remote', hosts: 1, more: { remote: {} } })
-  const [{ lab }, server] = [made.cluster, made.cluster.host(1)]
+  const k0sCluster = await createK0sCluster({ name: 'k0s-remote', hosts: 1, more: { remote: {} } })
+  const [{ lab }, server] = [k0sCluster.cluster, k0sCluster.cluster.host(1)]
   onTestFinished(() => lab.destroy())
-  await startAll(made.hosts)
-  await expectControllers(made, 1)
-  const office = await lab.addHost()
+  await startAll(k0sCluster.hosts)
+  await expectControllers(k0sCluster, 1)
+  const laptop = await lab.addHost()
   const env = { MUSTER_CONTEXTS: `${DISK_PATH}/contexts.yaml` }
-  const muster = (...args: string[]) => outputOf(office.muster(args, { env }))
+  const muster = (...args: string[]) => outputOf(laptop.muster(args, { env }))
   const keyFile = `${DISK_PATH}/me.pem`
   await outputOf(server.muster(['operator', 'add', await muster('operator', 'new', keyFile), '--yes']))
   await muster('context', 'add', 'shop', server.address, '--key', keyFile, '--yes')
@@ -29,7 +29,7 @@ it('the k0s API server accepts an operator’s short-lived client certificate th
     ...['--cacert', lab.share('ca.pem', atob(cluster['certificate-authority-data']))],
     `https://${cluster['tls-server-name']}/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/muster:operators`,
   ]
-  const get = async (...args: string[]) => JSON.parse(await outputOf(office.exec([...curl, ...args])))
+  const get = async (...args: string[]) => JSON.parse(await outputOf(laptop.exec([...curl, ...args])))
   const certificate = lab.share('client.pem', `${status.clientCertificateData}\n${status.clientKeyData}\n`)
   expect(await get('--cert', certificate)).toMatchObject({ roleRef: { name: 'cluster-admin' } })
   expect(await get()).toMatchObject({ code: 401 })

@@ -3,12 +3,12 @@ import { SKIP_PREFLIGHT, WITHOUT_PARTS } from '../../lab/k0s/in-namespaces.ts'
 import { describeNeedsOn, itNeedsOn, testedProgram } from '../k3s/tested-program.ts'
 
 /** The arguments for a controller without a kubelet. */
-const ALONE = ['--enable-worker=false', SKIP_PREFLIGHT]
+const CONTROLLER_ONLY = ['--enable-worker=false', SKIP_PREFLIGHT]
 
 export const testedK0s = testedProgram(
   process.env,
   'K0S',
-  () => ({ serverArguments: ALONE, settings: { args: ALONE } }),
+  () => ({ serverArguments: CONTROLLER_ONLY, settings: { args: CONTROLLER_ONLY } }),
   [SKIP_PREFLIGHT, WITHOUT_PARTS],
 )
 /** The arguments for workers. */

@@ -1,4 +1,4 @@
-/** Volumes use only Kubernetes' API, so test/k3s has the details. Here three controllers share the work. */
+/** Volume backups use only the Kubernetes API, so one test is enough for k0s. The detailed tests are in test/k3s. */
 import { expect } from 'vitest'
 import { ADMINS, callAs } from '../../lab/kubernetes/administrator.ts'
 import { startAll } from '../e2e/cluster.ts'
@@ -13,11 +13,11 @@ itNeedsOn(testedK0s)(
   ['fake'],
   'a k0s cluster restores a lost server’s volume on a second server, using the backup stored on a third server',
   async (test) => {
-    const made = await createK0sCluster({ name: 'k0s-volumes', hosts: 3 })
-    const { cluster } = made
+    const k0sCluster = await createK0sCluster({ name: 'k0s-volumes', hosts: 3 })
+    const { cluster } = k0sCluster
     test.onTestFinished(() => cluster.lab.destroy())
-    await startAll(made.hosts)
-    await expectControllers(made, 3)
+    await startAll(k0sCluster.hosts)
+    await expectControllers(k0sCluster, 3)
     const [lost, backupServer, target] = [cluster.host(1), cluster.host(2), cluster.host(3)]
     const volume = localVolume('till', lost.name, 'default')
     const { path } = volume.spec.local

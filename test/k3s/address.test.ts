@@ -47,19 +47,19 @@ describe('three servers with a shared address', () => {
         )
         return [...lines, ...poller.failures].sort().join('\n')
       }
-      const answered = (): Promise<unknown> =>
+      const untilAvailable = (): Promise<unknown> =>
         until('the address answers', () => poller.consecutiveSuccesses >= STEADY, { timeoutMs: TIMEOUT_MS })
       const printResult = (what: string, { asked, failed, longestGapMs }: Answers): void =>
         console.log(`${what}: ${failed} of ${asked} requests failed, ${longestGapMs} ms without an answer`)
 
-      await answered()
-      const named = [...(await viewOf(hosts)).values()][0]?.cluster.address?.holder
-      const holder = hosts.find(({ name }) => name === named)
-      if (holder === undefined) throw new Error(`${named} is none of the servers`)
+      await untilAvailable()
+      const holderName = [...(await viewOf(hosts)).values()][0]?.cluster.address?.holder
+      const holder = hosts.find(({ name }) => name === holderName)
+      if (holder === undefined) throw new Error(`${holderName} is none of the servers`)
       poller.begin()
       await machines.cutPower(holder)
       await until('a request fails', () => poller.answers.failed > 0)
-      await answered()
+      await untilAvailable()
       printResult('power cut', poller.answers)
       expect(poller.answers.longestGapMs, diagnostics()).toBeLessThan(30_000)
       await machines.restorePower(holder)
@@ -70,8 +70,8 @@ describe('three servers with a shared address', () => {
       const origin = await OriginServer.start(lab)
       const { url } = await origin.publish(image.path, 'v2.img')
       poller.begin()
-      const words = ['upgrade', `${url}@sha256:${image.digest}`, '--named', 'v2', '--yes']
-      const ordered = await server.host.muster(words, { timeoutMs: TIMEOUT_MS })
+      const args = ['upgrade', `${url}@sha256:${image.digest}`, '--named', 'v2', '--yes']
+      const ordered = await server.host.muster(args, { timeoutMs: TIMEOUT_MS })
       expect(ordered.exitCode, ordered.stderr).toBe(0)
       const state = await until(
         'the rollout ends',

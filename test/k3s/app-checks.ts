@@ -18,7 +18,7 @@ export interface AppCluster {
     path: string,
     body?: object,
   ): Promise<{ readonly status: number; readonly text: string }>
-  /** Returns the path of the file on all machines. */
+  /** Writes a file that all machines can read, and returns its path on the machines. */
   share(name: string, text: string): string
 }
 
@@ -50,7 +50,7 @@ export function appChecks(of: () => AppCluster): void {
     of().server.muster(['app', ...words], { timeoutMs: TIMEOUT_MS })
   const apply = (file: string, text: string, ...more: string[]): Promise<ExecResult> =>
     app('apply', of().share(file, text), ...more)
-  const isThere = async (path: string): Promise<boolean> => {
+  const exists = async (path: string): Promise<boolean> => {
     const { status, text } = await of().call('GET', path)
     return status === 200 && !text.includes('"deletionTimestamp"')
   }
@@ -66,16 +66,16 @@ export function appChecks(of: () => AppCluster): void {
 
   it('`app apply` creates an app’s objects, and requires confirmation for an update that would delete a PersistentVolumeClaim', async () => {
     await succeeded(apply('shop-1.4.yaml', joined(map('hours'), CLAIM)))
-    expect([await isThere(`${MAPS}/hours`), await isThere(STOCK)]).toEqual([true, true])
+    expect([await exists(`${MAPS}/hours`), await exists(STOCK)]).toEqual([true, true])
 
-    const unasked = await apply('shop-1.5.yaml', map('hours', 'default', '8-20'))
-    expect(unasked.exitCode).toBe(2)
-    expect(unasked.stderr).toContain('PersistentVolumeClaim default/stock, with the data on its volume')
-    expect(await isThere(STOCK)).toBe(true)
+    const unconfirmed = await apply('shop-1.5.yaml', map('hours', 'default', '8-20'))
+    expect(unconfirmed.exitCode).toBe(2)
+    expect(unconfirmed.stderr).toContain('PersistentVolumeClaim default/stock, with the data on its volume')
+    expect(await exists(STOCK)).toBe(true)
 
     await succeeded(apply('shop-1.5.yaml', map('hours', 'default', '8-20'), '--yes'))
     expect((await of().call('GET', `${MAPS}/hours`)).text).toContain('"open":"8-20"')
-    await untilSeen([of().server], 'the claim is deleted', async () => !(await isThere(STOCK)))
+    await untilSeen([of().server], 'the claim is deleted', async () => !(await exists(STOCK)))
     for (const host of of().members)
       await untilSeen([host], 'it lists shop', async () =>
         /^shop +applied /m.test((await host.muster(['app', 'list'])).stdout),
@@ -108,7 +108,7 @@ export function appChecks(of: () => AppCluster): void {
       )
     const { stdout } = await succeeded(apply('menu.yaml', map('menu')))
     expect(stdout).toBe('menu is applied, and got back ConfigMap default/menu')
-    expect(await isThere(`${MAPS}/menu`)).toBe(true)
+    expect(await exists(`${MAPS}/menu`)).toBe(true)
   })
 
   it('a manifest is applied automatically once its missing namespace exists', async () => {
@@ -118,10 +118,10 @@ export function appChecks(of: () => AppCluster): void {
       expect.stringContaining('namespaces "later" not found'),
     ])
     await untilProblem('late', 'not found')
-    const made = await of().call('POST', '/api/v1/namespaces', { metadata: { name: 'later' } })
-    expect(made.status, made.text).toBe(201)
+    const created = await of().call('POST', '/api/v1/namespaces', { metadata: { name: 'later' } })
+    expect(created.status, created.text).toBe(201)
     await untilProblem('late', null)
-    expect(await isThere('/api/v1/namespaces/later/configmaps/late')).toBe(true)
+    expect(await exists('/api/v1/namespaces/later/configmaps/late')).toBe(true)
   })
 
   it('`app apply` succeeds if a manifest lists a Namespace after the objects in it', async () => {
@@ -131,7 +131,7 @@ export function appChecks(of: () => AppCluster): void {
         joined(map('first', 'back'), 'apiVersion: v1\nkind: Namespace\nmetadata: {name: back}\n'),
       ),
     )
-    expect(await isThere('/api/v1/namespaces/back/configmaps/first')).toBe(true)
+    expect(await exists('/api/v1/namespaces/back/configmaps/first')).toBe(true)
   })
 
   it('removing an app deletes its objects, even if its manifest was only partly applied', async () => {
@@ -139,12 +139,12 @@ export function appChecks(of: () => AppCluster): void {
       'apiVersion: v1\nkind: Secret\nmetadata: {name: key, namespace: default}\ndata: {key: "sesame!"}\n'
     const refused = await apply('till.yaml', joined(deployment('till'), secret))
     expect([refused.exitCode, refused.stderr]).toEqual([1, expect.stringContaining('illegal base64')])
-    expect(await isThere(TILL)).toBe(true)
+    expect(await exists(TILL)).toBe(true)
     expect(JSON.stringify(await of().server.status())).not.toContain('sesame')
 
     const { stderr } = await succeeded(app('remove', 'till', '--yes'))
     expect(stderr).toContain('  Deployment default/till\n')
-    expect(await isThere(TILL)).toBe(false)
+    expect(await exists(TILL)).toBe(false)
     await untilProblem('till', null)
     const { apps } = z
       .object({ apps: z.array(z.object({ name: z.string() })) })
@@ -197,8 +197,12 @@ export function appChecks(of: () => AppCluster): void {
 
   it('a local volume without a backup is reported by `status` on every member, and by `node remove` for the volume’s machine', async () => {
     const { server, members, call } = of()
-    const made = await call('POST', '/api/v1/persistentvolumes', localVolume('notes', server.name, 'default'))
-    expect(made.status, made.text).toBe(201)
+    const created = await call(
+      'POST',
+      '/api/v1/persistentvolumes',
+      localVolume('notes', server.name, 'default'),
+    )
+    expect(created.status, created.text).toBe(201)
     for (const member of members) {
       const status = async () => (await member.muster(['status'])).stdout
       await expect

@@ -1,4 +1,4 @@
-/** The status and the events of an app whose only machine loses power. */
+/** Tests the status output and the alerts for an app whose only machine loses power. */
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
@@ -80,7 +80,7 @@ describeNeeds(['node'], 'an app whose volume is on the leader', () => {
     await cluster.lab.powerOn(leader)
     await leader.startDaemon()
     await expectOneCluster(cluster, hosts, 3)
-    // A real kubelet reports its pods again.
+    // Mark the pods as ready again, as a real kubelet would.
     for (const { metadata, status: ready } of pods)
       await callApi(other, 'PATCH', `/api/v1/namespaces/default/pods/${metadata.name}/status`, {
         body: { status: ready },

@@ -32,10 +32,10 @@ afterAll(() => cluster.lab.destroy())
 
 appChecks(() => apps)
 
-async function succeeds(words: string[], input = ''): Promise<void> {
-  await succeeded(apps.server.muster(['app', ...words, '--yes'], { input, timeoutMs: TIMEOUT_MS }))
+async function succeeds(args: string[], input = ''): Promise<void> {
+  await succeeded(apps.server.muster(['app', ...args, '--yes'], { input, timeoutMs: TIMEOUT_MS }))
 }
-const applies = (name: string, text: string): Promise<void> => succeeds(['apply', '-', '--name', name], text)
+const applyApp = (name: string, text: string): Promise<void> => succeeds(['apply', '-', '--name', name], text)
 
 it('`app apply` replaces a Job whose image has changed', async () => {
   const job = (image: string): string => `apiVersion: batch/v1
@@ -43,8 +43,8 @@ kind: Job
 metadata: {name: migrate}
 spec: {suspend: true, template: {spec: {restartPolicy: Never, containers: [{name: migrate, image: "${image}"}]}}}
 `
-  await applies('migrate', job('shop:1'))
-  await applies('migrate', job('shop:2'))
+  await applyApp('migrate', job('shop:1'))
+  await applyApp('migrate', job('shop:2'))
   expect((await apps.call('GET', '/apis/batch/v1/namespaces/default/jobs/migrate')).text).toContain('shop:2')
 })
 
@@ -58,8 +58,8 @@ spec:
   names: {kind: Till, plural: tills, singular: till}
   versions: [{name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}]
 `
-  await applies('operator', definition)
-  await applies(
+  await applyApp('operator', definition)
+  await applyApp(
     'tills',
     `apiVersion: shop.example/v1\nkind: Till\nmetadata: {name: one}\n---\n${map('tills')}`,
   )
@@ -74,9 +74,9 @@ itNeeds(
   async () => {
     const uid = async () =>
       JSON.parse((await apps.call('GET', '/api/v1/namespaces/default/configmaps/moved')).text).metadata.uid
-    await applies('former', `${map('former')}---\n${map('moved')}`)
+    await applyApp('former', `${map('former')}---\n${map('moved')}`)
     const before = await uid()
-    await applies('heir', map('moved'))
+    await applyApp('heir', map('moved'))
     const { stderr } = await apps.server.muster(['app', 'apply', '-', '--name', 'former', '--yes'], {
       input: map('former'),
     })
@@ -87,32 +87,32 @@ itNeeds(
 
 const env = { MUSTER_CONTEXTS: join(directory, 'contexts.yaml') }
 /** Runs muster on the laptop. */
-const type = (words: string[], input = ''): Promise<ExecResult> =>
-  cluster.host(3).muster(words, { env, input, timeoutMs: TIMEOUT_MS })
+const onLaptop = (args: string[], input = ''): Promise<ExecResult> =>
+  cluster.host(3).muster(args, { env, input, timeoutMs: TIMEOUT_MS })
 
 /** Authorises a new key, and adds a context on the laptop that connects to `member`. */
-async function addContext(name: string, member: LabHost, ...right: string[]): Promise<void> {
+async function addContext(name: string, member: LabHost, ...accessFlags: string[]): Promise<void> {
   const key = join(directory, `${name}.pem`)
-  const { stdout } = await type(['operator', 'new', key])
-  await apps.server.muster(['operator', 'add', stdout.trim(), ...right, '--yes'])
-  await type(['context', 'add', name, member.address, '--key', key, '--yes'])
+  const { stdout } = await onLaptop(['operator', 'new', key])
+  await apps.server.muster(['operator', 'add', stdout.trim(), ...accessFlags, '--yes'])
+  await onLaptop(['context', 'add', name, member.address, '--key', key, '--yes'])
 }
 
 it('over remote access, an operator key can apply an app, and a reader key can list apps but not remove one', async () => {
   await addContext('boss', apps.server)
   await addContext('guest', apps.server, '--read-only')
-  const applied = await type(['--cluster', 'boss', 'app', 'apply', '-', '--name', 'afar'], map('afar'))
+  const applied = await onLaptop(['--cluster', 'boss', 'app', 'apply', '-', '--name', 'afar'], map('afar'))
   expect(applied.stdout, applied.stderr).toBe('afar is applied: 1 object')
-  expect((await type(['--cluster', 'guest', 'app', 'list'])).stdout).toMatch(/^afar +applied /m)
-  const denied = await type(['--cluster', 'guest', 'app', 'remove', 'afar', '--yes'])
+  expect((await onLaptop(['--cluster', 'guest', 'app', 'list'])).stdout).toMatch(/^afar +applied /m)
+  const denied = await onLaptop(['--cluster', 'guest', 'app', 'remove', 'afar', '--yes'])
   expect([denied.exitCode, denied.stderr]).toEqual([1, expect.stringContaining('a read-only key')])
 })
 
 it('`muster app apply --dry-run` warns, on every member, about objects left behind by a removed app of the same name', async () => {
   expect(
-    (await type(['--cluster', 'boss', 'app', 'apply', '-', '--name', 'kept'], map('kept'))).exitCode,
+    (await onLaptop(['--cluster', 'boss', 'app', 'apply', '-', '--name', 'kept'], map('kept'))).exitCode,
   ).toBe(0)
-  const removed = await type([
+  const removed = await onLaptop([
     '--cluster',
     'boss',
     'config',
@@ -125,8 +125,8 @@ it('`muster app apply --dry-run` warns, on every member, about objects left behi
   for (const member of apps.members) {
     await addContext(member.name, member)
     const output = async () => {
-      const words = ['--cluster', member.name, 'app', 'apply', '-', '--name', 'kept', '--dry-run']
-      const { stdout, stderr } = await type(words, map('other'))
+      const args = ['--cluster', member.name, 'app', 'apply', '-', '--name', 'kept', '--dry-run']
+      const { stdout, stderr } = await onLaptop(args, map('other'))
       return stdout + stderr
     }
     await expect.poll(output, { timeout: TIMEOUT_MS, interval: 1_000 }).toContain('an earlier app named kept')

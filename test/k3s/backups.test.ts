@@ -12,7 +12,7 @@ import { createK3sCluster, expectOneCluster, machineOf } from './clusters.ts'
 import { type K3sMachine, TIMEOUT_MS } from './machines.ts'
 import { itNeeds } from './tested-program.ts'
 
-const DATA = '/api/v1/namespaces/default/configmaps'
+const CONFIG_MAPS = '/api/v1/namespaces/default/configmaps'
 
 describe('a k3s cluster that has lost all of its machines', () => {
   itNeeds(['node', 'rotation'], 'is restored from a backup on new machines', async ({ onTestFinished }) => {
@@ -23,12 +23,12 @@ describe('a k3s cluster that has lost all of its machines', () => {
     await startAll(hosts)
     const [server] = await expectOneCluster(cluster, hosts, 3)
     if (server === undefined) throw new Error('there is no server')
-    const written = await server.call('POST', DATA, {
+    const written = await server.call('POST', CONFIG_MAPS, {
       metadata: { name: 'kept' },
       data: { motto: 'one token' },
     })
     expect(written.status).toBe(201)
-    const authority = (await statusOf(server.host)).cluster.id
+    const clusterId = (await statusOf(server.host)).cluster.id
     const addresses = new Map(
       await Promise.all(hosts.map(async (host) => [host, (await statusOf(host)).self.address] as const)),
     )
@@ -51,8 +51,8 @@ describe('a k3s cluster that has lost all of its machines', () => {
         if (address !== addresses.get(machine.host)) first = machine
       }
     }
-    expect((await statusOf(first.host)).cluster.id).not.toBe(authority)
-    expect((await first.call('GET', `${DATA}/kept`)).status).toBe(404)
+    expect((await statusOf(first.host)).cluster.id).not.toBe(clusterId)
+    expect((await first.call('GET', `${CONFIG_MAPS}/kept`)).status).toBe(404)
 
     const order = ['snapshot', 'restore', `${SHARED_PATH}/last.backup`, '--yes', '--why', 'fire']
     await succeeded(first.host.muster(order, { timeoutMs: TIMEOUT_MS }))
@@ -63,7 +63,7 @@ describe('a k3s cluster that has lost all of its machines', () => {
     for (const host of hosts) {
       const machine = machineOf(cluster, host)
       if ((await statusOf(host)).self.role === 'server')
-        expect(await machine.raw(`${DATA}/kept`)).toContain('one token')
+        expect(await machine.raw(`${CONFIG_MAPS}/kept`)).toContain('one token')
       expect(logged(host, 'datastore.exited')).toEqual([])
     }
     for (const { name, address } of await first.nodes()) {

@@ -46,7 +46,7 @@ describe('in a k3s cluster,', () => {
   const pids = (): Promise<number[]> =>
     Promise.all(hosts.map((host) => machineOf(cluster, host).pids())).then((all) => all.flat())
 
-  const untilRun = ({ version }: Release): Promise<LabView> =>
+  const untilAllRun = ({ version }: Release): Promise<LabView> =>
     untilView(
       hosts,
       `all ready with ${version}`,
@@ -71,7 +71,7 @@ describe('in a k3s cluster,', () => {
       { program: K3S, given: testedK3s.next ?? testedK3s.binary, version: NEXT_VERSION },
       here,
     )
-    // The configuration of all machines.
+    // Replace the configuration file that all machines start with.
     cluster.upWith('muster', configWith(first))
     await startAll(hosts)
     servers = await expectOneCluster(cluster, hosts, 3)
@@ -87,14 +87,14 @@ describe('in a k3s cluster,', () => {
   }
 
   itNeeds([], 'machines fetch the k3s binary from each other, not only from the download URL', async () => {
-    await untilRun(first)
+    await untilAllRun(first)
     const fetched = hosts.flatMap((host) => logged(host, 'content.fetched'))
     expect(fetched).toHaveLength(hosts.length)
     expect(fetched.filter(({ fromPeers }) => fromPeers !== 0).length).toBeGreaterThan(0)
   })
 
   itNeeds(['node'], 'no machine uses a pod network address as a WireGuard endpoint', async () => {
-    await untilRun(first)
+    await untilAllRun(first)
     for (const host of hosts) {
       // A Node can be ready before flannel has created its interface.
       const addresses = async () => (await host.exec(['ip', 'address', 'show', 'dev', 'flannel.1'])).stdout
@@ -107,10 +107,11 @@ describe('in a k3s cluster,', () => {
   })
 
   itNeeds(['node'], 'muster restores the pod network if a machine’s mesh interface is deleted', async () => {
-    await untilRun(first)
+    await untilAllRun(first)
     const agent = defined(hosts.find((host) => servers.every((each) => each.host !== host)))
     const lost = [agent, server(1).host]
-    // The kernel removes flannel's device with the mesh interface, but not the fake's bridge.
+    // The kernel deletes the real flannel.1 together with the mesh interface. The fake k3s creates flannel.1 as a
+    // bridge, which must be deleted separately.
     for (const host of lost)
       await host.exec(['sh', '-c', 'ip link delete muster0 && ip link delete flannel.1'])
     const hasDevice = async (host: LabHost): Promise<boolean> =>
@@ -118,7 +119,7 @@ describe('in a k3s cluster,', () => {
     await untilSeen(lost, 'both have flannel.1 again', async () =>
       (await Promise.all(lost.map(hasDevice))).every((has) => has),
     )
-    await untilRun(first)
+    await untilAllRun(first)
     for (const host of lost)
       expect((await statusOf(host)).problems.map(({ code }) => code)).not.toContain('k3s.pods-cut-off')
   })
@@ -148,7 +149,7 @@ describe('in a k3s cluster,', () => {
   )
 
   itNeeds([], 'an upgrade with a wrong checksum causes k3s.not-fetched and leaves k3s running', async () => {
-    await untilRun(first)
+    await untilAllRun(first)
     const before = await untilSeen(hosts, 'k3s runs on each of them', async () => {
       const all = await pids()
       return all.length === hosts.length ? all : null
@@ -178,7 +179,7 @@ describe('in a k3s cluster,', () => {
     const logs = hosts.map((host) => [host.name, ...(host.log().match(/^.*"content\..*$/gm) ?? [])])
     expect(origin.sent() - sent, logs.flat().join('\n')).toBeLessThan(1.5 * statSync(next.path).size)
     await apply(server(0), 'first-again', configWith(first))
-    await untilRun(first)
+    await untilAllRun(first)
     expect(await pids()).toEqual(before)
   })
 
@@ -202,7 +203,7 @@ describe('in a k3s cluster,', () => {
       const untouched = servers.filter(({ host }) => host.name !== faulty[0]?.self.name)
       for (const each of untouched) await each.untilReady()
       await apply(server(0), 'no-flag', configWith(first))
-      await untilRun(first)
+      await untilAllRun(first)
       await expectOneCluster(cluster, hosts, 3)
     },
   )
@@ -220,7 +221,7 @@ describe('in a k3s cluster,', () => {
       await writer.untilWritten(20)
       const since = new Date().toISOString()
       await apply(server(0), 'next', configWith(next))
-      await untilRun(next)
+      await untilAllRun(next)
       expectRollingStop(
         servers.map(({ host }) => host),
         since,

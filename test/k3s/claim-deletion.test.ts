@@ -15,11 +15,11 @@ const CLAIMS = '/api/v1/namespaces/default/persistentvolumeclaims'
 describeNeeds(['node'], 'an app’s PersistentVolumeClaim', () => {
   let cluster: Cluster
   let server: LabHost
-  const tries = (line: string) => server.muster(line.split(' '), { timeoutMs: TIMEOUT_MS })
-  const muster = (line: string) => succeeds(tries(line))
+  const tryMuster = (line: string) => server.muster(line.split(' '), { timeoutMs: TIMEOUT_MS })
+  const muster = (line: string) => succeeds(tryMuster(line))
   const exists = async (name: string) => (await callApi(server, 'GET', `${CLAIMS}/${name}`)).status === 200
 
-  /** A volume without a directory cannot be backed up. */
+  /** Applies an app with a claim and creates its volume. Without a directory, the volume's backup fails. */
   async function install(name: string, hasDirectory: boolean): Promise<void> {
     const volume = localVolume(name, server.name, 'default')
     if (hasDirectory) await succeeds(server.exec(['mkdir', '-p', `${volume.spec.local.path}/books`]))
@@ -52,7 +52,7 @@ describeNeeds(['node'], 'an app’s PersistentVolumeClaim', () => {
       `app apply ${file} --name stock`,
       `config set distribution.manifests [${file}]`,
     ])
-      expect(await tries(`${line} --yes`)).toMatchObject({
+      expect(await tryMuster(`${line} --yes`)).toMatchObject({
         exitCode: 1,
         stderr: expect.stringContaining('--skip-volume-backup'),
       })

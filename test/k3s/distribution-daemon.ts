@@ -1,9 +1,8 @@
 /**
- * A daemon with nothing but the distribution module, for k3s or k0s. Its argument is JSON: the options.
- *
- * It reads one JSON document per line: orders, `{"workload": "drain"}` and `{"workload": "uncordon"}`,
- * answered with the outcome, and `{"kubeconfig": ADDRESS}`. Facts and events are printed in the same form.
- * Daemons exchange files through a directory that all machines share.
+ * A daemon that runs only the distribution module, for k3s or k0s. Its one argument has the options as JSON. Each line
+ * of stdin is a JSON request: an order, `{"workload": "drain"}`, `{"workload": "uncordon"}` or `{"kubeconfig":
+ * ADDRESS}`. The daemon prints responses, facts and log events as JSON lines. Daemons exchange files through a
+ * directory that all machines share.
  */
 import { copyFileSync, existsSync, mkdirSync } from 'node:fs'
 import { join } from 'node:path'
@@ -45,7 +44,7 @@ const storeAt = (directory: string): ArtefactStore => ({
   keep: async () => [],
 })
 
-const say = (line: object): void => void process.stdout.write(`${JSON.stringify(line)}\n`)
+const printJson = (line: object): void => void process.stdout.write(`${JSON.stringify(line)}\n`)
 
 const { kind, sharedDir, directory, runDirectory, ...machine } = Options.parse(
   JSON.parse(process.argv[2] ?? ''),
@@ -63,11 +62,11 @@ const distribution = startDistribution({
     content: sharedDir === null ? null : storeAt(sharedDir),
     clusterName: 'test',
   },
-  onFacts: (facts) => say({ facts }),
-  log: (level, event, fields) => say({ level, event, fields }),
+  onFacts: (facts) => printJson({ facts }),
+  log: (level, event, fields) => printJson({ level, event, fields }),
   count: () => undefined,
 })
-say({ facts: distribution.facts() })
+printJson({ facts: distribution.facts() })
 const Kubeconfig = z.object({ kubeconfig: z.string() })
 const WorkloadChange = z.object({ workload: z.enum(['drain', 'uncordon']) })
 const changeWorkload = async ({ workload: change }: z.infer<typeof WorkloadChange>): Promise<void> => {
@@ -76,19 +75,19 @@ const changeWorkload = async ({ workload: change }: z.infer<typeof WorkloadChang
       change === 'drain'
         ? await distribution.drainer.drain(new AbortController().signal)
         : await distribution.drainer.uncordon()
-    say({ workload: { change, mustUncordon: mustUncordon ?? null, fault: null } })
+    printJson({ workload: { change, mustUncordon: mustUncordon ?? null, fault: null } })
   } catch (error) {
-    say({ workload: { change, mustUncordon: null, fault: String(error) } })
+    printJson({ workload: { change, mustUncordon: null, fault: String(error) } })
   }
 }
 for await (const line of createInterface({ input: process.stdin })) {
   const change = WorkloadChange.safeParse(JSON.parse(line))
-  const asked = Kubeconfig.safeParse(JSON.parse(line))
+  const request = Kubeconfig.safeParse(JSON.parse(line))
   if (change.success) void changeWorkload(change.data)
-  else if (asked.success)
-    say({
+  else if (request.success)
+    printJson({
       kubeconfig: await distribution
-        .kubeconfig(asked.data.kubeconfig)
+        .kubeconfig(request.data.kubeconfig)
         .catch((error: unknown) => String(error)),
     })
   else distribution.apply(JSON.parse(line, withBytes))

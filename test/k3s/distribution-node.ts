@@ -70,7 +70,7 @@ export interface ManagedProgram {
   readonly kind: KubernetesKind
   readonly dataDirectory: string
   readonly binary: string
-  /** Where daemons exchange files; null for none. */
+  /** The directory through which daemons exchange files, or null if they exchange none. */
   readonly sharedDir: string | null
   settings(): KubernetesSettings
 }
@@ -203,10 +203,10 @@ export class DistributionNode<Machine extends Pick<K3sMachine, 'host' | 'read'> 
     return promise
   }
 
-  async until(what: string, isSo: (facts: DistributionFacts) => boolean): Promise<DistributionFacts> {
+  async until(what: string, predicate: (facts: DistributionFacts) => boolean): Promise<DistributionFacts> {
     return until(
       `${this.self.name}: ${what}`,
-      () => (this.facts !== null && isSo(this.facts) ? this.facts : null),
+      () => (this.facts !== null && predicate(this.facts) ? this.facts : null),
       {
         timeoutMs: TIMEOUT_MS,
         everyMs: 25,

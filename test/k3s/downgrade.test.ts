@@ -10,13 +10,13 @@ import { RELEASES, type Release } from './versions.ts'
 
 describeNeeds(['versions', 'minor'], 'on a server whose k3s was upgraded from a local binary,', () => {
   let cluster: Cluster
-  const muster = (...words: string[]) => cluster.host(1).muster([...words, '--yes', '--accept-downtime'])
-  const until = (what: string, isSo: (status: StatusDocument) => boolean) =>
-    untilView([cluster.host(1)], what, (view) => [...view.values()].some(isSo), TIMEOUT_MS)
+  const muster = (...args: string[]) => cluster.host(1).muster([...args, '--yes', '--accept-downtime'])
+  const until = (what: string, predicate: (status: StatusDocument) => boolean) =>
+    untilView([cluster.host(1)], what, (view) => [...view.values()].some(predicate), TIMEOUT_MS)
 
-  async function change(release: Release, ...words: string[]): Promise<void> {
+  async function change(release: Release, ...args: string[]): Promise<void> {
     const { version } = RELEASES[release]
-    const { exitCode, stderr } = await muster(...words)
+    const { exitCode, stderr } = await muster(...args)
     expect(exitCode, stderr).toBe(0)
     await until(
       `it runs ${version}`,

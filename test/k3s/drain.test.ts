@@ -64,8 +64,8 @@ describeNeeds(['node'], 'a machine that drains its own Kubernetes Node', () => {
       await call('DELETE', `/api/v1/namespaces/default/pods/${name}?gracePeriodSeconds=0`)
   }
 
-  /** Retries, as before a real reboot: kubelets often change the Node at the same time. */
-  const restored = (each: DistributionNode) =>
+  /** Uncordons the Node. It retries because the kubelet often updates the Node at the same time. */
+  const uncordon = (each: DistributionNode) =>
     each.machine.until(
       'the uncordon succeeds',
       async () => (await each.changeWorkload('uncordon')).fault === null,
@@ -92,9 +92,9 @@ describeNeeds(['node'], 'a machine that drains its own Kubernetes Node', () => {
       expect(await pods()).toEqual(['alone', 'elsewhere', 'log', ...mirrors])
       // A daemon that was killed during a drain repeats the drain.
       expect(await each.changeWorkload('drain')).toMatchObject({ mustUncordon: true, fault: null })
-      await restored(each)
+      await uncordon(each)
       expect(await node(self.name)).toEqual({ isCordoned: false, isMarked: false })
-      await restored(each)
+      await uncordon(each)
       expect(await node(self.name)).toEqual({ isCordoned: false, isMarked: false })
       await remove('web', 'alone', 'elsewhere', 'log', ...mirrors)
     }
@@ -105,7 +105,7 @@ describeNeeds(['node'], 'a machine that drains its own Kubernetes Node', () => {
     await call('PATCH', `/api/v1/nodes/${name}`, { spec: { unschedulable: true } })
     expect(await agent.changeWorkload('drain')).toMatchObject({ fault: null })
     expect(await node(name)).toEqual({ isCordoned: true, isMarked: false })
-    await restored(agent)
+    await uncordon(agent)
     expect(await node(name)).toEqual({ isCordoned: true, isMarked: false })
     await call('PATCH', `/api/v1/nodes/${name}`, { spec: { unschedulable: null } })
   })
@@ -118,14 +118,14 @@ describeNeeds(['node'], 'a machine that drains its own Kubernetes Node', () => {
     })
     expect(status).toBe(201)
     await make('web-1', name, 'ReplicaSet')
-    const emptied = agent.changeWorkload('drain')
+    const drained = agent.changeWorkload('drain')
     await until('it is cordoned', async () => (await node(name)).isCordoned, { timeoutMs: TIMEOUT_MS })
     await until('it was refused', () => agent.events.includes('drain.waiting'), { timeoutMs: TIMEOUT_MS })
     expect(await pods()).toEqual(['web-1'])
     await make('web-2', server.self.name, 'ReplicaSet')
-    expect(await emptied).toMatchObject({ fault: null })
+    expect(await drained).toMatchObject({ fault: null })
     expect(await pods()).toEqual(['web-2'])
-    await restored(agent)
+    await uncordon(agent)
   })
 
   itNeeds([], 'times out and names the pod whose eviction a disruption budget blocks', async () => {
@@ -146,7 +146,7 @@ describeNeeds(['node'], 'a machine that drains its own Kubernetes Node', () => {
       /default\/web-3 could not be evicted within 1 s: Cannot evict pod as it would violate the pod's disruption budget/,
     )
     expect(await pods()).toEqual(['web-3'])
-    await restored(agent)
+    await uncordon(agent)
     expect(await node(agent.self.name)).toEqual({ isCordoned: false, isMarked: false })
   })
 

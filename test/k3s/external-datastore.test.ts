@@ -22,19 +22,19 @@ describe('three machines with an external datastore', () => {
   const scratch = useSharedDirectory()
   let cluster: Cluster
   let hosts: readonly LabHost[]
-  let elsewhere: LabHost
+  let datastoreHost: LabHost
 
   beforeAll(async () => {
     cluster = await createK3sCluster({ name: 'k3s-elsewhere', hosts: 3 })
     const { lab } = cluster
     hosts = [...lab.hosts]
-    elsewhere = await lab.addHost()
-    const url = `http://${elsewhere.address}:2379`
-    const own = ['--data-dir', `${DISK_PATH}/etcd`, '--listen-peer-urls', 'http://127.0.0.1:2380']
-    elsewhere.spawn(['etcd', ...own, '--listen-client-urls', url, '--advertise-client-urls', url])
+    datastoreHost = await lab.addHost()
+    const url = `http://${datastoreHost.address}:2379`
+    const etcdArgs = ['--data-dir', `${DISK_PATH}/etcd`, '--listen-peer-urls', 'http://127.0.0.1:2380']
+    datastoreHost.spawn(['etcd', ...etcdArgs, '--listen-client-urls', url, '--advertise-client-urls', url])
     await until(
       'the datastore answers',
-      async () => (await elsewhere.exec(['curl', '-s', `${url}/health`])).stdout !== '',
+      async () => (await datastoreHost.exec(['curl', '-s', `${url}/health`])).stdout !== '',
     )
     const origin = await OriginServer.start(lab)
     const archive = join(scratch, 'airgap.tar')
@@ -71,7 +71,7 @@ describe('three machines with an external datastore', () => {
   itNeeds([], 'do not show the datastore’s URL in their status or logs', async () => {
     for (const host of hosts) {
       const status = JSON.stringify(await statusOf(host))
-      expect(status + host.log()).not.toContain(`${elsewhere.address}:2379`)
+      expect(status + host.log()).not.toContain(`${datastoreHost.address}:2379`)
     }
   })
 

@@ -57,11 +57,11 @@ export function failoverChecks(failing: () => FailingCluster): void {
     await makePod('web', victim, 'ReplicaSet', { volumes: [{ name: 'pages', configMap: { name: 'pages' } }] })
     await victim.kill9()
     // Wait for twice `failover_after`, plus two rounds of probes.
-    const isLong = async () =>
+    const isLongUnreachable = async () =>
       (await statusOf(server)).nodes.some(
         ({ name, lastSeenMs }) => name === victim.name && (lastSeenMs ?? 0) > 20_000,
       )
-    await until('the machine has been unreachable for 20 s', isLong, {
+    await until('the machine has been unreachable for 20 s', isLongUnreachable, {
       timeoutMs: TIMEOUT_MS,
       everyMs: 1_000,
     })

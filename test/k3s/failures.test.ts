@@ -1,4 +1,4 @@
-/** Each test has a machine of its own. They mostly wait, so several run at once. */
+/** Each test has its own machine. The tests spend most of their time waiting, so they run concurrently. */
 import { afterAll, beforeAll, describe, expect, it, type TestContext } from 'vitest'
 import type { KubernetesSettings } from '../../src/core/kubernetes/settings.ts'
 import { DistributionNode, GENESIS, STATE, serverArguments, settings } from './distribution-node.ts'
@@ -13,7 +13,7 @@ beforeAll(async () => {
 afterAll(() => machines.lab.destroy())
 
 /** Adds a machine that is stopped and powered off after the test. */
-async function fresh({ onTestFinished }: TestContext): Promise<DistributionNode> {
+async function addNode({ onTestFinished }: TestContext): Promise<DistributionNode> {
   const node = new DistributionNode(await machines.add())
   onTestFinished(async () => {
     await node.stop()
@@ -33,7 +33,7 @@ describe.concurrent('a cluster’s first k3s server', () => {
       ['fake'],
       `becomes healthy even if k3s crashes once at each of these start-up stages: ${stages.join(', ')}`,
       async (test) => {
-        const node = await fresh(test)
+        const node = await addNode(test)
         const crash = { do: 'crash', times: 1 }
         await node.machine.injectFailures({
           stages: Object.fromEntries(stages.map((stage) => [stage, crash])),
@@ -50,7 +50,7 @@ describe.concurrent('a cluster’s first k3s server', () => {
   }
 
   itNeeds([], 'resumes initialising the datastore after a power cut', async (test) => {
-    const node = await fresh(test)
+    const node = await addNode(test)
     node.start().apply('initialise')
     await node.until('it runs', ({ running }) => running)
     await machines.lab.powerOff(node.machine.host)
@@ -66,7 +66,7 @@ describe.concurrent('a cluster’s first k3s server', () => {
     [],
     'moves its etcd data aside and rejoins if another server has since initialised a new datastore for the cluster',
     async (test) => {
-      const node = await fresh(test)
+      const node = await addNode(test)
       node.start().apply('initialise')
       const before = (await node.untilHealthy()).clusterId
       const other = new DistributionNode(await machines.add())
@@ -84,7 +84,7 @@ describe.concurrent('a cluster’s first k3s server', () => {
   )
 
   itNeeds([], 'reuses the existing datastore after muster’s state directory is deleted', async (test) => {
-    const node = await fresh(test)
+    const node = await addNode(test)
     node.start().apply('initialise')
     const { clusterId } = await node.untilHealthy()
     await node.stop()
@@ -97,7 +97,7 @@ describe.concurrent('a cluster’s first k3s server', () => {
   })
 
   itNeeds([], 'is stopped by muster if the k3s data on disk belongs to another cluster', async (test) => {
-    const node = await fresh(test)
+    const node = await addNode(test)
     node.start().apply('initialise')
     await node.untilHealthy()
     node.apply('run', { genesis: GENESIS.replaceAll('a', 'b') as typeof GENESIS })
@@ -106,7 +106,7 @@ describe.concurrent('a cluster’s first k3s server', () => {
   })
 })
 
-describe.concurrent('muster reports exactly one problem, which names the cause,', () => {
+describe.concurrent('muster reports a problem that names the cause', () => {
   /** Expects that k3s is not healthy, and that this is the only problem. */
   async function expectOnly(node: DistributionNode, code: string, ...words: string[]): Promise<void> {
     const text = await node.untilProblem(code)
@@ -118,7 +118,7 @@ describe.concurrent('muster reports exactly one problem, which names the cause,'
     node.start().apply('initialise', { settings: more })
 
   it('if the configuration passes k3s an unknown flag', async (test) => {
-    const node = await fresh(test)
+    const node = await addNode(test)
     initialise(node, serverArguments('--no-such-flag=1'))
     await expectOnly(node, 'k3s.unknown-flag', 'no-such-flag', 'muster.distribution.args')
   })
@@ -126,7 +126,7 @@ describe.concurrent('muster reports exactly one problem, which names the cause,'
   it.for(['--cluster-init', '--server=https://10.77.0.99:6443', '--token=x', '--node-ip=10.0.0.1'])(
     'if the user passes k3s the flag %s, which is reserved for muster',
     async (flag, test) => {
-      const node = await fresh(test)
+      const node = await addNode(test)
       initialise(node, serverArguments(flag))
       await expectOnly(node, 'k3s.reserved-argument', flag.split('=')[0] ?? '', 'muster.distribution.args')
       expect(node.facts?.dataPresent).toBe(false)
@@ -134,27 +134,27 @@ describe.concurrent('muster reports exactly one problem, which names the cause,'
   )
 
   it('if the k3s pod CIDR overlaps the machines’ network', async (test) => {
-    const node = await fresh(test)
+    const node = await addNode(test)
     initialise(node, serverArguments('--cluster-cidr=10.77.0.0/16'))
     await expectOnly(node, 'k3s.range-overlap', '10.77.0.0/16', '--cluster-cidr')
     expect(node.facts?.dataPresent).toBe(false)
   })
 
   it('if k3s is configured with an invalid CIDR', async (test) => {
-    const node = await fresh(test)
+    const node = await addNode(test)
     initialise(node, serverArguments('--cluster-cidr=many'))
     await expectOnly(node, 'k3s.bad-argument', 'many')
   })
 
   it('if the k3s binary has the wrong checksum', async (test) => {
-    const node = await fresh(test)
+    const node = await addNode(test)
     const arch = process.arch === 'x64' ? 'amd64' : process.arch === 'arm64' ? 'arm64' : 'arm'
     initialise(node, settings({ artefacts: [{ arch, url: null, sha256: '0'.repeat(64) }] }))
     await expectOnly(node, 'k3s.wrong-checksum', K3S, '0'.repeat(64))
   })
 
   it('if the k3s binary is for another CPU architecture', async (test) => {
-    const node = await fresh(test)
+    const node = await addNode(test)
     const machine = process.arch === 'arm64' ? '\\076' : '\\267'
     const elf = `\\177ELF\\002\\001\\001\\000\\000\\000\\000\\000\\000\\000\\000\\000\\002\\000${machine}\\000`
     await node.machine.host.exec([
@@ -167,19 +167,19 @@ describe.concurrent('muster reports exactly one problem, which names the cause,'
   })
 
   it('if the k3s binary is missing', async (test) => {
-    const node = await fresh(test)
+    const node = await addNode(test)
     node.start('/run/lab/disk/nothing').apply('initialise')
     await expectOnly(node, 'k3s.no-binary', '/run/lab/disk/nothing')
   })
 
   it('if the k3s binary has the wrong version', async (test) => {
-    const node = await fresh(test)
+    const node = await addNode(test)
     initialise(node, settings({ version: 'v1.20.0+k3s1' }))
     await expectOnly(node, 'k3s.wrong-version', 'v1.20.0+k3s1', await node.machine.version())
   })
 
   it.for([6443, 2379, 2380])('if another program uses port %i, which k3s needs', async (port, test) => {
-    const node = await fresh(test)
+    const node = await addNode(test)
     const listen = `require("net").createServer().listen(${port}, "0.0.0.0")`
     const other = node.machine.host.spawn([process.execPath, '-e', listen])
     await node.machine.until('it listens', async () =>
@@ -191,7 +191,7 @@ describe.concurrent('muster reports exactly one problem, which names the cause,'
   })
 
   it('if the CA in the k3s datastore differs from the CA in the plan', async (test) => {
-    const node = await fresh(test)
+    const node = await addNode(test)
     node.start().apply('initialise')
     await node.untilHealthy()
     node.apply('run', { clusterId: 'c'.repeat(64) })

@@ -53,7 +53,10 @@ async function changedBy(line: string, code = 0): Promise<string[]> {
   return NAMES.filter((_, index) => sites[index]?.changed)
 }
 
-/** The app's container exits after `seconds`. The fake k3s runs no containers, so its sites get only a ConfigMap. */
+/**
+ * Writes a fleet.yaml with this OS image, and an app whose container exits after `seconds`. The fake k3s runs no
+ * containers, so its sites get only a ConfigMap.
+ */
 function writeRelease(image: string, seconds = 86_400): void {
   const [metadata, labels] = [{ name: 'till' }, { app: 'till' }]
   const containers = [{ name: 'till', image: 'busybox:1.37.0', command: ['busybox', 'sleep', `${seconds}`] }]
@@ -86,7 +89,7 @@ function writeRelease(image: string, seconds = 86_400): void {
 
 beforeAll(async () => {
   const program = await cachedProgram()
-  // The last two hosts are the rendezvous and the office.
+  // The last two hosts are the rendezvous server and the operator's computer.
   const topology = await createSites(
     Array.from({ length: 10 }, (_, index) => ({
       nat: index === 8 ? null : 'symmetric',

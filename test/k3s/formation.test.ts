@@ -18,7 +18,7 @@ describe('k3s servers managed by muster', () => {
   let d: DistributionNode
   let all: DistributionNode[]
 
-  const known = (
+  const planFor = (
     node: DistributionNode,
     members: readonly DistributionNode[],
     more: Partial<KubernetesOrder> = {},
@@ -42,17 +42,17 @@ describe('k3s servers managed by muster', () => {
       expect(facts.clusterId).toMatch(/^[0-9a-f]{64}$/)
       expect(facts).toMatchObject({ voter: true, running: true, dataEpoch: 1, dataPresent: true })
       expect(await configOf(a)).not.toContain('cluster-init')
-      a.apply('run', known(a, [a]))
+      a.apply('run', planFor(a, [a]))
       await a.untilReady()
       expect(await a.machine.voters()).toEqual(['node-1'])
     },
   )
 
   itNeeds([], 'join concurrently, with at most one etcd learner at a time', async () => {
-    for (const joiner of [b, c]) joiner.start().apply('join', known(joiner, [a]))
+    for (const joiner of [b, c]) joiner.start().apply('join', planFor(joiner, [a]))
     await expectOneByOne(a.machine, 3, () => a.programLog())
     for (const joiner of [b, c]) expect((await joiner.untilHealthy()).clusterId).toBe(a.facts?.clusterId)
-    for (const server of [a, b, c]) server.apply('run', known(server, [a, b, c]))
+    for (const server of [a, b, c]) server.apply('run', planFor(server, [a, b, c]))
     for (const server of [a, b, c]) await server.untilReady()
     await a.until(
       'three healthy members',
@@ -101,7 +101,7 @@ describe('k3s servers managed by muster', () => {
   })
 
   itNeeds([], 'keep running while the muster daemon is killed and started again', async () => {
-    await expectTakenOver(b, known(b, [a, b, c]))
+    await expectTakenOver(b, planFor(b, [a, b, c]))
   })
 
   itNeeds([], 'keep the same etcd members when one k3s process is killed and restarted', async () => {
@@ -114,7 +114,7 @@ describe('k3s servers managed by muster', () => {
 
   itNeeds(['node'], 'accept a restarted agent even if the agent’s original server is down', async () => {
     const agent = (members: readonly DistributionNode[]): Partial<KubernetesOrder> => ({
-      ...known(d, members),
+      ...planFor(d, members),
       role: 'agent',
       secret: null,
     })
@@ -126,7 +126,7 @@ describe('k3s servers managed by muster', () => {
     await d.machine.kill()
     await d.until('down', ({ ready }) => !ready)
     await d.untilReady()
-    b.start().apply('run', known(b, [a, b, c]))
+    b.start().apply('run', planFor(b, [a, b, c]))
     await b.untilReady()
   })
 
@@ -135,7 +135,7 @@ describe('k3s servers managed by muster', () => {
     'delete a removed server’s Node and etcd member, so that a server with the same name can join again',
     async () => {
       await c.stop()
-      for (const server of [a, b]) server.apply('run', known(server, [a, b], { gone: ['node-3'] }))
+      for (const server of [a, b]) server.apply('run', planFor(server, [a, b], { gone: ['node-3'] }))
       await a.machine.until('its node and its member are gone', async () => {
         const [nodes, members] = await Promise.all([a.machine.nodes(), a.machine.members()])
         return nodes.every(({ name }) => name !== 'node-3') && members.length === 2
@@ -145,10 +145,10 @@ describe('k3s servers managed by muster', () => {
       ).toBeNull()
       await c.machine.wipe()
       await c.machine.host.exec(['rm', '-rf', '/run/lab/disk/muster'])
-      for (const server of [a, b]) server.apply('run', known(server, [a, b]))
-      c.start().apply('join', known(c, [a, b]))
+      for (const server of [a, b]) server.apply('run', planFor(server, [a, b]))
+      c.start().apply('join', planFor(c, [a, b]))
       await c.untilHealthy()
-      for (const server of [a, b, c]) server.apply('run', known(server, [a, b, c]))
+      for (const server of [a, b, c]) server.apply('run', planFor(server, [a, b, c]))
       for (const server of [a, b, c]) await server.untilReady()
       await expectVoters(a.machine, ['node-1', 'node-2', 'node-3'])
     },
@@ -165,7 +165,7 @@ describe('k3s servers managed by muster', () => {
       const settings = { ...server.order('run').settings, version: next }
       server.apply(
         'run',
-        known(server, servers, { settings, revision: 2, prepare: { revision: 2, settings } }),
+        planFor(server, servers, { settings, revision: 2, prepare: { revision: 2, settings } }),
       )
       await server.until('of the next version, and ready', ({ ready, version }) => ready && version === next)
       const others = servers.filter((other) => other !== server)
@@ -187,14 +187,14 @@ describe('k3s servers managed by muster', () => {
     ]) {
       const crash = { do: 'crash', times: 1 }
       await e.machine.injectFailures({ stages: Object.fromEntries(stages.map((stage) => [stage, crash])) })
-      e.start().apply('join', known(e, [a, b, c]))
+      e.start().apply('join', planFor(e, [a, b, c]))
       await e.untilHealthy()
       expect((await a.machine.voters()).filter((name) => name === 'node-5')).toHaveLength(1)
       expect(await a.machine.members()).toHaveLength(4)
       await e.stop()
-      for (const server of [a, b, c]) server.apply('run', known(server, [a, b, c], { gone: ['node-5'] }))
+      for (const server of [a, b, c]) server.apply('run', planFor(server, [a, b, c], { gone: ['node-5'] }))
       await a.machine.until('it is gone', async () => (await a.machine.members()).length === 3)
-      for (const server of [a, b, c]) server.apply('run', known(server, [a, b, c]))
+      for (const server of [a, b, c]) server.apply('run', planFor(server, [a, b, c]))
       await e.machine.wipe()
       await e.machine.host.exec(['rm', '-rf', '/run/lab/disk/muster'])
     }
@@ -202,14 +202,14 @@ describe('k3s servers managed by muster', () => {
 
   itNeeds(['fake'], 'delete a removed server’s Node even if k3s never clears its finalizer', async () => {
     const e = defined(all[4])
-    e.start().apply('join', known(e, [a, b, c]))
+    e.start().apply('join', planFor(e, [a, b, c]))
     await e.untilHealthy()
     await a.machine.until('k3s has added its finalizer to the Node', async () =>
       (await a.machine.raw('/api/v1/nodes/node-5'))?.includes('wrangler.cattle.io/node'),
     )
     for (const { machine } of [a, b, c]) await machine.injectFailures({ finishes: false })
     await e.stop()
-    for (const server of [a, b, c]) server.apply('run', known(server, [a, b, c], { gone: ['node-5'] }))
+    for (const server of [a, b, c]) server.apply('run', planFor(server, [a, b, c], { gone: ['node-5'] }))
     await a.machine.until('its node and its member are gone', async () => {
       const [nodes, members] = await Promise.all([a.machine.nodes(), a.machine.members()])
       return nodes.every(({ name }) => name !== 'node-5') && members.length === 3

@@ -4,7 +4,7 @@ import { createK3sCluster, expectOneCluster } from './clusters.ts'
 import { callApi, TIMEOUT_MS } from './machines.ts'
 import { itNeeds } from './tested-program.ts'
 
-const NOTE = '/api/v1/namespaces/default/configmaps'
+const CONFIG_MAPS = '/api/v1/namespaces/default/configmaps'
 
 describe('a single-machine cluster', () => {
   itNeeds([], 'grows to three servers, then to five, and keeps its datastore', async (test) => {
@@ -22,15 +22,15 @@ describe('a single-machine cluster', () => {
     await first.startDaemon({ upArguments: cluster.upWith('first', { more: { settle: '0s' } }) })
     await expectOneCluster(cluster, [first], 1)
     const genesis = genesisOf(await untilView([first], 'it has a genesis', (view) => view.size === 1))
-    const note = { metadata: { name: 'first-day' }, data: { said: 'by one machine' } }
-    expect((await callApi(first, 'POST', NOTE, { body: note })).status).toBe(201)
+    const configMap = { metadata: { name: 'first-day' }, data: { said: 'by one machine' } }
+    expect((await callApi(first, 'POST', CONFIG_MAPS, { body: configMap })).status).toBe(201)
     for (const count of [3, 5]) {
-      const here = hosts.slice(0, count)
-      await startAll(here.slice(count - 2))
-      const servers = await expectOneCluster(cluster, here, count)
-      const view = await untilView(here, 'all have joined', (seen) => seen.size === count, TIMEOUT_MS)
+      const members = hosts.slice(0, count)
+      await startAll(members.slice(count - 2))
+      const servers = await expectOneCluster(cluster, members, count)
+      const view = await untilView(members, 'all have joined', (seen) => seen.size === count, TIMEOUT_MS)
       expect(genesisOf(view)).toBe(genesis)
-      expect(await servers.at(-1)?.raw(`${NOTE}/first-day`)).toContain('by one machine')
+      expect(await servers.at(-1)?.raw(`${CONFIG_MAPS}/first-day`)).toContain('by one machine')
     }
   })
 })

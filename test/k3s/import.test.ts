@@ -13,7 +13,7 @@ import { itNeeds, testedK3s } from './tested-program.ts'
 const DATA = '/api/v1/namespaces/default'
 const DAEMON_SETS = '/apis/apps/v1/namespaces/default/daemonsets'
 const SERVER = '/var/lib/rancher/k3s/server'
-const RANGE = '--cluster-cidr=10.52.0.0/16'
+const CIDR_FLAG = '--cluster-cidr=10.52.0.0/16'
 const program = testedK3s.binary ?? PROGRAM
 const FILE = 'old.backup'
 
@@ -25,7 +25,7 @@ const Imported = z.object({
 })
 
 /** Writes the token to a shared file, and returns the arguments of the import command. */
-const importing = ({ lab, token }: Cluster, file: string): string[] => [
+const importArguments = ({ lab, token }: Cluster, file: string): string[] => [
   ...['snapshot', 'import', file, '--k3s', program, '--json'],
   ...['--token-file', lab.share('token', token)],
 ]
@@ -49,15 +49,19 @@ describe('an existing k3s cluster that was set up without muster', () => {
     ['rotation'],
     'can be migrated to a muster cluster that consists of the original machine and two new machines',
     async (test) => {
-      const cluster = await createK3sCluster({ name: 'k3s-import', hosts: 3, settings: { args: [RANGE] } })
+      const cluster = await createK3sCluster({
+        name: 'k3s-import',
+        hosts: 3,
+        settings: { args: [CIDR_FLAG] },
+      })
       const { lab } = cluster
       test.onTestFinished(() => lab.destroy())
       const hosts = [...lab.hosts]
       const old = machineOf(cluster, cluster.host(3))
-      const muster = async (...words: string[]) => old.host.muster(words, { timeoutMs: TIMEOUT_MS })
-      const imported = importing(cluster, `${DISK_PATH}/${FILE}`)
+      const muster = async (...args: string[]) => old.host.muster(args, { timeoutMs: TIMEOUT_MS })
+      const imported = importArguments(cluster, `${DISK_PATH}/${FILE}`)
 
-      old.start('server', [RANGE, '--node-ip', old.host.address])
+      old.start('server', [CIDR_FLAG, '--node-ip', old.host.address])
       await old.untilReady()
       // The old cluster's arguments can be read only from a Node annotation.
       const hasNode = testedK3s.has.includes('node')
@@ -78,7 +82,7 @@ describe('an existing k3s cluster that was set up without muster', () => {
       const before = await filesOf(old)
       const { stdout } = await succeeded(muster(...imported))
       const { distribution } = Imported.parse(JSON.parse(stdout))
-      if (hasNode) expect(distribution?.args).toContain(RANGE)
+      if (hasNode) expect(distribution?.args).toContain(CIDR_FLAG)
       else expect(distribution).toBeNull()
       expect(await filesOf(old)).toBe(before)
       copyFileSync(join(lab.directory, 'host-3/disk', FILE), join(lab.directory, 'shared', FILE))
@@ -104,10 +108,10 @@ describe('an existing k3s cluster that was set up without muster', () => {
         expect(await machine.raw(`${DAEMON_SETS}/sleeper`)).toContain('sleeper')
       }
       // The old server's address must be removed, or some API requests from pods would still go there.
-      const meshed = await Promise.all(hosts.map(async (host) => (await statusOf(host)).self.address))
+      const meshAddresses = await Promise.all(hosts.map(async (host) => (await statusOf(host)).self.address))
       await server.until('the Service lists the new servers', async () => {
         const listed = await apiAddressesOf(server)
-        return meshed.every((address) => address !== null && listed.includes(address))
+        return meshAddresses.every((address) => address !== null && listed.includes(address))
       })
       expect(await apiAddressesOf(server)).not.toContain(old.host.address)
     },
@@ -128,16 +132,16 @@ describe('an existing k3s cluster that was set up without muster', () => {
       const join = [`--server=https://${first.host.address}:6443`, '--token=one:two']
       second.start('server', [...join, '--node-ip', second.host.address])
       await first.until('two voters', async () => (await first.voters()).length === 2)
-      const take = (name: string, isJson = true) =>
+      const importTo = (name: string, isJson = true) =>
         first.host.muster(
-          importing(cluster, `${DISK_PATH}/${name}`).filter((word) => isJson || word !== '--json'),
+          importArguments(cluster, `${DISK_PATH}/${name}`).filter((word) => isJson || word !== '--json'),
           { timeoutMs: TIMEOUT_MS },
         )
-      await succeeded(take('running.backup'))
+      await succeeded(importTo('running.backup'))
       await second.stop()
       await first.stop()
       const before = await filesOf(first)
-      const alone = await succeeded(take('alone.backup', false))
+      const alone = await succeeded(importTo('alone.backup', false))
       expect(alone.stdout).toContain('\n     systemctl disable --now k3s')
       expect(await filesOf(first)).toBe(before)
     },

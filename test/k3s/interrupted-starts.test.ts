@@ -53,7 +53,7 @@ const STAGES = ['start', 'member-added', 'etcd-started', 'api-ready'] as const
 const ALL_STAGES = [...STAGES, 'voter'] as const
 type Stage = (typeof ALL_STAGES)[number]
 
-/** k3s stops once at each of these stages, so that the test can cut the power there. */
+/** Makes the fake k3s hang once at each given startup stage, so that the test can cut the power at that stage. */
 class StageHangs {
   readonly #cluster: Cluster
   readonly #seen = new Map<LabHost, Stage[]>()
@@ -74,7 +74,7 @@ class StageHangs {
     const poll = (): { host: LabHost; stage: Stage } | null => {
       for (const host of hosts) {
         const before = this.#seen.get(host) ?? []
-        // A power cut loses the end of the log, but the fake syncs this count before it logs.
+        // A power cut loses the end of the log, but the fake syncs its list of reached stages before it logs.
         const done = machineOf(this.#cluster, host).read('own/_var_lib/upper/rancher/k3s/fake.done')
         const stage = stagesIn(done)[before.length]
         if (stage === undefined || !this.#logOf(host).includes(`told to hang at ${stage}`)) continue
@@ -170,18 +170,18 @@ describe('three machines that bootstrap a k3s cluster', () => {
       const hangs = await StageHangs.of(cluster, STAGES)
       await startAll(lab.hosts)
       const cuts = new Map<LabHost, Stage[]>()
-      const isThrough = (): boolean => {
+      const areAllCutsDone = (): boolean => {
         const all = [...cuts.values()].map((stages) => stages.join())
         const joiners = all.filter((stages) => stages === STAGES.join())
         // Wait for both joining servers, because the second may hang before the first has had its last power cut.
         return all.includes('start,etcd-started,api-ready') && joiners.length === lab.hosts.length - 1
       }
-      while (!isThrough()) {
+      while (!areAllCutsDone()) {
         const { host, stage } = await hangs.next()
         await lab.powerOff(host)
         cuts.set(host, [...(cuts.get(host) ?? []), stage])
         await lab.powerOn(host)
-        if (isThrough()) await hangs.end()
+        if (areAllCutsDone()) await hangs.end()
         await host.startDaemon()
       }
       await expectOneCluster(cluster, lab.hosts, 3)
@@ -205,7 +205,7 @@ describe('three machines that bootstrap a k3s cluster', () => {
       lab.wipe(initialiser)
       await lab.powerOn(initialiser)
       await initialiser.startDaemon()
-      // The other servers form the datastore without it. Then it joins them under its new identity.
+      // The other servers initialise the datastore. The wiped machine then joins them with a new identity.
       await expectOneCluster(cluster, lab.hosts, 3)
       const after = (await statusOf(initialiser)).self
       expect(after.id).not.toBe(before.id)

@@ -26,7 +26,7 @@ describe('k3s', () => {
   let d: K3sMachine
   /** The server token (`K10…::server:…`), and the CA hash in it. */
   let token: string
-  let pin: string
+  let caHash: string
 
   beforeAll(async () => {
     machines = await createMachines('k3s-facts', 4)
@@ -82,9 +82,9 @@ describe('k3s', () => {
 
   itNeeds([], 'writes a server token that contains the SHA-256 hash of the CA certificate', async () => {
     token = await a.token()
-    pin = /^K10([0-9a-f]{64})::server:server-secret$/.exec(token)?.[1] ?? ''
+    caHash = /^K10([0-9a-f]{64})::server:server-secret$/.exec(token)?.[1] ?? ''
     const { stdout } = await a.host.exec(['sh', '-c', 'curl -sk https://127.0.0.1:6443/cacerts | sha256sum'])
-    expect(stdout.split(' ')[0]).toBe(pin)
+    expect(stdout.split(' ')[0]).toBe(caHash)
   })
 
   itNeeds([], 'rejects a joining server with the wrong CA hash or password', async () => {
@@ -93,14 +93,14 @@ describe('k3s', () => {
         `K10${'0'.repeat(64)}::server:server-secret`,
         'token CA hash does not match the Cluster CA certificate hash',
       ],
-      [`K10${pin}::server:wrong`, REFUSED],
+      [`K10${caHash}::server:wrong`, REFUSED],
       // A server cannot join with the agent token.
-      [`K10${pin}::server:agent-secret`, REFUSED],
+      [`K10${caHash}::server:agent-secret`, REFUSED],
     ] as const
-    for (const [given, words] of bad) {
+    for (const [given, message] of bad) {
       const { exitCode, stderr } = await b.run(['server', serverAt(a), `--token=${given}`])
       expect(exitCode).toBe(1)
-      expect(stderr).toMatch(words)
+      expect(stderr).toMatch(message)
       await b.wipe()
     }
     expect(await a.members()).toHaveLength(1)
@@ -146,18 +146,18 @@ describe('k3s', () => {
   )
 
   itNeeds([], 'uses SQLite by default, and migrates to etcd with --cluster-init', async () => {
-    const kept = '/api/v1/namespaces/default/configmaps'
-    const isThere = async (file: string): Promise<boolean> =>
+    const configMaps = '/api/v1/namespaces/default/configmaps'
+    const exists = async (file: string): Promise<boolean> =>
       (await d.host.exec(['test', '-e', `/var/lib/rancher/k3s/server/db/${file}`])).exitCode === 0
     d.start('server', SHARED_SECRETS)
     await d.untilReady()
-    expect((await d.call('POST', kept, { metadata: { name: 'kept' } })).status).toBe(201)
-    expect([await isThere('state.db'), await isThere('etcd')]).toEqual([true, false])
+    expect((await d.call('POST', configMaps, { metadata: { name: 'kept' } })).status).toBe(201)
+    expect([await exists('state.db'), await exists('etcd')]).toEqual([true, false])
     await d.stop()
     d.start('server', ['--cluster-init', ...SHARED_SECRETS])
     await d.untilReady()
-    expect(await d.raw(`${kept}/kept`)).toContain('kept')
-    expect([await isThere('state.db'), await isThere('state.db.migrated')]).toEqual([false, true])
+    expect(await d.raw(`${configMaps}/kept`)).toContain('kept')
+    expect([await exists('state.db'), await exists('state.db.migrated')]).toEqual([false, true])
     expect(await d.members()).toHaveLength(1)
     await d.stop()
     await d.wipe()
@@ -201,7 +201,7 @@ describe('k3s', () => {
   })
 
   itNeeds(['node'], 'lets an agent join through any server and discover the other servers', async () => {
-    d.start('agent', [serverAt(b), `--token=K10${pin}::node:agent-secret`])
+    d.start('agent', [serverAt(b), `--token=K10${caHash}::node:agent-secret`])
     await a.until('node-4 ready', async () =>
       (await a.nodes()).some(({ name, conditions }) => name === 'node-4' && conditions.Ready === 'True'),
     )
@@ -220,7 +220,7 @@ describe('k3s', () => {
     expect((await a.nodes()).find(({ name }) => name === 'node-4')?.conditions.Ready).toBe('True')
     // The agent must use its saved server list, because the server in its arguments is down.
     await d.kill()
-    d.start('agent', [serverAt(b), `--token=K10${pin}::node:agent-secret`])
+    d.start('agent', [serverAt(b), `--token=K10${caHash}::node:agent-secret`])
     const before = d.log().length
     await d.until('registered again', () => d.log().slice(before).includes('Successfully registered node'))
   })
@@ -241,7 +241,7 @@ describe('k3s', () => {
 
   itNeeds([], 'fails to start on existing data with a different server token', async () => {
     await b.kill()
-    const { exitCode, stderr } = await b.run(['server', `--token=K10${pin}::server:other`])
+    const { exitCode, stderr } = await b.run(['server', `--token=K10${caHash}::server:other`])
     expect(exitCode).toBe(1)
     expect(stderr).toContain('encrypted with different token')
     b.start('server', [serverAt(a), `--token=${token}`, '--agent-token=agent-secret'])
@@ -270,7 +270,7 @@ describe('k3s', () => {
   itNeeds(['node'], 'lets a wiped agent reuse its name only after the old Node is deleted', async () => {
     await d.kill()
     await d.wipe()
-    d.start('agent', [serverAt(a), `--token=K10${pin}::node:agent-secret`])
+    d.start('agent', [serverAt(a), `--token=K10${caHash}::node:agent-secret`])
     await d.until('refused', () => d.log().includes('Node password rejected'))
     expect((await a.call('DELETE', '/api/v1/nodes/node-4')).status).toBe(200)
     await d.until('taken', () => d.log().includes('Successfully registered node'))
@@ -292,7 +292,7 @@ describe('k3s', () => {
 
   itNeeds(
     [],
-    'exits with "leaderelection lost" on a server if a partition breaks etcd’s quorum, and can be restarted once the partition heals',
+    'exits with "leaderelection lost" if a partition breaks etcd’s quorum, and can be restarted once the partition heals',
     async () => {
       const all = [a, b, c]
       await machines.lab.cut(...all.map(({ host }) => [host]))

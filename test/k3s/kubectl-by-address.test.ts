@@ -41,7 +41,7 @@ async function isAnswering(): Promise<boolean> {
 
 itNeeds(
   [],
-  'kubectl reaches the API server at the shared address, and the server’s certificate includes that address',
+  'the output of `muster kubeconfig` reaches the API server at the shared address, with a valid server certificate',
   async () => {
     const holder = await untilAddressHolder(servers)
     const { stdout, exitCode, stderr } = await holder.muster(['kubeconfig'])
@@ -60,17 +60,21 @@ itNeeds(
   },
 )
 
-itNeeds([], 'kubectl works through the shared address after the address’s holder loses power', async () => {
-  const holder = await untilAddressHolder(servers)
-  expect(await isAnswering()).toBe(true)
-  await cluster.lab.powerOff(holder)
-  const cutAt = performance.now()
-  await until('Kubernetes answers at the shared address', isAnswering, { timeoutMs: OUTAGE_MAX_MS })
-  console.log(`Kubernetes answered ${Math.round(performance.now() - cutAt)} ms after the power cut`)
-  expect(
-    await untilAddressHolder(
-      servers.filter((host) => host !== holder),
-      servers,
-    ),
-  ).not.toBe(holder)
-})
+itNeeds(
+  [],
+  'the Kubernetes API responds at the shared address again after the server that had the address loses power',
+  async () => {
+    const holder = await untilAddressHolder(servers)
+    expect(await isAnswering()).toBe(true)
+    await cluster.lab.powerOff(holder)
+    const cutAt = performance.now()
+    await until('Kubernetes answers at the shared address', isAnswering, { timeoutMs: OUTAGE_MAX_MS })
+    console.log(`Kubernetes answered ${Math.round(performance.now() - cutAt)} ms after the power cut`)
+    expect(
+      await untilAddressHolder(
+        servers.filter((host) => host !== holder),
+        servers,
+      ),
+    ).not.toBe(holder)
+  },
+)

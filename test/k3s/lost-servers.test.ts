@@ -50,7 +50,7 @@ describeNeeds(['node'], 'in a k3s cluster with three servers and one agent,', ()
         ),
     )
 
-  async function on(...dead: readonly LabHost[]): Promise<void> {
+  async function powerOnAndStart(...dead: readonly LabHost[]): Promise<void> {
     await Promise.all(
       dead.map(async (host) => {
         await cluster.lab.powerOn(host)
@@ -67,7 +67,7 @@ describeNeeds(['node'], 'in a k3s cluster with three servers and one agent,', ()
     for (let time = 1; time <= 2; time++) {
       await cluster.lab.powerOff(flapping)
       await untilProblems(others(flapping), `node.silent.${flapping.name}`)
-      await on(flapping)
+      await powerOnAndStart(flapping)
       await untilView(
         hosts,
         'it is seen again',
@@ -93,7 +93,7 @@ describeNeeds(['node'], 'in a k3s cluster with three servers and one agent,', ()
       expect.arrayContaining(['replace-dead', 'datastore-left', 'left', 'promote']),
     )
     // The replaced machine boots with stored state in which it is still a server.
-    await on(dead)
+    await powerOnAndStart(dead)
     const isAgent = ({ self }: StatusDocument): boolean => self.role === 'agent' && self.stage === 'ready'
     await dead.untilStatus('it is an agent', isAgent, TIMEOUT_MS)
     await succeeded(server(0).muster(['node', 'remove', dead.name, '--yes']))
@@ -149,7 +149,7 @@ describeNeeds(['node'], 'in a k3s cluster with three servers and one agent,', ()
       if (!machine.read('disk/state/k3s/k3s.log').includes('leaderelection lost'))
         expect(await machine.pids()).toEqual(pids)
 
-      await on(one)
+      await powerOnAndStart(one)
       await untilView(
         [survivor, one],
         'two servers have a leader and a healthy datastore',
@@ -162,19 +162,19 @@ describeNeeds(['node'], 'in a k3s cluster with three servers and one agent,', ()
         TIMEOUT_MS,
       )
       await machineOf(cluster, survivor).untilReady()
-      await on(two)
+      await powerOnAndStart(two)
       await expectOneCluster(cluster, hosts, 3)
     },
   )
 
   itNeeds([], 'a server that has lost muster’s state directory rejoins with a new node ID', async () => {
-    const forgetful = server(1)
-    const before = await statusOf(forgetful)
-    await cluster.lab.powerOff(forgetful)
-    renameSync(forgetful.place.stateDirectory, `${forgetful.place.stateDirectory}.lost`)
-    await on(forgetful)
+    const serverWithoutState = server(1)
+    const before = await statusOf(serverWithoutState)
+    await cluster.lab.powerOff(serverWithoutState)
+    renameSync(serverWithoutState.place.stateDirectory, `${serverWithoutState.place.stateDirectory}.lost`)
+    await powerOnAndStart(serverWithoutState)
     servers = await expectOneCluster(cluster, hosts, 3)
-    const after = await statusOf(forgetful)
+    const after = await statusOf(serverWithoutState)
     expect(after.self.id).not.toBe(before.self.id)
     expect(after.cluster.id).toBe(genesis)
   })
@@ -186,7 +186,7 @@ describeNeeds(['node'], 'in a k3s cluster with three servers and one agent,', ()
       await Promise.all(hosts.map((host) => cluster.lab.powerOff(host)))
       const kept = (host: LabHost): string => `${host.place.stateDirectory}.kept`
       for (const host of hosts) renameSync(host.place.stateDirectory, kept(host))
-      await on(...hosts)
+      await powerOnAndStart(...hosts)
       const view = await untilProblems(hosts, 'datastore.orphan', 'founding.datastore-found')
       for (const { cluster: seen, self, problems } of view.values()) {
         expect(seen.id).toBeNull()
@@ -201,11 +201,11 @@ describeNeeds(['node'], 'in a k3s cluster with three servers and one agent,', ()
         renameSync(host.place.stateDirectory, `${host.place.stateDirectory}.empty`)
         renameSync(kept(host), host.place.stateDirectory)
       }
-      await on(...hosts)
+      await powerOnAndStart(...hosts)
       await expectOneCluster(cluster, hosts, 3)
-      const whole = await viewOf(hosts)
-      expect(isReady(whole, hosts.length)).toBe(true)
-      for (const { cluster: seen } of whole.values()) expect(seen.id).toBe(genesis)
+      const finalView = await viewOf(hosts)
+      expect(isReady(finalView, hosts.length)).toBe(true)
+      for (const { cluster: seen } of finalView.values()) expect(seen.id).toBe(genesis)
     },
   )
 })

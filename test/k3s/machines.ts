@@ -251,7 +251,7 @@ export async function scriptPids(host: LabHost, name: string): Promise<number[]>
 }
 
 export class K3sWriter {
-  /** Acknowledged writes. */
+  /** The number of writes that the API server has acknowledged. */
   written = 0
   readonly #host: LabHost
   readonly #ended: Promise<unknown>

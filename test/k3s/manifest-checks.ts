@@ -32,22 +32,21 @@ const shop = (version: number): string =>
 export const FIRST_DAY = { manifests: [{ name: 'shop', content: shop(1) }] }
 
 /** Polls only once per second, because each poll starts processes on the machines. */
-const slowly = <T>(what: string, poll: () => Promise<T>) =>
+const pollUntil = <T>(what: string, poll: () => Promise<T>) =>
   until(what, poll, { timeoutMs: TIMEOUT_MS, everyMs: 1_000 })
 
 export function manifestChecks(of: () => ManifestCluster): void {
-  const muster = (host: LabHost, ...words: string[]) =>
-    succeeded(host.muster(words, { timeoutMs: TIMEOUT_MS }))
+  const muster = (host: LabHost, ...args: string[]) => succeeded(host.muster(args, { timeoutMs: TIMEOUT_MS }))
   const fileOn = async (host: LabHost): Promise<string> =>
     (await host.exec(['cat', manifestPath(manifestDirectory(of().kind, null), 'shop')])).stdout.trim()
   const untilPlaced = (hosts: readonly LabHost[], version: number): Promise<unknown> =>
-    slowly(`version ${version} is placed`, async () =>
+    pollUntil(`version ${version} is placed`, async () =>
       (await Promise.all(hosts.map(fileOn))).every((text) => text === shop(version).trim()),
     )
   /** Returns the UID of this version's object. The UID changes if the object is deleted and recreated. */
   const uidOf = async (server: LabHost, version: number): Promise<string> => {
     let uid: string | undefined
-    await slowly(`the object of version ${version} is there`, async () => {
+    await pollUntil(`the object of version ${version} is there`, async () => {
       const answer = await of()
         .get(server, `/api/v1/namespaces/default/configmaps/since-${version}`)
         .catch(() => null)
@@ -58,8 +57,8 @@ export function manifestChecks(of: () => ManifestCluster): void {
   }
   const update = async (at: LabHost, version: number): Promise<string> => {
     const file = of().cluster.lab.share(`shop-${version}.yaml`, shop(version))
-    // The servers may be electing a leader.
-    await slowly('the cluster takes it', () =>
+    // Retry, because the servers may be electing a leader.
+    await pollUntil('the cluster takes it', () =>
       muster(at, 'config', 'set', 'distribution.manifests', `[{name: shop, file: ${file}}]`, '--yes').then(
         () => true,
       ),
@@ -68,7 +67,7 @@ export function manifestChecks(of: () => ManifestCluster): void {
   }
   const leaderAndOther = async (): Promise<readonly [LabHost, LabHost]> => {
     const { servers } = of()
-    const leader = await slowly('a server leads', async () => {
+    const leader = await pollUntil('a server leads', async () => {
       const all = await Promise.all(servers.map(statusOf))
       return servers[all.findIndex(({ self, cluster }) => self.id === cluster.leader)]
     })
@@ -82,7 +81,7 @@ export function manifestChecks(of: () => ManifestCluster): void {
     await host.startDaemon()
     await uidOf(host, 1)
     const seen = new Set<string>()
-    await slowly(`version ${version} is placed`, async () =>
+    await pollUntil(`version ${version} is placed`, async () =>
       seen.add(await fileOn(host)).has(shop(version).trim()),
     )
     expect([...seen].filter((text) => text.includes('since-1'))).toHaveLength(1)
@@ -106,12 +105,12 @@ export function manifestChecks(of: () => ManifestCluster): void {
       expect((await host.exec(['test', '-e', stored])).exitCode === 0, host.name).toBe(servers.includes(host))
   })
 
-  it('killing the muster daemon removes an app’s manifest from the k3s auto-deploy directory, but does not delete the app’s objects', async () => {
+  it('killing the muster daemon removes an app’s manifest from the auto-deploy directory, but does not delete the app’s objects', async () => {
     const [leader, other] = await leaderAndOther()
     const uid = await uidOf(leader, 2)
     for (const server of [leader, other]) await server.kill9()
     for (const server of [leader, other])
-      await slowly('it is withdrawn', async () => !(await fileOn(server)).includes('since-1'))
+      await pollUntil('it is withdrawn', async () => !(await fileOn(server)).includes('since-1'))
     for (const server of [leader, other]) await server.startDaemon()
     await untilPlaced(of().servers, 2)
     expect(await uidOf(leader, 2)).toBe(uid)

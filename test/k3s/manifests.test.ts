@@ -5,16 +5,22 @@ import { callApi } from './machines.ts'
 import { FIRST_DAY, type ManifestCluster, manifestChecks } from './manifest-checks.ts'
 import { testedK3s } from './tested-program.ts'
 
-let made: ManifestCluster
+let manifestCluster: ManifestCluster
 
 beforeAll(async () => {
   const count = testedK3s.has.includes('node') ? 4 : 3
   const cluster = await createK3sCluster({ name: 'k3s-manifests', hosts: count, settings: FIRST_DAY })
   const { hosts } = cluster.lab
-  made = { kind: 'k3s', cluster, hosts, servers: [], get: (server, path) => callApi(server, 'GET', path) }
+  manifestCluster = {
+    kind: 'k3s',
+    cluster,
+    hosts,
+    servers: [],
+    get: (server, path) => callApi(server, 'GET', path),
+  }
   await startAll(hosts)
-  made = { ...made, servers: (await serversOf(cluster, hosts)).map(({ host }) => host) }
+  manifestCluster = { ...manifestCluster, servers: (await serversOf(cluster, hosts)).map(({ host }) => host) }
 })
-afterAll(() => made.cluster.lab.destroy())
+afterAll(() => manifestCluster.cluster.lab.destroy())
 
-manifestChecks(() => made)
+manifestChecks(() => manifestCluster)

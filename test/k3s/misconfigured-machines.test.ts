@@ -8,10 +8,10 @@ import { createK3sCluster, expectOneCluster, machineOf, settings } from './clust
 import { scriptPids, TIMEOUT_MS } from './machines.ts'
 import { describeNeeds, itNeeds } from './tested-program.ts'
 
-const OTHER = '/run/lab/disk/k3s'
-const TAKEN = 2380
-/** ELF header for another architecture: 62 is amd64, 183 arm64. */
-const FOREIGN = `\\177ELF\\002\\001\\001\\000\\000\\000\\000\\000\\000\\000\\000\\000\\002\\000\\${process.arch === 'arm64' ? '076' : '267'}\\000`
+const FOREIGN_BINARY = '/run/lab/disk/k3s'
+const BUSY_PORT = 2380
+/** An ELF header for another CPU architecture, in octal escapes. Machine type 076 is amd64, and 267 is arm64. */
+const FOREIGN_ELF_HEADER = `\\177ELF\\002\\001\\001\\000\\000\\000\\000\\000\\000\\000\\000\\000\\002\\000\\${process.arch === 'arm64' ? '076' : '267'}\\000`
 
 describeNeeds(['node'], 'four new machines', () => {
   let cluster: Cluster
@@ -26,11 +26,11 @@ describeNeeds(['node'], 'four new machines', () => {
     )
 
   async function takePort(host: LabHost): Promise<void> {
-    host.spawn([process.execPath, '-e', `require("net").createServer().listen(${TAKEN}, "0.0.0.0")`])
+    host.spawn([process.execPath, '-e', `require("net").createServer().listen(${BUSY_PORT}, "0.0.0.0")`])
     await untilSeen([host], 'it listens', async () => (await listeners(host)) !== '')
   }
   const listeners = async (host: LabHost): Promise<string> =>
-    (await host.exec(['ss', '-Hltn', `sport = :${TAKEN}`])).stdout
+    (await host.exec(['ss', '-Hltn', `sport = :${BUSY_PORT}`])).stdout
   const freePort = async (host: LabHost): Promise<void> => {
     for (const pid of await scriptPids(host, 'createServer')) signal(pid, 'SIGKILL')
   }
@@ -43,14 +43,18 @@ describeNeeds(['node'], 'four new machines', () => {
     })
     hosts = [...cluster.lab.hosts]
     agent = cluster.host(4)
-    await agent.exec(['sh', '-c', `printf '${FOREIGN}' > ${OTHER} && chmod 755 ${OTHER}`])
+    await agent.exec([
+      'sh',
+      '-c',
+      `printf '${FOREIGN_ELF_HEADER}' > ${FOREIGN_BINARY} && chmod 755 ${FOREIGN_BINARY}`,
+    ])
     founders = hosts.filter((host) => host !== agent)
     for (const host of founders) {
       await takePort(host)
       await host.startDaemon()
     }
     const upArguments = cluster.upWith('agent', {
-      settings: settings({ bin: OTHER }),
+      settings: settings({ bin: FOREIGN_BINARY }),
       more: { server_preference: 'avoid' },
     })
     await agent.startDaemon({ upArguments })
@@ -66,7 +70,7 @@ describeNeeds(['node'], 'four new machines', () => {
     )
     for (const host of founders) {
       expect(errorsOf(view, host)).toMatchObject([
-        { code: 'datastore.port-taken', hint: expect.stringContaining(`ss -tlnp sport = :${TAKEN}`) },
+        { code: 'datastore.port-taken', hint: expect.stringContaining(`ss -tlnp sport = :${BUSY_PORT}`) },
       ])
       expect(await machineOf(cluster, host).pids()).toEqual([])
     }
@@ -79,7 +83,7 @@ describeNeeds(['node'], 'four new machines', () => {
     'form a cluster even if the agent’s installed k3s is for the wrong CPU architecture, because the agent downloads the right binary',
     async () => {
       await expectOneCluster(cluster, hosts, 3)
-      const own = await agent.exec(['head', '-c', '4', OTHER])
+      const own = await agent.exec(['head', '-c', '4', FOREIGN_BINARY])
       expect(own.stdout).toContain('ELF')
       const { stdout } = await agent.exec(['ls', `${STATE_PATH}/k3s/bin`])
       expect(stdout).toMatch(/^k3s-[0-9a-f]{16}$/m)

@@ -1,6 +1,6 @@
 /**
- * Only the office has internet. A bundle on a USB stick goes to one of three machines. The tests build on
- * each other.
+ * Only the operator's computer (`office`) has internet access. It builds bundles, and each bundle is loaded on one of
+ * the three machines. The tests build on each other.
  */
 import { copyFileSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -42,7 +42,7 @@ describeNeeds(['node'], 'three machines without internet access', () => {
   const host = (index: number): LabHost => cluster.host(index)
 
   /** Builds a bundle in the office, copies it to the site, and returns its path on the machines. */
-  async function carry(name: string, config: string, ...more: string[]): Promise<string> {
+  async function buildAndCopyBundle(name: string, config: string, ...more: string[]): Promise<string> {
     await succeeded(office.muster(['bundle', 'make', config, '--output', `${DISK_PATH}/${name}`, ...more]))
     const { directory } = cluster.lab
     copyFileSync(join(directory, `host-${office.index}/disk`, name), join(directory, 'shared', name))
@@ -85,7 +85,7 @@ describeNeeds(['node'], 'three machines without internet access', () => {
     [],
     'form a cluster once an offline bundle is loaded on one of them, even if the first attempt to load the bundle failed for lack of disk space',
     async () => {
-      const path = await carry('first.tar', CONFIG_PATH)
+      const path = await buildAndCopyBundle('first.tar', CONFIG_PATH)
       const content = `${STATE_PATH}/content`
       await host(1).exec(['sh', '-c', `mkdir -p ${content} && mount -t tmpfs -o size=1m tmpfs ${content}`])
       for (const each of hosts) await machines.start(each)
@@ -110,7 +110,7 @@ describeNeeds(['node'], 'three machines without internet access', () => {
 
   itNeeds(['versions'], 'upgrade k3s from an offline bundle', async () => {
     const [, config = ''] = cluster.upWith('next', configWith(next))
-    const path = await carry('next.tar', config)
+    const path = await buildAndCopyBundle('next.tar', config)
     const loaded = await load(host(2), path)
     expect(loaded.stdout, loaded.stderr).toContain(`To upgrade to k3s ${next.version}`)
     await succeeded(host(2).muster(['config', 'apply', config, '--yes']))
@@ -129,7 +129,7 @@ describeNeeds(['node'], 'three machines without internet access', () => {
 
   itNeeds([], 'upgrade the operating system from an offline bundle', async () => {
     const system = makeSystem(join(cluster.lab.directory, 'shared/os-v2.img'), { version: 'v2', diesOn: [] })
-    const path = await carry('system.tar', CONFIG_PATH, '--os', `${SHARED_PATH}/os-v2.img`)
+    const path = await buildAndCopyBundle('system.tar', CONFIG_PATH, '--os', `${SHARED_PATH}/os-v2.img`)
     expect(system.version).toBe('v2')
     const loaded = await load(host(3), path)
     expect(loaded.stdout, loaded.stderr).toContain('muster upgrade bundle:os-v2.img')

@@ -50,7 +50,7 @@ describe('servers with k3s 1.21', () => {
     await a.until('its snapshot', ({ snapshot }) => snapshot === 'muster-1-abc')
   })
 
-  itNeeds(['fake'], 'are drained before a reboot', async () => {
+  itNeeds(['fake'], 'evict their pods when muster drains them', async () => {
     const pod = {
       apiVersion: 'v1',
       kind: 'Pod',

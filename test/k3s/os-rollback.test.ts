@@ -13,7 +13,7 @@ import { TIMEOUT_MS } from './machines.ts'
 import { itNeeds } from './tested-program.ts'
 import { RELEASES } from './versions.ts'
 
-const DATA = '/api/v1/namespaces/default/configmaps'
+const CONFIG_MAPS = '/api/v1/namespaces/default/configmaps'
 
 describe('three servers whose OS images contain k3s', () => {
   itNeeds(
@@ -43,13 +43,13 @@ describe('three servers whose OS images contain k3s', () => {
       for (const host of hosts) await machines.start(host)
       const write = async (name: string): Promise<void> => {
         const [server] = await serversOf(cluster, hosts)
-        const { status } = (await server?.call('POST', DATA, { metadata: { name }, data: {} })) ?? {}
+        const { status } = (await server?.call('POST', CONFIG_MAPS, { metadata: { name }, data: {} })) ?? {}
         expect(status).toBe(201)
       }
-      const order = async (...words: string[]) => {
+      const runOnServer = async (...args: string[]) => {
         const [server] = await serversOf(cluster, hosts)
         if (server === undefined) throw new Error('there is no server')
-        return server.host.muster(words, { timeoutMs: TIMEOUT_MS })
+        return server.host.muster(args, { timeoutMs: TIMEOUT_MS })
       }
       const untilDone = (number: number): Promise<unknown> =>
         until(
@@ -70,20 +70,20 @@ describe('three servers whose OS images contain k3s', () => {
       const origin = await OriginServer.start(lab)
       const { url } = await origin.publish(image.path, 'v2.img')
       const named = `${url}@sha256:${image.digest}`
-      await succeeded(order('upgrade', named, '--named', 'v2', '--snapshot', '--yes'))
+      await succeeded(runOnServer('upgrade', named, '--named', 'v2', '--snapshot', '--yes'))
       await untilDone(1)
       await write('after')
 
-      const refused = await order('rollout', 'rollback')
+      const refused = await runOnServer('rollout', 'rollback')
       expect(refused.exitCode).toBe(1)
       expect(refused.stderr).toContain('may not be able to read the datastore')
       expect(refused.stderr).toContain('--restore-snapshot')
-      await succeeded(order('rollout', 'rollback', '--restore-snapshot'))
+      await succeeded(runOnServer('rollout', 'rollback', '--restore-snapshot'))
       await untilDone(2)
       expect(hosts.map((host) => machines.running(host))).toEqual(hosts.map(() => 'v1'))
       const [server] = await expectOneCluster(cluster, hosts, 3)
-      expect((await server?.call('GET', `${DATA}/before`))?.status).toBe(200)
-      expect((await server?.call('GET', `${DATA}/after`))?.status).toBe(404)
+      expect((await server?.call('GET', `${CONFIG_MAPS}/before`))?.status).toBe(200)
+      expect((await server?.call('GET', `${CONFIG_MAPS}/after`))?.status).toBe(404)
     },
   )
 })

@@ -1,6 +1,6 @@
 /**
- * Pods on two machines, for k3s and k0s, with images from archives: they reach each other by address, by
- * Service and by name, and full packets are not fragmented.
+ * Pod network tests on two machines, shared by k3s and k0s. The pods start from image archives, and must reach each
+ * other by pod IP, cluster IP and DNS name. MTU-sized packets must not be fragmented.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -19,7 +19,7 @@ import { type Cluster, startAll, untilView } from '../e2e/cluster.ts'
 import { TIMEOUT_MS } from './machines.ts'
 
 const BUSYBOX = 'lab.test/busybox:1'
-const NAMES = 'lab.test/names:1'
+const DNS_IMAGE = 'lab.test/names:1'
 const DNSMASQ = '/usr/sbin/dnsmasq'
 
 export interface PodTestSetup {
@@ -62,7 +62,7 @@ export function itConnectsPods(setup: PodTestSetup): void {
     const names: ContainerImage[] =
       setup.dnsAddress === null
         ? []
-        : [{ names: [NAMES], files: await withLibraries(DNSMASQ), command: [DNSMASQ] }]
+        : [{ names: [DNS_IMAGE], files: await withLibraries(DNSMASQ), command: [DNSMASQ] }]
     await writeImages(path, [busybox, ...names])
   }
 
@@ -93,29 +93,29 @@ export function itConnectsPods(setup: PodTestSetup): void {
         command: ['busybox', 'sh', '-c', `busybox ${web}`],
       })
     await pods.serve('web', setup.webAddress, 80, 'TCP')
-    if (setup.dnsAddress !== null) await answerNames(serving.name, setup.dnsAddress)
+    if (setup.dnsAddress !== null) await startDnsServer(serving.name, setup.dnsAddress)
   })
   afterAll(async () => {
     rmSync(scratch, { recursive: true })
     await cluster.lab.destroy()
   })
 
-  async function answerNames(node: string, address: string): Promise<void> {
+  async function startDnsServer(node: string, address: string): Promise<void> {
     const answer = `--address=/web.default.svc.cluster.local/${setup.webAddress}`
-    const alone = ['--keep-in-foreground', '--user=root', '--no-resolv', '--no-hosts', '--pid-file']
-    await pods.run('names', 'names', node, { image: NAMES, command: [DNSMASQ, ...alone, answer] })
+    const dnsmasqFlags = ['--keep-in-foreground', '--user=root', '--no-resolv', '--no-hosts', '--pid-file']
+    await pods.run('names', 'names', node, { image: DNS_IMAGE, command: [DNSMASQ, ...dnsmasqFlags, answer] })
     await pods.serve('names', address, 53, 'UDP')
   }
 
-  const webs = () => hosts.map(({ name }) => `web-${name}`)
+  const webPods = () => hosts.map(({ name }) => `web-${name}`)
 
-  it('start from images in an archive', async () => {
-    for (const name of [...webs(), ...(setup.dnsAddress === null ? [] : ['names'])])
+  it('start from container images that muster downloaded as an archive', async () => {
+    for (const name of [...webPods(), ...(setup.dnsAddress === null ? [] : ['names'])])
       await pods.looks(`${name} runs`, () => pods.addressOf(name))
   })
 
   it('support kubectl logs and exec', async () => {
-    for (const name of webs()) {
+    for (const name of webPods()) {
       await pods.looks(
         `${name} has logged its name`,
         async () => (await pods.logs(name)).stdout.trim() === name,
@@ -124,9 +124,9 @@ export function itConnectsPods(setup: PodTestSetup): void {
     }
   })
 
-  it('reach each other by address', async () => {
-    for (const from of webs())
-      for (const to of webs())
+  it('reach each other by pod IP address', async () => {
+    for (const from of webPods())
+      for (const to of webPods())
         await pods.looks(
           `${from} has an answer of ${to}`,
           async () => (await get(from, (await pods.addressOf(to)) ?? '')) === to,
@@ -134,14 +134,14 @@ export function itConnectsPods(setup: PodTestSetup): void {
   })
 
   it('reach all endpoints of a Service by its cluster IP and DNS name', async () => {
-    for (const from of webs()) {
+    for (const from of webPods()) {
       for (const what of [setup.webAddress, 'web', 'web.default.svc.cluster.local']) {
         const answers = new Set<string>()
         await until(
           `${from} has an answer of both through ${what}`,
           async () => {
             answers.add(await get(from, what))
-            return webs().every((name) => answers.has(name))
+            return webPods().every((name) => answers.has(name))
           },
           { timeoutMs: TIMEOUT_MS, describe: () => [...answers].join() },
         )
@@ -150,15 +150,15 @@ export function itConnectsPods(setup: PodTestSetup): void {
   })
 
   it('send MTU-sized packets without fragmentation', async () => {
-    const [from = '', to = ''] = webs()
-    const pieces = async (): Promise<string[]> =>
+    const [from = '', to = ''] = webPods()
+    const fragmentCounts = async (): Promise<string[]> =>
       Promise.all(hosts.map(async (host) => (await host.exec(['nstat', '-asz', 'IpFragCreates'])).stdout))
     const mtu = Number((await pods.exec(from, 'busybox', 'cat', '/sys/class/net/eth0/mtu')).stdout)
-    const before = await pieces()
+    const before = await fragmentCounts()
     const headers = 28
     const ping = ['busybox', 'ping', '-c', '3', '-s', String(mtu - headers), (await pods.addressOf(to)) ?? '']
     const { stdout, exitCode } = await pods.exec(from, ...ping)
     expect(exitCode, stdout).toBe(0)
-    expect(await pieces()).toEqual(before)
+    expect(await fragmentCounts()).toEqual(before)
   })
 }

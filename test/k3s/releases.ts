@@ -1,4 +1,4 @@
-/** Releases of k3s or k0s on a web server of the lab, and the configuration to download one. */
+/** Publishes k3s or k0s releases on a lab web server, and builds the settings that download them. */
 import { join } from 'node:path'
 import { k3sVersion } from '../../lab/k3s/release.ts'
 import { installFake } from '../../lab/kubernetes/install.ts'

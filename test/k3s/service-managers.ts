@@ -1,6 +1,6 @@
 /**
- * Real service managers on lab machines: OpenRC, unpacked from Debian's packages, or this machine's own
- * systemd as PID 1 in its own namespaces and cgroup. Units that would change the host are masked.
+ * Runs real service managers on lab machines. OpenRC is unpacked from Debian's packages. The host's systemd binary runs
+ * as PID 1 in separate namespaces and a separate cgroup, with the units that would change the host masked.
  */
 import { chmodSync, cpSync, existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -56,7 +56,7 @@ export async function openrcManager(lab: Lab): Promise<LabServiceManager> {
   }
 }
 
-/** /bin, /sbin and /lib are links into /usr, so that one overlay covers them all. */
+/** Unpacks OpenRC. /bin, /sbin and /lib are symlinks into /usr, so one overlay on /usr covers them all. */
 async function unpackOpenrc(into: string): Promise<void> {
   const scratch = mkdtempSync(join(tmpdir(), 'muster-openrc-'))
   try {
@@ -94,7 +94,7 @@ done
 printf '[Unit]\\nDefaultDependencies=no\\nWants=systemd-journald.service\\n' >/etc/systemd/system/lab.target
 `
 
-/** The machine's own /sys has no cgroups yet. */
+/** Mounts the cgroup hierarchy, which the lab machine's /sys lacks, and starts systemd. */
 const SYSTEMD_INIT = [
   'mount --make-rprivate /',
   'mount -t cgroup2 cgroup2 /sys/fs/cgroup',

@@ -1,4 +1,4 @@
-/** The pod check on an agent. test/pods/bad-images.test.ts covers the serving checks that need a pod network. */
+/** Tests the pod check on an agent. test/pods/bad-images.test.ts covers the checks that need a pod network. */
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { SLOTS_SETTINGS } from '../../lab/slots/slot-machines.ts'

@@ -12,7 +12,7 @@ import { itNeeds, testedK3s } from './tested-program.ts'
 
 const DATA = '/var/lib/rancher/k3s'
 
-const ELSEWHERE = '/var/lib/snapshots'
+const CUSTOM_SNAPSHOT_DIR = '/var/lib/snapshots'
 const KUBEVIP = {
   eip: '10.77.0.200',
   interface: null,
@@ -21,7 +21,7 @@ const KUBEVIP = {
   image: 'ghcr.io/kube-vip/kube-vip',
 } as const
 
-const Marked = z.object({
+const LabelledNode = z.object({
   metadata: z.object({ labels: z.record(z.string(), z.string()) }),
   spec: z.object({ taints: z.array(z.object({ key: z.string(), effect: z.string() })).default([]) }),
 })
@@ -35,7 +35,7 @@ describe('on a k3s server,', () => {
   const config = (): Promise<string> => sh('cat /etc/rancher/k3s/config.yaml')
 
   const settings = (): KubernetesSettings => {
-    const base = serverArguments('--disable=traefik', `--etcd-snapshot-dir=${ELSEWHERE}`)
+    const base = serverArguments('--disable=traefik', `--etcd-snapshot-dir=${CUSTOM_SNAPSHOT_DIR}`)
     return {
       ...base,
       server: { ...base.server, env: { K3S_TEST_MOTTO: 'one token' } },
@@ -97,7 +97,8 @@ describe('on a k3s server,', () => {
     ['node'],
     'label and taint rules are applied to the Node, including labels that a kubelet may not set',
     async () => {
-      const node = async () => Marked.parse(JSON.parse((await a.machine.raw('/api/v1/nodes/node-1')) ?? '{}'))
+      const node = async () =>
+        LabelledNode.parse(JSON.parse((await a.machine.raw('/api/v1/nodes/node-1')) ?? '{}'))
       await a.machine.until('all its labels', async () => {
         const { labels } = (await node()).metadata
         return labels['node-role.kubernetes.io/storage'] === 'true'
@@ -132,7 +133,7 @@ describe('on a k3s server,', () => {
       await a.until('its snapshot', ({ snapshot }) => snapshot === 'muster-1-abc')
       expect(a.problemCodes()).toEqual([])
       expect(await sh(`ls ${DATA}/server/db/snapshots`)).toMatch(/^muster-1-abc-node-1-/m)
-      expect(await sh(`ls ${ELSEWHERE} 2>/dev/null`)).toBe('')
+      expect(await sh(`ls ${CUSTOM_SNAPSHOT_DIR} 2>/dev/null`)).toBe('')
     },
   )
 

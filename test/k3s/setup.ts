@@ -5,9 +5,9 @@ import { testedK0s as k0s } from '../k0s/tested-program.ts'
 import { testedK3s } from './tested-program.ts'
 
 export async function setup(): Promise<void> {
-  const say = (line: string) => process.stderr.write(`${line}\n`)
-  await installMissing('lab', say)
-  if (testedK3s.has.includes('containerd')) await installMissing('pods', say)
+  const log = (line: string) => process.stderr.write(`${line}\n`)
+  await installMissing('lab', log)
+  if (testedK3s.has.includes('containerd')) await installMissing('pods', log)
   await findProgramForAll()
   for (const [name, { binary }] of [['k3s', testedK3s] as const, ['k0s', k0s] as const]) {
     const variable = `${name.toUpperCase()}_BIN`

@@ -5,12 +5,16 @@ import type { KubernetesOrder } from '../../src/core/plan/orders.ts'
 import type { DistributionNode } from './distribution-node.ts'
 import { type K3sMachine, TIMEOUT_MS } from './machines.ts'
 
-interface Asked {
+interface EtcdMemberLister {
   members(): Promise<readonly { readonly isLearner: boolean }[]>
 }
 
 /** Waits for `count` etcd voters, and expects at most one learner at any time. */
-export async function expectOneByOne(machine: Asked, count: number, log: () => string): Promise<void> {
+export async function expectOneByOne(
+  machine: EtcdMemberLister,
+  count: number,
+  log: () => string,
+): Promise<void> {
   const learners: number[] = []
   const poll = async (): Promise<boolean> => {
     const members = await machine.members()

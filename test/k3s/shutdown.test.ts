@@ -27,8 +27,8 @@ describeNeeds(['node'], 'in a cluster of three k3s servers and an agent, `muster
   let agent: LabHost
 
   const start = (host: LabHost) => host.startDaemon({ env: buttons.env })
-  const powerOn = async (...those: LabHost[]): Promise<void> => {
-    for (const host of those) {
+  const powerOn = async (...machines: LabHost[]): Promise<void> => {
+    for (const host of machines) {
       await cluster.lab.powerOn(host)
       await start(host)
     }
@@ -50,7 +50,7 @@ describeNeeds(['node'], 'in a cluster of three k3s servers and an agent, `muster
     expect(tookMs).toBeLessThan(1_000 * TIMEOUT_S)
     return result
   }
-  const untilAsUsual = async (): Promise<void> => {
+  const untilRecovered = async (): Promise<void> => {
     await expectOneCluster(cluster, hosts, 3)
     await untilView(hosts, 'no machine reports a shutdown', (view) =>
       [...view.values()].every(({ problems }) => !problems.some(({ code }) => code.startsWith('shutdown.'))),
@@ -104,7 +104,7 @@ describeNeeds(['node'], 'in a cluster of three k3s servers and an agent, `muster
       problems.some(({ code, message }) => code === 'shutdown.returning' && message.includes(server(0).name)),
     )
     await powerOn(server(1), server(0))
-    await untilAsUsual()
+    await untilRecovered()
     expect(buttons.off).toHaveLength(4)
     expect(await cordoned(server(0))).toEqual([server(2).name])
     expect((await list(server(0), 'pods')).map(({ metadata }) => metadata.name).sort()).toEqual([
@@ -132,7 +132,7 @@ describeNeeds(['node'], 'in a cluster of three k3s servers and an agent, `muster
       expect(stdout).toContain(`${leader.name} did not answer`)
       expect(exitCode).toBe(0)
       await powerOn(...hosts)
-      await untilAsUsual()
+      await untilRecovered()
       expect(buttons.off).toHaveLength(3)
       expect(await cordoned(other)).toEqual([])
     },

@@ -1,4 +1,4 @@
-/** The support archive has no secret of the cluster, although the test wrote each of them into the logs. */
+/** Writes the cluster's secrets into the logs, and checks that `muster logs` and `muster support` redact them all. */
 import { appendFileSync, cpSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -19,7 +19,7 @@ import { TIMEOUT_MS } from './machines.ts'
 import { describeNeeds } from './tested-program.ts'
 
 describeNeeds(['node'], 'with a k3s server and an agent,', () => {
-  const own = mkdtempSync(join(tmpdir(), 'muster-support-'))
+  const scratch = mkdtempSync(join(tmpdir(), 'muster-support-'))
   const password = 'correct-horse-battery-staple'
   let cluster: Cluster
   let server: LabHost
@@ -41,7 +41,7 @@ describeNeeds(['node'], 'with a k3s server and an agent,', () => {
   }
 
   beforeAll(async () => {
-    const key = join(own, 'operator.pem')
+    const key = join(scratch, 'operator.pem')
     cluster = await createK3sCluster({
       name: 'support',
       hosts: 2,
@@ -68,7 +68,7 @@ describeNeeds(['node'], 'with a k3s server and an agent,', () => {
     forbid('the key of the swarm', deriveKeys(parseToken(token)).psk.reveal())
     forbidKey('the operator’s key', readFileSync(key, 'utf8'))
     for (const host of lab.hosts) {
-      const copy = join(own, host.name)
+      const copy = join(scratch, host.name)
       for (const file of ['state', 'identity'])
         cpSync(join(host.place.stateDirectory, file), join(copy, file))
       const store = await openStateStore(copy, { version: LEVEL, parse: (value) => value })
@@ -107,11 +107,11 @@ describeNeeds(['node'], 'with a k3s server and an agent,', () => {
     }
   })
   afterAll(async () => {
-    rmSync(own, { recursive: true })
+    rmSync(scratch, { recursive: true })
     await cluster.lab.destroy()
   })
 
-  const expectNothingIn = (text: string): void => {
+  const expectNoSecretsIn = (text: string): void => {
     for (const [what, secret] of secrets) {
       expect(secret.length, what).toBeGreaterThan(15)
       expect(text.includes(secret), what).toBe(false)
@@ -119,12 +119,12 @@ describeNeeds(['node'], 'with a k3s server and an agent,', () => {
   }
 
   it('the agent reads the server’s k3s and muster logs, with secrets redacted', async () => {
-    const ran = await agent.muster(['logs', server.name, '--all', '--lines', '10000'])
-    expect(ran.exitCode, ran.stderr).toBe(0)
-    expect(ran.stdout).toContain('daemon.started')
-    expect(ran.stdout).toMatch(/ k3s +the last line$/m)
-    expect(ran.stdout).toContain('it is [secret], they say')
-    expectNothingIn(ran.stdout)
+    const result = await agent.muster(['logs', server.name, '--all', '--lines', '10000'])
+    expect(result.exitCode, result.stderr).toBe(0)
+    expect(result.stdout).toContain('daemon.started')
+    expect(result.stdout).toMatch(/ k3s +the last line$/m)
+    expect(result.stdout).toContain('it is [secret], they say')
+    expectNoSecretsIn(result.stdout)
   })
 
   it('`muster logs --k3s --follow` on the agent prints new lines of the server’s k3s log', async () => {
@@ -140,8 +140,8 @@ describeNeeds(['node'], 'with a k3s server and an agent,', () => {
   })
 
   it('the support archive contains the diagnostics of both machines, and no secrets', async () => {
-    const ran = await agent.muster(['support', '/run/lab/disk/archive.tar.gz'])
-    expect([ran.exitCode, ran.stdout]).toEqual([
+    const result = await agent.muster(['support', '/run/lab/disk/archive.tar.gz'])
+    expect([result.exitCode, result.stdout]).toEqual([
       0,
       'wrote /run/lab/disk/archive.tar.gz with the diagnostics of 2 machines',
     ])
@@ -166,6 +166,6 @@ describeNeeds(['node'], 'with a k3s server and an agent,', () => {
         expect(files.get(`${name}/${file}`)?.length, `${name}/${file}`).toBeGreaterThan(2)
     expect(files.get(`${server.name}/program.log`)).toContain('the last line')
     expect(files.get(`${server.name}/muster.log`)).toContain('daemon.started')
-    expectNothingIn([...files.values()].join('\n'))
+    expectNoSecretsIn([...files.values()].join('\n'))
   })
 })

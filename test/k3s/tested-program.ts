@@ -1,6 +1,6 @@
 /**
- * Which program the tests run on: the fake, or the real one in K3S_BIN=/path/to/k3s or K0S_BIN. Tests whose
- * needs it does not meet are listed as skipped.
+ * Selects the program under test: the fake by default, or the real binary that K3S_BIN or K0S_BIN points to. A test is
+ * listed as skipped if it requires a capability that the program lacks.
  */
 import { execFileSync } from 'node:child_process'
 import { constants } from 'node:fs'
@@ -12,9 +12,14 @@ import { leaveOut } from '../left-out.ts'
 import { TEST_LONG } from '../options.ts'
 
 /**
- * `node`: a kubelet, and so a Node. `containerd`: real containers. `fake`: failures can be injected.
- * `versions`: there is a next version. `rotation`: it can rotate tokens. `night`: long tests, TEST_LONG=1.
- * `images`: the release's images are there for its kubelets. `minor`: there is a next minor version.
+ * What a test can require:
+ * - `real` or `fake`: the program is the real one, or the fake, into which tests can inject failures.
+ * - `node`: machines run a kubelet, and so have a Node.
+ * - `containerd`: machines run real containers.
+ * - `images`: the release's container images are available.
+ * - `versions` and `minor`: a later version, or the next minor version, is available for upgrades.
+ * - `rotation`: the program supports token rotation.
+ * - `night`: long tests are enabled with TEST_LONG=1.
  */
 export type Capability =
   | 'real'
@@ -44,7 +49,10 @@ export interface TestedProgram {
 }
 
 type ServerArguments = Pick<TestedProgram, 'serverArguments' | 'settings'>
-const same = (...args: string[]): ServerArguments => ({ serverArguments: args, settings: { args } })
+const serverArgumentsOf = (...args: string[]): ServerArguments => ({
+  serverArguments: args,
+  settings: { args },
+})
 
 /**
  * With K3S_BIN, servers run without a kubelet, unless K3S_NODES=1 says that this machine can run containerd
@@ -54,7 +62,7 @@ const same = (...args: string[]): ServerArguments => ({ serverArguments: args, s
 export function testedProgram(
   env: NodeJS.ProcessEnv,
   name: 'K3S' | 'K0S',
-  alone: (binary: string) => ServerArguments,
+  argumentsWithoutKubelet: (binary: string) => ServerArguments,
   withKubelet: readonly string[] = [],
 ): TestedProgram {
   const binary = fileIn(env, `${name}_BIN`)
@@ -66,7 +74,7 @@ export function testedProgram(
       nextMinor: null,
       images: null,
       has: ['node', 'fake', 'versions', 'minor', 'rotation', ...night],
-      ...same(),
+      ...serverArgumentsOf(),
     }
   const next = fileIn(env, `${name}_BIN_NEXT`)
   const nextMinor = fileIn(env, `${name}_BIN_NEXT_MINOR`)
@@ -82,13 +90,20 @@ export function testedProgram(
   const images = fileIn(env, `${name}_IMAGES`, constants.R_OK)
   if (images !== null) more.push('images')
   if (env[`${name}_NODES`] === '1')
-    return { binary, next, nextMinor, images, has: ['node', 'containerd', ...more], ...same(...withKubelet) }
-  return { binary, next, nextMinor, images, has: more, ...alone(binary) }
+    return {
+      binary,
+      next,
+      nextMinor,
+      images,
+      has: ['node', 'containerd', ...more],
+      ...serverArgumentsOf(...withKubelet),
+    }
+  return { binary, next, nextMinor, images, has: more, ...argumentsWithoutKubelet(binary) }
 }
 
 export const testedK3s = testedProgram(process.env, 'K3S', withoutKubelet, [WITHOUT_PARTS])
 
-type Needing = (
+type ConditionalTest = (
   needs: readonly Capability[],
   name: string,
   test: (context: TestContext) => Promise<void>,
@@ -96,7 +111,7 @@ type Needing = (
 
 /** Defines a test that is skipped if a required capability is missing. */
 export const itNeedsOn =
-  (on: TestedProgram): Needing =>
+  (on: TestedProgram): ConditionalTest =>
   (needs, name, test) => {
     if (meets(on, needs, name)) it(name, test)
   }

@@ -22,7 +22,7 @@ describeNeeds(['node', 'rotation'], 'during a token rotation,', () => {
     ...more,
   })
   /** Runs the node with the old token, as before its rollout step. */
-  const waiting = (node: DistributionNode): void =>
+  const runWithOldToken = (node: DistributionNode): void =>
     node.apply(
       'run',
       orderOf(node, {
@@ -33,7 +33,7 @@ describeNeeds(['node', 'rotation'], 'during a token rotation,', () => {
         renews: false,
       }),
     )
-  const move = (node: DistributionNode): void =>
+  const runWithNewToken = (node: DistributionNode): void =>
     node.apply(
       'run',
       orderOf(node, {
@@ -46,7 +46,7 @@ describeNeeds(['node', 'rotation'], 'during a token rotation,', () => {
       }),
     )
   /** Returns the HTTP status of a request with these credentials. */
-  const asked = async (server: DistributionNode, user: string, path: string): Promise<string> => {
+  const httpStatus = async (server: DistributionNode, user: string, path: string): Promise<string> => {
     const { stdout } = await server.machine.host.exec([
       ...['curl', '-sk', '-o', '/dev/null', '-w', '%{http_code}', '-u', user],
       `https://127.0.0.1:6443${path}`,
@@ -78,7 +78,7 @@ describeNeeds(['node', 'rotation'], 'during a token rotation,', () => {
   afterAll(() => machines.lab.destroy())
 
   itNeeds([], 'k3s keeps its old server token until the rollout reaches the first server', async () => {
-    for (const node of [a, b, agent]) waiting(node)
+    for (const node of [a, b, agent]) runWithOldToken(node)
     for (const node of [a, b, agent]) await node.untilReady()
     expect(await a.machine.token()).toContain(serverPassword(SECRET, 1))
   })
@@ -87,12 +87,14 @@ describeNeeds(['node', 'rotation'], 'during a token rotation,', () => {
     [],
     'a k3s server that has completed its rollout step accepts the new server token and rejects the old tokens',
     async () => {
-      move(a)
+      runWithNewToken(a)
       await a.until('moved', ({ revision, ready }) => revision === 2 && ready)
       expect(await a.machine.token()).toContain(serverPassword(NEW, 1))
-      expect(await asked(a, `server:${serverPassword(SECRET, 1)}`, '/v1-k3s/server-bootstrap')).toBe('401')
-      expect(await asked(a, `server:${serverPassword(NEW, 1)}`, '/v1-k3s/server-bootstrap')).toBe('200')
-      expect(await asked(a, `node:${agentPassword(AGENT_SECRET, 1)}`, '/v1-k3s/readyz')).toBe('401')
+      expect(await httpStatus(a, `server:${serverPassword(SECRET, 1)}`, '/v1-k3s/server-bootstrap')).toBe(
+        '401',
+      )
+      expect(await httpStatus(a, `server:${serverPassword(NEW, 1)}`, '/v1-k3s/server-bootstrap')).toBe('200')
+      expect(await httpStatus(a, `node:${agentPassword(AGENT_SECRET, 1)}`, '/v1-k3s/readyz')).toBe('401')
     },
   )
 
@@ -113,15 +115,15 @@ describeNeeds(['node', 'rotation'], 'during a token rotation,', () => {
     ['fake'],
     'a k3s agent that the rollout has not reached yet switches to the new join token if the servers reject the old one',
     async () => {
-      move(b)
+      runWithNewToken(b)
       await b.until('moved', ({ revision, ready }) => revision === 2 && ready)
       await agent.machine.kill()
       agent.apply('run', orderOf(agent, { secret: null, agentSecret: AGENT_SECRET, renews: false }))
       const [pid] = await started(agent)
       expect(await agent.untilProblem('k3s.token-refused')).toMatch(/401|not authorized/)
-      // A refused agent keeps trying.
+      // The k3s agent does not exit when its token is rejected, but keeps retrying.
       expect(await agent.machine.pids()).toEqual([pid])
-      waiting(agent)
+      runWithOldToken(agent)
       await agent.untilReady()
       expect(agent.facts?.revision).toBe(1)
     },
@@ -132,14 +134,16 @@ describeNeeds(['node', 'rotation'], 'during a token rotation,', () => {
     'every k3s server rejects the old tokens once all machines have completed their rollout steps',
     async () => {
       for (const node of [b, agent]) {
-        move(node)
+        runWithNewToken(node)
         await node.until('moved', ({ revision, ready }) => revision === 2 && ready)
       }
       for (const server of [a, b]) {
-        expect(await asked(server, `server:${serverPassword(SECRET, 1)}`, '/v1-k3s/server-bootstrap')).toBe(
+        expect(
+          await httpStatus(server, `server:${serverPassword(SECRET, 1)}`, '/v1-k3s/server-bootstrap'),
+        ).toBe('401')
+        expect(await httpStatus(server, `node:${agentPassword(AGENT_SECRET, 1)}`, '/v1-k3s/readyz')).toBe(
           '401',
         )
-        expect(await asked(server, `node:${agentPassword(AGENT_SECRET, 1)}`, '/v1-k3s/readyz')).toBe('401')
       }
       for (const node of [a, b, agent]) {
         expect(node.output).not.toContain(serverPassword(NEW, 1))
@@ -151,7 +155,7 @@ describeNeeds(['node', 'rotation'], 'during a token rotation,', () => {
 
   itNeeds(
     [],
-    'all machines become ready again after each k3s server is killed twice and the whole cluster then loses power',
+    'all machines become ready with the new tokens after repeated k3s crashes and a cluster-wide power cut',
     async () => {
       // Restart twice: the first start reads the passwords from the datastore, and the second from the disk.
       for (const server of [a, a, b, b]) {
@@ -166,7 +170,7 @@ describeNeeds(['node', 'rotation'], 'during a token rotation,', () => {
       for (const { machine } of all) await machines.lab.powerOn(machine.host)
       for (const node of all) {
         node.start()
-        move(node)
+        runWithNewToken(node)
       }
       for (const node of all) await node.untilReady()
     },

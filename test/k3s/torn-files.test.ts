@@ -28,8 +28,8 @@ it.each([
     a.apply('stop', { clusterId })
     await a.until('it has ended', ({ running }) => !running)
     // Remove muster's marker too, because verified files are synced and a power cut cannot truncate them.
-    const tear = `cd /var/lib/rancher/k3s && rm -f data/current/.muster-checked && find ${files} -type f -print -exec truncate -s 0 {} +`
-    expect((await a.machine.host.exec(['sh', '-c', tear])).stdout).toContain('admin.kubeconfig')
+    const truncateScript = `cd /var/lib/rancher/k3s && rm -f data/current/.muster-checked && find ${files} -type f -print -exec truncate -s 0 {} +`
+    expect((await a.machine.host.exec(['sh', '-c', truncateScript])).stdout).toContain('admin.kubeconfig')
     a.apply('run', { clusterId })
     await a.untilReady()
     expect(a.facts?.clusterId).toBe(clusterId)

@@ -15,7 +15,7 @@ import { itNeeds, testedK3s } from './tested-program.ts'
 const ADDRESS = '10.77.9.9'
 const DATA = '/var/lib/rancher/k3s'
 const MAPS = '/api/v1/namespaces/default/configmaps'
-/** Longer than the shared address' lease, and than the elections of muster and etcd. */
+/** The disk stall lasts longer than the shared address's lease and the election timeouts of muster and etcd. */
 const STALL_S = 15
 const SWITCHES_SERVER = 'it connects through another server now'
 const KEEPS_EXPIRED = 'it has renewed its certificate, but still serves the expired certificate'
@@ -43,20 +43,20 @@ afterAll(async () => {
   await cluster.lab.destroy()
 })
 
-const authorities = (): string => pathOn(first, `${DATA}/server/tls`)
+const caDirectory = (): string => pathOn(first, `${DATA}/server/tls`)
 
-/** The real k3s keeps its serving certificate in the datastore, too. */
+/** Expires the copy of the serving certificate that the real k3s keeps in the datastore. */
 async function expireInDatastore(): Promise<void> {
   if (!testedK3s.has.includes('real')) return
   const path = '/api/v1/namespaces/kube-system/secrets/k3s-serving'
   const server = machineOf(cluster, first)
   const { data } = JSON.parse((await server.call('GET', path)).text)
-  const crt = await expiredBase64(data['tls.crt'], authorities())
+  const crt = await expiredBase64(data['tls.crt'], caDirectory())
   expect((await server.call('PATCH', path, { data: { 'tls.crt': crt } })).status).toBe(200)
 }
 
 async function expireOnDisks(): Promise<string[]> {
-  const all = await Promise.all(hosts.map((host) => expireAll(pathOn(host, DATA), authorities())))
+  const all = await Promise.all(hosts.map((host) => expireAll(pathOn(host, DATA), caDirectory())))
   for (const paths of all) expect(paths.length).toBeGreaterThan(0)
   return all.flat()
 }
@@ -79,7 +79,7 @@ async function expectRenewed(paths: readonly string[]): Promise<void> {
   await expectOneCluster(cluster, hosts, 3)
 }
 
-const endingsSince = (since: string, machines = hosts) =>
+const k3sStopsSince = (since: string, machines = hosts) =>
   machines.flatMap((host) => logged(host, 'datastore.ending').filter(({ at }) => at > since))
 
 itNeeds(
@@ -100,15 +100,15 @@ itNeeds(
     console.log(`${paths.length} certificates renewed, all ready after ${Date.now() - Date.parse(since)} ms`)
     await (await clientOn(first))('after')
     expect((await machineOf(cluster, first).call('GET', `${MAPS}/before`)).status).toBe(200)
-    expect(endingsSince(since, servers).filter(({ why }) => why !== KEEPS_EXPIRED)).toEqual([])
-    // An agent that starts before its server restarts k3s to switch to a server that answers sooner.
-    expect(endingsSince(since).filter(({ why }) => why !== KEEPS_EXPIRED && why !== SWITCHES_SERVER)).toEqual(
-      [],
-    )
+    expect(k3sStopsSince(since, servers).filter(({ why }) => why !== KEEPS_EXPIRED)).toEqual([])
+    // If an agent starts before its server, muster may restart the agent's k3s to switch to another server.
+    expect(
+      k3sStopsSince(since).filter(({ why }) => why !== KEEPS_EXPIRED && why !== SWITCHES_SERVER),
+    ).toEqual([])
   },
 )
 
-// The real k3s 1.36.3 had this failure in one of six starts with expired certificates.
+// The real k3s 1.36.3 fails in this way in about one of six starts with expired certificates.
 itNeeds(
   ['fake'],
   'muster restarts k3s if k3s cannot connect to its own API because of an expired certificate',
@@ -123,7 +123,7 @@ itNeeds(
     await cluster.lab.powerOn(first)
     await first.startDaemon({ env: buttons.env })
     await expectOneCluster(cluster, hosts, 3)
-    expect(endingsSince(since).filter(({ why }) => why === KEEPS_EXPIRED)).toHaveLength(1)
+    expect(k3sStopsSince(since).filter(({ why }) => why === KEEPS_EXPIRED)).toHaveLength(1)
   },
 )
 
@@ -149,11 +149,11 @@ itNeeds([], 'the shared address moves away from a server whose Kubernetes API se
 
 itNeeds([], 'muster restarts k3s if both k3s and etcd are frozen with SIGSTOP', async () => {
   const since = new Date().toISOString()
-  // The fake's etcd is a process of its own.
+  // The fake k3s runs etcd as a separate process.
   const pids = [...(await machineOf(cluster, first).pids()), ...(await first.processes('etcd'))]
   for (const pid of pids) signal(pid, 'SIGSTOP')
   await expect
-    .poll(() => endingsSince(since), { timeout: HUNG_MS + TIMEOUT_MS, interval: 1_000 })
+    .poll(() => k3sStopsSince(since), { timeout: HUNG_MS + TIMEOUT_MS, interval: 1_000 })
     .toMatchObject([{ why: expect.stringContaining('it hangs') }])
   await expectOneCluster(cluster, hosts, 3)
 })
@@ -166,7 +166,7 @@ itNeeds([], 'a temporary disk I/O stall on the leader causes no k3s restart or f
   const write = await clientOn(other)
   const before = (await historyOf(other)).at(-1)?.index ?? 0
   const since = new Date().toISOString()
-  // A change of the plan makes the leader's core wait for its disk, too.
+  // Change the plan during the stall, so that the leader's consensus loop also blocks on the disk.
   const [, changed] = await Promise.all([
     cluster.lab.stallDisk(leader, STALL_S),
     other.muster(['config', 'set', 'failover_after', '7s', '--yes']),
@@ -176,7 +176,7 @@ itNeeds([], 'a temporary disk I/O stall on the leader causes no k3s restart or f
   await expectOneCluster(cluster, hosts, 3)
   await untilAddressHolder(servers)
   expect((await machineOf(cluster, leader).call('GET', `${MAPS}/during-a-stall`)).status).toBe(200)
-  expect(endingsSince(since)).toEqual([])
+  expect(k3sStopsSince(since)).toEqual([])
   const causes = (await historyOf(other)).flatMap(({ index, cause }) => (index > before ? cause : []))
   expect(causes.filter((cause) => cause !== 'lead' && cause !== 'configured')).toEqual([])
   // Without a kubelet, the other machines see only the unreachable daemon, and may start a failover.
@@ -192,7 +192,7 @@ itNeeds(
     const since = new Date().toISOString()
     await expectRenewed(await expireOnDisks())
     console.log(`all ready after ${Date.now() - Date.parse(since)} ms`)
-    expect(endingsSince(since).filter(({ why }) => why !== KEEPS_EXPIRED)).toHaveLength(hosts.length)
+    expect(k3sStopsSince(since).filter(({ why }) => why !== KEEPS_EXPIRED)).toHaveLength(hosts.length)
     await (await clientOn(first))('after-the-jump')
   },
 )

@@ -20,7 +20,7 @@ export class UpgradeSite {
   /** The names of the machines that have rebooted since the last upgrade began. */
   readonly rebooted = new Set<string>()
   readonly cluster: Cluster
-  /** Deletes the baseline at each boot, as if the previous image had muster 0.3.0. */
+  /** Whether each boot deletes the serving checks' baseline, as if the previous image had muster 0.3.0. */
   dropsBaseline = false
   #router: LabHost | null = null
   #origin: OriginServer | null = null
@@ -88,7 +88,7 @@ export class UpgradeSite {
     })
   }
 
-  /** @returns the image argument of the command */
+  /** Publishes an image, starts an upgrade to it, and returns the image argument of `muster upgrade`. */
   async upgrade(version: string, ...flags: string[]): Promise<string> {
     this.#origin ??= await OriginServer.start(this.cluster.lab)
     const image = this.#makeImage(version)
@@ -99,7 +99,7 @@ export class UpgradeSite {
     return argument
   }
 
-  /** @param target a part of the rollout's target */
+  /** Waits until the rollout whose target contains `target` is no longer running, and returns the rollout. */
   outcome(target: string): Promise<StatusRollout> {
     return this.until(
       `the rollout of ${target} ends`,
@@ -120,7 +120,10 @@ export class UpgradeSite {
     expect(nodes.filter(({ state }) => state !== 'waiting')).toMatchObject([{ state: 'changing' }])
   }
 
-  /** The deadline is shortened only once the failure shows, so a slow boot cannot cause the fallback. */
+  /**
+   * Expects that one machine tries the image and falls back. The health deadline is shortened only after the failure
+   * appears, so that a slow boot cannot cause the fallback.
+   */
   async expectFallback(version: string, failure: RegExp, lastingMs: number): Promise<void> {
     await this.untilFailing(version, failure, lastingMs)
     await this.muster('rollout', 'limit', '--health-deadline', '30s', '--yes')

@@ -17,7 +17,7 @@ interface Site {
 const inTill = ({ kubectl }: Site, script: string) =>
   kubectl('exec', 'deploy/till', '--', 'sh', '-ec', script)
 
-/** Leaves 2 GB of data in the folder `photos` of the test app's volume. */
+/** Writes 2 GB to `photos` in the app's volume, and expects no failed requests during the volume's backup. */
 export async function backsUpWithoutFailedCalls(site: Site): Promise<void> {
   const { lab, hosts, kubectl, muster } = site
   await muster(`app apply ${lab.share('example.yaml', EXAMPLE_APP)} --yes`)

@@ -27,14 +27,14 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
   let server: LabHost
   let agent: LabHost
 
-  async function form(hosts: readonly LabHost[]): Promise<void> {
+  async function formCluster(hosts: readonly LabHost[]): Promise<void> {
     await startAll(hosts)
     server = (await serversOf(cluster, hosts))[0]?.host ?? expect.fail('one is a server')
     agent = hosts.find((host) => host !== server) ?? expect.fail('one is an agent')
   }
   const sh = (host: LabHost, script: string) => succeeds(host.exec(['sh', '-ec', script]))
-  const tries = (line: string) => server.muster(line.split(' '), { timeoutMs: TIMEOUT_MS })
-  const muster = (line: string) => succeeds(tries(line))
+  const tryMuster = (line: string) => server.muster(line.split(' '), { timeoutMs: TIMEOUT_MS })
+  const muster = (line: string) => succeeds(tryMuster(line))
   const write = (host: LabHost, text: string) =>
     sh(host, `mkdir -p ${PATH}; echo ${text} > ${PATH}/books; sync -f ${PATH}`)
   const books = (host: LabHost) => sh(host, `cat ${PATH}/books || true`)
@@ -43,7 +43,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     (await statusOf(server)).problems.flatMap(({ code }) => (/^volume\.(?!set-aside)/.test(code) ? code : []))
   const annotate = (annotations: object) =>
     callApi(server, 'PATCH', `${CLAIMS}/till`, { body: { metadata: { annotations } } })
-  async function comeBack(host: LabHost): Promise<void> {
+  async function powerOnAndWait(host: LabHost): Promise<void> {
     await cluster.lab.powerOn(host)
     await host.startDaemon()
     await serversOf(cluster, [server, agent])
@@ -56,7 +56,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
       more: { remote: {}, backups: { folder: '/var/lib/usb' } },
     })
     for (const host of cluster.lab.hosts) await sh(host, 'mkdir /var/lib/usb; sync -f /var/lib/usb')
-    await form(cluster.lab.hosts)
+    await formCluster(cluster.lab.hosts)
     for (const host of cluster.lab.hosts) await cluster.lab.sync(host)
   })
   afterAll(() => cluster.lab.destroy())
@@ -75,7 +75,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect((await agent.muster(['volume', 'list', 'till'])).stderr).toContain('run the command on a server')
   })
 
-  it('is not reported by `muster status` as missing from the backup just because the server’s daemon has restarted', async () => {
+  it('is never shown as "not in the backup" by `muster status` after the server’s daemon restarts', async () => {
     await server.stop()
     await server.startDaemon()
     let output = ''
@@ -88,8 +88,10 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     const monday = new Date((await till()).backup?.at ?? 0).toISOString()
     await write(agent, 'tuesday')
     await muster('volume save till')
-    expect((await tries('volume restore till --at 2d --yes')).stderr).toContain('is that old')
-    expect((await tries('volume restore till --on nowhere --yes')).stderr).toContain('no machine is called')
+    expect((await tryMuster('volume restore till --at 2d --yes')).stderr).toContain('is that old')
+    expect((await tryMuster('volume restore till --on nowhere --yes')).stderr).toContain(
+      'no machine is called',
+    )
     await muster(`volume restore default/till --at ${monday} --yes`)
     expect(await sh(agent, `cat ${PATH}/books ${PATH}.aside-*/books`)).toBe('monday\ntuesday')
   })
@@ -100,10 +102,10 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     await write(agent, 'stale')
     await cluster.lab.powerOff(agent)
     await expect.poll(till, SOON).toMatchObject({ isAlive: false })
-    expect((await tries('volume move till --yes')).stderr).toContain('which is unreachable')
+    expect((await tryMuster('volume move till --yes')).stderr).toContain('which is unreachable')
     await muster('volume restore till --yes')
     expect([await books(server), (await till()).machine]).toEqual(['wednesday', server.name])
-    await comeBack(agent)
+    await powerOnAndWait(agent)
     await expect.poll(() => books(agent), SOON).toBe('')
     expect(await sh(agent, `cat ${PATH}.aside-*/books`)).toContain('stale')
   })
@@ -123,7 +125,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
       }
       await callApi(server, 'POST', '/api/v1/namespaces/default/pods', { body: pod })
       const volume = async () => (await callApi(server, 'GET', '/api/v1/persistentvolumes/pvc-till')).status
-      const cancelled = tries(`volume move till --to ${agent.name} --yes`)
+      const cancelled = tryMuster(`volume move till --to ${agent.name} --yes`)
       await expect.poll(volume, SOON).toBe(404)
       await expect
         .poll(async () => (await till()).order?.progress, SOON)
@@ -139,9 +141,9 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
         200,
       ])
       await muster('volume save till')
-      const superseded = tries(`volume move till --to ${agent.name} --yes`)
+      const superseded = tryMuster(`volume move till --to ${agent.name} --yes`)
       await expect.poll(volume, SOON).toBe(404)
-      const restoring = tries('volume restore till --yes')
+      const restoring = tryMuster('volume restore till --yes')
       expect((await superseded).stderr).toContain('cancelled by a restore')
       await muster('volume cancel till')
       expect([(await restoring).stderr, await volume()]).toEqual([
@@ -150,10 +152,10 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
       ])
       await expect.poll(() => sh(agent, `ls ${dirname(PATH)}/.muster`), SOON).toBe('')
       await write(server, 'thursday night')
-      const moving = tries(`volume move till --to ${agent.name} --yes`)
+      const moving = tryMuster(`volume move till --to ${agent.name} --yes`)
       await expect.poll(volume, SOON).toBe(404)
       await Promise.all([cluster.lab.powerOff(server), moving])
-      await comeBack(server)
+      await powerOnAndWait(server)
       await expect
         .poll(till, SOON)
         .toMatchObject({ machine: server.name, order: null, outcome: { ok: false } })
@@ -172,15 +174,16 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     await muster('volume save till')
     const laptop = await cluster.lab.addHost()
     const env = { MUSTER_CONTEXTS: `${DISK_PATH}/contexts.yaml` }
-    const type = (line: string) => succeeds(laptop.muster(line.split(' '), { env, timeoutMs: TIMEOUT_MS }))
-    await muster(`operator add ${await type(`operator new ${DISK_PATH}/key.pem`)} --yes`)
-    await type(`context add shop ${agent.address} ${server.address} --key ${DISK_PATH}/key.pem --yes`)
-    await type(`--cluster shop volume get till . --output ${DISK_PATH}/copy`)
+    const onLaptop = (line: string) =>
+      succeeds(laptop.muster(line.split(' '), { env, timeoutMs: TIMEOUT_MS }))
+    await muster(`operator add ${await onLaptop(`operator new ${DISK_PATH}/key.pem`)} --yes`)
+    await onLaptop(`context add shop ${agent.address} ${server.address} --key ${DISK_PATH}/key.pem --yes`)
+    await onLaptop(`--cluster shop volume get till . --output ${DISK_PATH}/copy`)
     expect(await sh(laptop, `cat ${DISK_PATH}/copy/books`)).toBe('thursday')
-    await type(`--cluster shop volume restore till --on ${server.name} --yes`)
+    await onLaptop(`--cluster shop volume restore till --on ${server.name} --yes`)
     expect(await books(server)).toBe('thursday')
-    await type(`--cluster shop volume move till --to ${agent.name} --yes`)
-    expect(await type('--cluster shop volume list')).toMatch(new RegExp(`default/till +${agent.name}`))
+    await onLaptop(`--cluster shop volume move till --to ${agent.name} --yes`)
+    expect(await onLaptop('--cluster shop volume list')).toMatch(new RegExp(`default/till +${agent.name}`))
   })
 
   it('triggers an event and is counted in the metric muster_volumes_late if its backup is overdue', async () => {
@@ -198,18 +201,20 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect(await metrics()).toContain('muster_volumes_late 0')
   })
 
-  it('gets a separate status problem for an invalid backup annotation, a missing off-site backup folder and an unexpectedly replaced data directory', async () => {
+  it('has a problem reported if its backup annotation is invalid, its backup folder is missing or its data directory was replaced', async () => {
     await write(agent, 'thursday')
     await muster('volume save till')
     await annotate({ 'muster.dev/backup': 'lvie' })
     await sh(server, 'mv /var/lib/usb /var/lib/unplugged')
-    expect((await tries('volume save till')).exitCode).toBe(1)
+    expect((await tryMuster('volume save till')).exitCode).toBe(1)
     expect(await problems()).toEqual(['volume.annotation.default/till', 'volume.not-copied.default/till'])
     await annotate({ 'muster.dev/backup': null })
 
     // Simulate a new disk, on which the kubelet has created an empty directory.
     await sh(agent, `rm -r ${PATH}/../.muster ${PATH}/books`)
-    expect((await tries('volume save till')).stderr).toContain('is not the directory that was saved before')
+    expect((await tryMuster('volume save till')).stderr).toContain(
+      'is not the directory that was saved before',
+    )
     expect(await problems()).toContain('volume.failed.default/till')
     await muster('volume restore till --yes')
     expect(await books(agent)).toBe('thursday')
@@ -222,11 +227,13 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
   it('is reported as volume.shrunk if a backup finds the volume empty, and `volume restore` then defaults to the last non-empty backup', async () => {
     const emptyAndSave = async () => {
       await sh(agent, `rm ${PATH}/books`)
-      expect((await tries('volume save till')).stderr).toContain('almost empty')
+      expect((await tryMuster('volume save till')).stderr).toContain('almost empty')
       expect(await problems()).toEqual(['volume.shrunk.default/till'])
     }
     await emptyAndSave()
-    expect((await tries('volume restore till --yes')).stderr).toContain('a newer backup that is almost empty')
+    expect((await tryMuster('volume restore till --yes')).stderr).toContain(
+      'a newer backup that is almost empty',
+    )
     expect(await books(agent)).toBe('thursday')
     await emptyAndSave()
     await muster('volume save till --accept-size')
@@ -242,7 +249,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     )
     // Deleting the record of the last daily check makes the next check due immediately.
     expect(await callApi(server, 'DELETE', RECORD)).toMatchObject({ status: 200 })
-    expect((await tries('volume save till')).stderr).toContain('cannot be read back')
+    expect((await tryMuster('volume save till')).stderr).toContain('cannot be read back')
     expect(await problems()).toEqual(['volume.damaged.default/till'])
     await sh(server, `mv ${repository} /var/lib/rotten`)
     await muster('volume save till')
@@ -258,8 +265,8 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
       recursive: true,
     })
     await Promise.all([server, agent].map((host) => cluster.lab.powerOff(host)))
-    await form([await cluster.lab.addHost(), await cluster.lab.addHost()])
-    const preview = async () => (await tries(`snapshot recover ${FOLDER}/last.backup --dry-run`)).stderr
+    await formCluster([await cluster.lab.addHost(), await cluster.lab.addHost()])
+    const preview = async () => (await tryMuster(`snapshot recover ${FOLDER}/last.backup --dry-run`)).stderr
     expect(await preview()).toMatch(/default\/till: no backup.*\/var\/lib\/usb does not exist/s)
     await sh(server, `cp -a ${FOLDER} /var/lib/usb`)
     expect(await preview()).toMatch(

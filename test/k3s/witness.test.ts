@@ -16,20 +16,20 @@ itNeeds(
     const rules = [{ names: ['*-3'], taints: ['witness:NoSchedule'] }]
     const cluster = await createK3sCluster({ name: 'k3s-witness', hosts: 3, settings: { rules } })
     test.onTestFinished(() => cluster.lab.destroy())
-    const [left, lost, witness] = [cluster.host(1), cluster.host(2), cluster.host(3)]
+    const [survivor, lost, witness] = [cluster.host(1), cluster.host(2), cluster.host(3)]
     await startAll(cluster.lab.hosts)
     await expectOneCluster(cluster, cluster.lab.hosts, 3)
     const taintsOf = async (name: string): Promise<unknown[]> =>
-      JSON.parse((await callAs(left, ADMINS.k3s, 'GET', `/api/v1/nodes/${name}`)).text).spec.taints ?? []
+      JSON.parse((await callAs(survivor, ADMINS.k3s, 'GET', `/api/v1/nodes/${name}`)).text).spec.taints ?? []
     expect(await taintsOf(witness.name)).toContainEqual(expect.objectContaining(TAINT))
-    expect(await taintsOf(left.name)).not.toContainEqual(expect.objectContaining(TAINT))
+    expect(await taintsOf(survivor.name)).not.toContainEqual(expect.objectContaining(TAINT))
 
     await cluster.lab.powerOff(lost)
     let tries = 0
     const writes = async (): Promise<boolean> => {
       const map = { metadata: { name: `written-${tries++}` } }
       const answer = await callAs(
-        left,
+        survivor,
         ADMINS.k3s,
         'POST',
         '/api/v1/namespaces/default/configmaps',

@@ -33,7 +33,7 @@ it('with cgroup v2, the test lab creates a simulated machine’s cgroup at the r
 })
 
 it('destroying a test lab removes the cgroups of its simulated machines, including child cgroups', async () => {
-  const ofLabs = () => globSync('/sys/fs/cgroup/**/lab-*/of-a-pod')
+  const podCgroups = () => globSync('/sys/fs/cgroup/**/lab-*/of-a-pod')
   const program = { argv: ['/bin/false'], bundle: null }
   const lab = await createLab({ name: 'cgroups', hosts: 1, config: '', program })
   const [host] = lab.hosts
@@ -47,7 +47,7 @@ it('destroying a test lab removes the cgroups of its simulated machines, includi
     '-c',
     'for d in $(dirname $(find /sys/fs/cgroup -maxdepth 2 -name cgroup.procs)); do mkdir $d/of-a-pod; done',
   ])
-  expect(ofLabs()).not.toEqual([])
+  expect(podCgroups()).not.toEqual([])
   await lab.destroy()
-  expect(ofLabs()).toEqual([])
+  expect(podCgroups()).toEqual([])
 })

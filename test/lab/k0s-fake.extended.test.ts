@@ -8,7 +8,7 @@ import { putFile, useSharedDirectory } from '../directories.ts'
 
 const root = useSharedDirectory()
 const k0s = join(root, 'k0s')
-const own = ['--data-dir', join(root, 'data'), '--status-socket', join(root, 'status.sock')]
+const pathFlags = ['--data-dir', join(root, 'data'), '--status-socket', join(root, 'status.sock')]
 
 beforeAll(async () => {
   await installK0s(k0s, { version: 'v1.36.1+k0s.0' })
@@ -33,29 +33,31 @@ describe('the fake k0s', () => {
     ['worker', 'server', 'wrong token type controller-bootstrap, expected type: kubelet-bootstrap'],
   ] as const)(
     'refuses to start as a %s if its join token is for a different role',
-    async (command, role, words) => {
+    async (command, role, message) => {
       const file = join(root, `token-of-${role}`)
       const token = bootstrapToken(role, new Uint8Array(32).fill(7), 1)
       writeFileSync(file, joinToken(role, '127.0.0.1', 'an authority', token))
-      const { exitCode, stderr } = await run(command, ...own, '--token-file', file)
+      const { exitCode, stderr } = await run(command, ...pathFlags, '--token-file', file)
       expect(exitCode).toBe(1)
-      expect(stderr).toContain(`Error: ${words}`)
+      expect(stderr).toContain(`Error: ${message}`)
     },
   )
 
   it('fails to start if the token file is empty or missing', async () => {
     const file = putFile(join(root, 'empty'), '')
-    expect((await run('controller', ...own, '--token-file', file)).stderr).toContain('is empty')
-    expect((await run('controller', ...own, '--token-file', join(root, 'none'))).stderr).toContain(
+    expect((await run('controller', ...pathFlags, '--token-file', file)).stderr).toContain('is empty')
+    expect((await run('controller', ...pathFlags, '--token-file', join(root, 'none'))).stderr).toContain(
       'not found',
     )
   })
 
   it('refuses to create tokens, backups or a kubeconfig while it is not running', async () => {
-    expect((await run('token', 'create', ...own, '--role', 'worker')).stderr).toContain('k0s not running')
-    expect((await run('status', ...own)).stderr).toContain('k0s not running')
-    expect((await run('backup', ...own, '--save-path', root)).stderr).toContain('k0s not running')
-    expect((await run('kubeconfig', 'admin', ...own)).stderr).toContain(
+    expect((await run('token', 'create', ...pathFlags, '--role', 'worker')).stderr).toContain(
+      'k0s not running',
+    )
+    expect((await run('status', ...pathFlags)).stderr).toContain('k0s not running')
+    expect((await run('backup', ...pathFlags, '--save-path', root)).stderr).toContain('k0s not running')
+    expect((await run('kubeconfig', 'admin', ...pathFlags)).stderr).toContain(
       'not found, check if the control plane',
     )
   })

@@ -62,10 +62,10 @@ describe('the fake k3s', () => {
     ['v1.35.1+k3s1', ': not authorized'],
   ])(
     'prints the error of the real k3s %s for a rejected join token, and muster recognises that error',
-    async (version, words) => {
-      const { exitCode, stderr } = await joined(version, {})
+    async (version, message) => {
+      const { exitCode, stderr } = await tryJoin(version, {})
       expect(exitCode).toBe(1)
-      expect(stderr).toContain(words)
+      expect(stderr).toContain(message)
       expect(k3sExitReason(stderr).cause).toBe('token-refused')
     },
   )
@@ -85,7 +85,7 @@ describe('the fake k3s', () => {
         ServiceIPRange: '10.43.0.0/16',
       }
       const members = [{ name: 'ada-0123abcd', peerURLs: ['https://10.77.9.9:2380'] }]
-      const { exitCode, stderr } = await joined(version, {
+      const { exitCode, stderr } = await tryJoin(version, {
         '/v1-k3s/config': critical,
         '/v1-k3s/server-bootstrap': await makeAuthorities(),
         '/db/info': { members },
@@ -100,9 +100,9 @@ it('the fake k3s v1.35.1 exits if its etcd data contains no CA certificates, and
   const directory = join(root, 'half')
   saveAuthorities(join(directory, 'server'), await makeAuthorities())
   mkdirSync(join(directory, 'server/db/etcd/member/wal'), { recursive: true })
-  const own = [`--data-dir=${directory}`, `--config=${join(root, 'none')}`, '--token=secret']
+  const flags = [`--data-dir=${directory}`, `--config=${join(root, 'none')}`, '--token=secret']
   const program = await installK3s(join(directory, 'k3s'), { version: 'v1.35.1+k3s1' })
-  const { exitCode, stderr } = await execa(program, ['server', ...own], {
+  const { exitCode, stderr } = await execa(program, ['server', ...flags], {
     reject: false,
     env,
     extendEnv: false,
@@ -112,7 +112,7 @@ it('the fake k3s v1.35.1 exits if its etcd data contains no CA certificates, and
 })
 
 /** Joins a server that gives these responses, and rejects the token for all other requests. */
-async function joined(version: string, answers: Readonly<Record<string, object>>) {
+async function tryJoin(version: string, answers: Readonly<Record<string, object>>) {
   const authority = await createAuthority('k3s-server-ca')
   const { crt, key } = await sign(authority, { commonName: 'k3s', hosts: ['127.0.0.1'], uses: ['server'] })
   const refusal = { kind: 'Status', message: 'not authorized', code: 401 }

@@ -54,7 +54,7 @@ describe('the test lab of simulated machines', () => {
     const start = performance.now()
     await lab.powerOn(three)
     const upSeconds = Number((await text(three, 'cat', '/proc/uptime')).split(' ')[0])
-    // Its clock's offset is in whole seconds.
+    // The offset of the machine's boot clock is in whole seconds, so allow one extra second.
     expect(upSeconds).toBeLessThanOrEqual((performance.now() - start) / 1_000 + 1)
   })
 
@@ -66,7 +66,7 @@ describe('the test lab of simulated machines', () => {
     }
   })
 
-  it('shows a machine only its own processes, interfaces and sockets', async () => {
+  it('shows a machine only its own processes, network interfaces and /run directory', async () => {
     expect((await text(one, 'ls', '/sys/class/net')).split(/\s+/)).toEqual(['eth0', 'lo'])
     await text(one, 'touch', '/run/only-here')
     expect((await two.exec(['ls', '/run/only-here'])).exitCode).not.toBe(0)
@@ -151,7 +151,7 @@ describe('the test lab of simulated machines', () => {
     await until('it is on the network again', () => reaches(one, two))
   })
 
-  it('leaves no files, processes or mounts behind', async () => {
+  it('leaves no files, processes or mounts behind when it is destroyed', async () => {
     const other = await createLab({ name: 'leaves', hosts: 2, config: 'x\n', program: IDLE })
     const second = other.hosts[1]
     second?.spawn(['sleep', '4242'])

@@ -42,13 +42,13 @@ function narrate(...polls: readonly (readonly [LabHost, StatusDocument | null])[
     .filter((line) => line !== '')
 }
 
-const quiet = [
+const initialPolls = [
   [two, status('id-two')],
   [one, status('id-one')],
 ] as const
 
 it('the demo’s progress log prints no new line for a machine whose status has not changed', () => {
-  const lines = narrate(...quiet, [one, status('id-one')])
+  const lines = narrate(...initialPolls, [one, status('id-one')])
   expect(lines).toHaveLength(2)
   expect(lines[1]).toBe(
     '   1.00 s  node-1    is up as …id-one, finds node-2, holds genesis cccccccccccc, is server 10.0.0.1,' +
@@ -58,10 +58,10 @@ it('the demo’s progress log prints no new line for a machine whose status has 
 
 it('the demo’s progress log prints the start and end of a lasting problem, but omits a problem that appears in only one status poll', () => {
   const unhealthy = status('id-one', { problems: [unresponsive] })
-  expect(narrate(...quiet, [one, unhealthy], [one, status('id-one')]).slice(2)).toEqual([])
+  expect(narrate(...initialPolls, [one, unhealthy], [one, status('id-one')]).slice(2)).toEqual([])
   expect(
     narrate(
-      ...quiet,
+      ...initialPolls,
       [one, unhealthy],
       [one, unhealthy],
       [one, unhealthy],
@@ -91,7 +91,7 @@ it('the demo’s progress log prints one "waits for" line, not one per machine, 
 
 it('the demo’s progress log prints "answers again" and the changed status fields when an unreachable machine returns', () => {
   const moved = status('id-one', { self: { ...status('id-one').self, stage: 'meshing' } })
-  expect(narrate(...quiet, [one, null], [one, moved]).slice(2)).toEqual([
+  expect(narrate(...initialPolls, [one, null], [one, moved]).slice(2)).toEqual([
     '   2.00 s  node-1    does not answer',
     '   3.00 s  node-1    answers again → meshing',
   ])

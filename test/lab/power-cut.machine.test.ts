@@ -1,4 +1,4 @@
-/** The lab's power cut itself, without muster. Every test that cuts the power relies on it. */
+/** Tests the lab's simulated power cut, without muster. Every test that cuts the power relies on it. */
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
@@ -27,7 +27,7 @@ const sh = async (on: LabHost, script: string): Promise<string> =>
 it.each([DISK_PATH, '/etc', '/var/lib'])(
   'a simulated power cut of a test machine keeps data written under %s only if the data was synced to disk',
   async (path) => {
-    // Any program on this computer may sync all file systems between the write and the cut.
+    // Retry, because any program on the host may sync all file systems between the write and the power cut.
     const left = await until('a power cut loses data', async () => {
       await sh(host, `cd ${path}; rm -f a b; echo unsynced > a; echo synced > b; sync b`)
       await lab.powerOff(host)
@@ -59,7 +59,7 @@ it('a clean shutdown of a simulated test machine keeps data that was not yet syn
 })
 
 it('the power cut simulation protects the host by refusing to shut down any file system outside the test machine’s own loop device', async () => {
-  // On the neighbour's disk, so that a broken guard does this computer no harm.
+  // Use a directory on another lab machine's disk, so that a broken guard cannot harm the host.
   const notMounted = join(neighbour.place.stateDirectory, '../not-mounted')
   mkdirSync(notMounted)
   await expect(new Disk(notMounted).stop()).rejects.toThrow('is not on the loop device')

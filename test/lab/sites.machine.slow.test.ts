@@ -13,7 +13,7 @@ const IDLE: MusterProgram = { argv: ['sh', '-c', 'exec sleep 1000'], bundle: nul
  * A server that replies with the client's observed address. Over UDP, it replies first from port 7001, which the
  * client has not contacted, and then from port 7000. Over TCP, it also reports the number of datagrams received.
  */
-const MIRROR = `
+const ECHO_SERVER = `
 const [own, other] = [0, 1].map((more) => require('dgram').createSocket('udp4').bind(7000 + more))
 let heard = 0
 own.on('message', (_, { address, port }) => {
@@ -30,7 +30,7 @@ for (const port of [443, 7946]) require('net').createServer((socket) => {
 `
 
 /** A client that asks from UDP port 51871, then over TCP. The UDP replies arrive before the TCP replies. */
-const ASK = `
+const ECHO_CLIENT = `
 const [port, ...mirrors] = process.argv.slice(1)
 const socket = require('dgram').createSocket('udp4').bind(51871)
 const udp = {}
@@ -49,8 +49,8 @@ socket.on('listening', async () => {
 })
 `
 
-interface Seen {
-  /** By the address from which the answer came. */
+interface ObservedAddresses {
+  /** Maps the source address of each UDP reply to the client address that the server observed. */
   readonly udp: Readonly<Record<string, string>>
   readonly tcp: readonly { readonly seen: string; readonly heard: number }[]
 }
@@ -65,17 +65,17 @@ describe('the test lab’s simulated multi-site network', () => {
     if (found === undefined) throw new Error(`no host ${index}`)
     return found
   }
-  const ask = async (from: number, port = 7946, mirrors = [1, 2]): Promise<Seen> => {
-    const addresses = mirrors.map((index) => host(index).address)
+  const probe = async (from: number, port = 7946, echoServers = [1, 2]): Promise<ObservedAddresses> => {
+    const addresses = echoServers.map((index) => host(index).address)
     const { stdout, stderr } = await host(from).exec([
       process.execPath,
       '-e',
-      ASK,
+      ECHO_CLIENT,
       String(port),
       ...addresses,
     ])
     expect(stderr).toBe('')
-    return JSON.parse(stdout) as Seen
+    return JSON.parse(stdout) as ObservedAddresses
   }
   const connects = async (from: number, address: string, port = 7946): Promise<boolean> =>
     (await host(from).exec(['timeout', '2', 'bash', '-c', `exec 3<>/dev/tcp/${address}/${port}`]))
@@ -94,7 +94,7 @@ describe('the test lab’s simulated multi-site network', () => {
       { nat: 'port-changing', machines: [10] },
     ])
     lab = await createLab({ name: 'sites', hosts: 10, config: 'x\n', program: IDLE, topology: sites })
-    for (const index of [1, 2, 4]) host(index).spawn([process.execPath, '-e', MIRROR])
+    for (const index of [1, 2, 4]) host(index).spawn([process.execPath, '-e', ECHO_SERVER])
     await until('the echo servers answer', async () => {
       const listen = await Promise.all([1, 2, 4].map((index) => host(index).exec(['ss', '-ltn'])))
       return listen.every(({ stdout }) => stdout.includes(':7946') && stdout.includes(':443'))
@@ -108,7 +108,7 @@ describe('the test lab’s simulated multi-site network', () => {
   })
 
   it('has a full-cone NAT that uses one public port and lets in packets from any sender', async () => {
-    const { udp, tcp } = await ask(3)
+    const { udp, tcp } = await probe(3)
     const seen = `${sites.publicAddressOf(1)}:51871`
     expect(udp).toEqual(
       Object.fromEntries([1, 2].flatMap((n) => [7000, 7001].map((port) => [`44.0.0.${n}:${port}`, seen]))),
@@ -118,12 +118,12 @@ describe('the test lab’s simulated multi-site network', () => {
 
   it('has a port-restricted NAT that uses one public port for all destinations and lets in only replies', async () => {
     const seen = `${sites.publicAddressOf(2)}:51871`
-    expect((await ask(4)).udp).toEqual({ '44.0.0.1:7000': seen, '44.0.0.2:7000': seen })
+    expect((await probe(4)).udp).toEqual({ '44.0.0.1:7000': seen, '44.0.0.2:7000': seen })
   })
 
   it('has a port-changing NAT that maps a source port to a different public port, which is the same for all destinations', async () => {
     const seen = `${sites.publicAddressOf(8)}:${CHANGED_PORT}`
-    expect((await ask(10)).udp).toEqual({ '44.0.0.1:7000': seen, '44.0.0.2:7000': seen })
+    expect((await probe(10)).udp).toEqual({ '44.0.0.1:7000': seen, '44.0.0.2:7000': seen })
   })
 
   it('has a symmetric NAT that uses one public port per destination, also behind a carrier-grade NAT', async () => {
@@ -131,7 +131,7 @@ describe('the test lab’s simulated multi-site network', () => {
       [5, 3],
       [6, 4],
     ] as const) {
-      const { udp } = await ask(machine)
+      const { udp } = await probe(machine)
       expect(Object.keys(udp).sort()).toEqual(['44.0.0.1:7000', '44.0.0.2:7000'])
       expect(new Set(Object.values(udp)).size).toBe(2)
       expect(Object.values(udp).map(ipOf)).toEqual(Array(2).fill(sites.publicAddressOf(site)))
@@ -139,9 +139,9 @@ describe('the test lab’s simulated multi-site network', () => {
   })
 
   it('can restrict outbound traffic to TCP, or to TCP port 443', async () => {
-    const { heard: before = 0 } = (await ask(3, 7946, [1])).tcp[0] ?? {}
-    expect(await ask(7)).toMatchObject({ udp: {}, tcp: [{ heard: before }, {}] })
-    expect(await ask(8, 443)).toMatchObject({ udp: {}, tcp: [{ heard: before }, {}] })
+    const { heard: before = 0 } = (await probe(3, 7946, [1])).tcp[0] ?? {}
+    expect(await probe(7)).toMatchObject({ udp: {}, tcp: [{ heard: before }, {}] })
+    expect(await probe(8, 443)).toMatchObject({ udp: {}, tcp: [{ heard: before }, {}] })
     expect(await connects(8, host(1).address)).toBe(false)
   })
 
@@ -159,18 +159,18 @@ describe('the test lab’s simulated multi-site network', () => {
   })
 
   it('can add latency and packet loss', async () => {
-    const [count, least] = [100, 2 * 50]
+    const [count, roundTripMs] = [100, 2 * 50]
     const argv = ['ping', '-q', '-c', String(count), '-i', '0.01', host(1).address]
     const { stdout } = await host(9).exec(argv)
     const [lost, shortest] = [/(\d+)% packet loss/, /rtt \S+ = ([\d.]+)/].map((part) =>
       Number(part.exec(stdout)?.[1]),
     )
-    // Nearly half is lost on the way there or back.
+    // With 30% loss in each direction, about half of the pings fail.
     expect(lost).toBeGreaterThan(20)
     expect(lost).toBeLessThan(80)
     // The delay can be off by 10 ms in each direction.
-    expect(shortest).toBeGreaterThan(least - 20)
-    expect(shortest).toBeLessThan(least + 100)
+    expect(shortest).toBeGreaterThan(roundTripMs - 20)
+    expect(shortest).toBeLessThan(roundTripMs + 100)
   })
 
   it('silently breaks connections when a router flushes its NAT table', async () => {
@@ -185,7 +185,7 @@ describe('the test lab’s simulated multi-site network', () => {
     await sites.forget(1)
     const before = await received()
     // A working connection would have delivered more data by now.
-    await ask(3)
+    await probe(3)
     expect(await received()).toBe(before)
   })
 
@@ -194,12 +194,12 @@ describe('the test lab’s simulated multi-site network', () => {
     await sites.readdress(1)
     const after = sites.publicAddressOf(1)
     expect(after).not.toBe(before)
-    expect((await ask(3)).udp['44.0.0.1:7000']).toBe(`${after}:51871`)
+    expect((await probe(3)).udp['44.0.0.1:7000']).toBe(`${after}:51871`)
   })
 
   it('can move a running machine to another site', async () => {
     await sites.move(3, 3)
     expect(host(3).address).toBe('192.168.1.11')
-    expect(ipOf((await ask(3)).udp['44.0.0.1:7000'])).toBe(sites.publicAddressOf(3))
+    expect(ipOf((await probe(3)).udp['44.0.0.1:7000'])).toBe(sites.publicAddressOf(3))
   })
 })

@@ -21,7 +21,7 @@ const BUG = 'bug in muster'
 export interface Variation {
   /** Values for the command's placeholders. */
   readonly fill?: Readonly<Record<string, string>>
-  /** The command ends the session, so its exit code says nothing. */
+  /** Whether the command ends the terminal session, in which case its exit code is ignored. */
   readonly isCutOff?: boolean
 }
 
@@ -71,14 +71,15 @@ export class Shop {
   /** Serves this binary from a mirror on the LAN, as muster's default k3s release. */
   async offerK3s(path: string, version: string): Promise<void> {
     const variables = await (await OriginServer.start(this.#lab)).publishK3s(path, version)
-    const words = Object.entries(variables)
+    const assignments = Object.entries(variables)
       .map(([name, value]) => `"${name}=${value}"`)
       .join(' ')
-    const script = `cat >/etc/systemd/system.conf.d/mirror.conf; systemctl set-environment ${words}`
-    for (const rack of this.racks) await this.shell(rack, script, `[Manager]\nDefaultEnvironment=${words}\n`)
+    const script = `cat >/etc/systemd/system.conf.d/mirror.conf; systemctl set-environment ${assignments}`
+    for (const rack of this.racks)
+      await this.shell(rack, script, `[Manager]\nDefaultEnvironment=${assignments}\n`)
   }
 
-  /** Runs a command as the user, who has sudo. @returns what the terminal shows. @throws if the command fails */
+  /** Runs a command as a user who has sudo, and returns the terminal output. Throws if the command fails. */
   type(machine: DebianMachine, command: DocCommand, variation: Variation = {}): Promise<string> {
     return this.#type(machine, command, variation, false)
   }
@@ -97,7 +98,7 @@ export class Shop {
     return screen
   }
 
-  /** Runs a step that the manual gives in prose, or a check of the test. @throws if it fails */
+  /** Runs a script that is not a command from the manual, such as a check. Throws if the script fails. */
   async shell(machine: DebianMachine, script: string, input?: string): Promise<string> {
     const { exitCode, stdout, stderr } = await machine.run(['sh', '-ec', script], input)
     if (exitCode !== 0) throw new Error(`${machine.name}: ${script}: ${stdout}${stderr}`)
@@ -111,17 +112,17 @@ export class Shop {
     )
   }
 
-  /** Retries `claim` until it passes, or until a daemon crashes. */
-  async eventually(what: string, claim: () => Promise<unknown>): Promise<void> {
+  /** Retries `assertion` until it passes, or until a daemon crashes. */
+  async eventually(what: string, assertion: () => Promise<unknown>): Promise<void> {
     const failed = new AbortController()
-    let looks = 0
-    const look = async (): Promise<true> => {
-      looks += 1
-      if (looks % 10 === 0) await this.expectNoFailure().catch((error: unknown) => failed.abort(error))
-      await claim()
+    let attempts = 0
+    const attempt = async (): Promise<true> => {
+      attempts += 1
+      if (attempts % 10 === 0) await this.expectNoFailure().catch((error: unknown) => failed.abort(error))
+      await assertion()
       return true
     }
-    await until(what, look, { timeoutMs: TIMEOUT_MS, everyMs: 1_000, signal: failed.signal })
+    await until(what, attempt, { timeoutMs: TIMEOUT_MS, everyMs: 1_000, signal: failed.signal })
     this.note(`(${what})`)
   }
 

@@ -1,6 +1,6 @@
 /**
- * What the scenario needs beforehand: two releases of k3s, and an app. With the real k3s
- * the machines also need what they would otherwise pull from a registry.
+ * Prepares two k3s releases and an app for the walkthrough. With the real k3s, the machines also get the container
+ * images that they would otherwise pull from a registry.
  */
 
 import { copyFileSync, cpSync, mkdirSync, statSync } from 'node:fs'
@@ -17,7 +17,10 @@ import { testedK3s } from '../k3s/tested-program.ts'
 import type { Shop } from './shop.ts'
 
 const APP_IMAGE = 'lab.test/busybox:1'
-/** Scales the fake k3s' timers. With the other tests' value, a Node counts as lost after five seconds on a busy computer. */
+/**
+ * Scales the fake k3s' timers. With the default scale, a Node counts as lost after five seconds, which is too short on
+ * a busy host.
+ */
 const TIME_SCALE = 0.3
 
 /** Whether pods really run. With the fake k3s, an app's objects exist, but the app does not answer. */
@@ -31,7 +34,7 @@ export interface Release {
 
 export interface Releases {
   readonly first: Release
-  /** Null for a real k3s without K3S_BIN_NEXT. */
+  /** The release to upgrade to, or null if the real k3s is tested without K3S_BIN_NEXT. */
   readonly next: Release | null
 }
 
@@ -40,12 +43,12 @@ export async function supply(shop: Shop): Promise<Releases> {
   if (binary === null) return fakes(shop)
   const appImage = join(shop.directory, 'app.tar')
   await writeImages(appImage, [{ names: [APP_IMAGE], files: ['/usr/bin/busybox'], command: [] }])
-  for (const rack of shop.racks) await fitForKubelet(shop, rack, appImage)
+  for (const rack of shop.racks) await prepareKubelet(shop, rack, appImage)
   return { first: await real(binary), next: next === null ? null : await real(next) }
 }
 
 async function fakes(shop: Shop): Promise<Releases> {
-  // The machines do not see the checkout.
+  // The fake needs Node.js, and the machines cannot read the binary in the checkout.
   copyFileSync(process.execPath, join(shop.directory, 'shared/node'))
   const fake = async (version: string): Promise<Release> => ({
     path: await installK3s(join(shop.directory, version), {
@@ -62,8 +65,8 @@ async function real(path: string): Promise<Release> {
   return { path, version: await k3sVersion(path) }
 }
 
-/** Prepares a kubelet through k3s' own files, so that muster's configuration stays as the pages show it. */
-async function fitForKubelet(shop: Shop, rack: DebianMachine, appImage: string): Promise<void> {
+/** Prepares a kubelet through k3s' own files, so that muster's configuration stays as the manual shows it. */
+async function prepareKubelet(shop: Shop, rack: DebianMachine, appImage: string): Promise<void> {
   const images = rack.outside(IMAGES_PATH)
   mkdirSync(images, { recursive: true })
   for (const source of [appImage, testedK3s.images ?? []].flat())
@@ -72,7 +75,7 @@ async function fitForKubelet(shop: Shop, rack: DebianMachine, appImage: string):
     })
   const settings = {
     'kubelet-arg+': ['fail-cgroupv1=false'],
-    // The last machine joins as an agent, which does not start with a flag of servers.
+    // The last machine joins as an agent, and a k3s agent refuses to start with a server-only flag.
     ...(rack === shop.racks.at(-1) ? {} : { 'disable+': ['metrics-server'] }),
   }
   const save = (path: string, text: string) =>
@@ -81,7 +84,7 @@ async function fitForKubelet(shop: Shop, rack: DebianMachine, appImage: string):
   await save(CONTAINERD_PATH, CONTAINERD)
 }
 
-/** A web server behind an Ingress, which answers with `greeting`. Its ConfigMap says the same. */
+/** A web server behind an Ingress that responds with `greeting`, and a ConfigMap that contains `greeting`. */
 export const appManifest = (greeting: string): string => `apiVersion: v1
 kind: ConfigMap
 metadata: {name: shop, namespace: default}

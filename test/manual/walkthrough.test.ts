@@ -1,6 +1,6 @@
 /**
- * A person follows the manual from the tutorial's first command on. The commands come from the Markdown
- * (script.ts), and each step builds on those before it.
+ * Follows the manual as a user would, starting with the tutorial's first command. script.ts extracts the commands from
+ * the Markdown. The tests build on each other.
  */
 import { constants, globSync, readFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
@@ -34,7 +34,7 @@ let rack4: DebianMachine
 let debianPackage: string
 
 /** The expected state of the cluster after the steps so far. */
-const now = {
+const expected = {
   servers: [] as DebianMachine[],
   agents: [] as DebianMachine[],
   version: '',
@@ -42,10 +42,10 @@ const now = {
 }
 
 beforeAll(async () => {
-  const say = (line: string) => process.stderr.write(`${line}\n`)
-  await installMissing('lab', say)
-  if (testedK3s.binary !== null) await installMissing('pods', say)
-  say(`k3s is ${testedK3s.binary ?? 'the fake'}; dist/manual gets a transcript, and the machines’ journals`)
+  const log = (line: string) => process.stderr.write(`${line}\n`)
+  await installMissing('lab', log)
+  if (testedK3s.binary !== null) await installMissing('pods', log)
+  log(`k3s is ${testedK3s.binary ?? 'the fake'}; dist/manual gets a transcript, and the machines’ journals`)
   shop = await Shop.open()
   ;[rack1, rack2, rack3, rack4] = shop.racks
   laptop = shop.laptop
@@ -57,7 +57,7 @@ afterEach(() => shop.expectNoFailure())
 afterAll(() => shop?.close())
 
 const names = (machines: readonly DebianMachine[]): string[] => machines.map(({ name }) => name).sort()
-const members = (): DebianMachine[] => [...now.servers, ...now.agents]
+const members = (): DebianMachine[] => [...expected.servers, ...expected.agents]
 const publicKeyIn = (screen: string): string => /^12D3KooW\w+$/m.exec(screen)?.[0] ?? `no key in: ${screen}`
 const tokenIn = (screen: string): string => /^muster1\S+$/m.exec(screen)?.[0] ?? `no token in: ${screen}`
 
@@ -67,8 +67,8 @@ async function typeAll(machine: DebianMachine, commands: readonly DocCommand[]):
   return screens.join('\n')
 }
 
-/** @returns the Debian package */
-async function built(command: string): Promise<string> {
+/** Runs the build command on the host, and returns the path of the Debian package. */
+async function buildPackage(command: string): Promise<string> {
   const { stdout } = await execa('sh', ['-c', command], { cwd: ROOT })
   return /^\/.*\.deb$/m.exec(stdout)?.[0] ?? `no package in: ${stdout}`
 }
@@ -79,7 +79,7 @@ async function install(machine: DebianMachine, token: string): Promise<void> {
   await typeAll(machine, BLOCKS.install)
 }
 
-/** The kubeconfig works from any computer on the LAN. */
+/** Creates a kubeconfig on the first server, copies it to the laptop, and returns the terminal output. */
 async function getKubeconfig(): Promise<string> {
   const screen = await typeAll(rack1, BLOCKS.getKubeconfig)
   laptop.receive(rack1.outside(join(HOME, KUBECONFIG)), KUBECONFIG)
@@ -131,10 +131,10 @@ async function expectHealthy(): Promise<void> {
         state: 'formed',
         act: null,
         nodes: [
-          ...names(now.servers).map((name) => `${name} server ready`),
-          ...names(now.agents).map((name) => `${name} agent ready`),
+          ...names(expected.servers).map((name) => `${name} server ready`),
+          ...names(expected.agents).map((name) => `${name} agent ready`),
         ].sort(),
-        voters: names(now.servers),
+        voters: names(expected.servers),
       })
     }
   })
@@ -143,11 +143,11 @@ async function expectHealthy(): Promise<void> {
     const seen = rows.map((row) => row.split(/\s+/)).map((cells) => `${cells[0]} ${cells[1]} ${cells.at(-1)}`)
     expect(seen.sort().join()).toBe(
       names(members())
-        .map((name) => `${name} Ready ${now.version}`)
+        .map((name) => `${name} Ready ${expected.version}`)
         .join(),
     )
   })
-  if (now.greeting !== null) await expectApp(now.greeting)
+  if (expected.greeting !== null) await expectApp(expected.greeting)
 }
 
 async function expectApp(greeting: string): Promise<void> {
@@ -163,7 +163,7 @@ async function expectApp(greeting: string): Promise<void> {
 }
 
 function updateApp(server: DebianMachine, greeting: string): Promise<string> {
-  now.greeting = greeting
+  expected.greeting = greeting
   server.write('shop.yaml', appManifest(greeting))
   return shop.typeAsRoot(server, COMMANDS.updateApp)
 }
@@ -172,7 +172,7 @@ function updateApp(server: DebianMachine, greeting: string): Promise<string> {
  * Repeats a command until its output passes `check`, because other machines learn of a change a moment after the
  * cluster has committed it. If the command itself fails, the test fails at once.
  */
-async function soonShown(
+async function expectOutputSoon(
   machine: DebianMachine,
   command: DocCommand,
   check: (output: string) => void,
@@ -196,9 +196,9 @@ let token: string
 
 it('a user who follows the manual can build muster’s Debian package and generate a network token on a laptop', async () => {
   const [first, ...others] = atLeast(1, BLOCKS.onLaptop)
-  // The checkout is on this computer, whose system must stay as it is. So only the build runs here.
+  // Only the build runs on the host, which has the checkout. The installation runs on the simulated laptop.
   const [build = '', ...rest] = first.text.split(' && ')
-  debianPackage = fileIn(process.env, 'MUSTER_DEB', constants.R_OK) ?? (await built(build))
+  debianPackage = fileIn(process.env, 'MUSTER_DEB', constants.R_OK) ?? (await buildPackage(build))
   laptop.receive(debianPackage, `dist/${basename(debianPackage)}`)
   laptop.receive(releases.first.path, 'k3s')
   await shop.type(laptop, first, { fill: { [first.text]: rest.join(' && ') } })
@@ -210,9 +210,9 @@ it('a user who follows the manual can build muster’s Debian package and genera
 })
 
 it('a user who follows the manual can form a three-machine cluster from only a network token, and reach the cluster with kubectl', async () => {
-  now.servers = [rack1, rack2, rack3]
-  now.version = releases.first.version
-  await Promise.all(now.servers.map((rack) => install(rack, token)))
+  expected.servers = [rack1, rack2, rack3]
+  expected.version = releases.first.version
+  await Promise.all(expected.servers.map((rack) => install(rack, token)))
   expect(await getKubeconfig()).toMatch(/^NAME +STATUS .*\nrack-\d /m)
   expect(await shop.shell(rack1, `stat -c %a ${HOME}/${KUBECONFIG}`)).toBe('600')
   await expectHealthy()
@@ -220,7 +220,7 @@ it('a user who follows the manual can form a three-machine cluster from only a n
   expect(status).toMatch(
     /^shop-12: formed, 3 of 3 machines, leader rack-\d; this machine rack-2 .* is ready$/m,
   )
-  expect(status).toContain(`k3s ${now.version}, healthy: rack-`)
+  expect(status).toContain(`k3s ${expected.version}, healthy: rack-`)
 })
 
 it('a user who follows the manual can set a shared address and reach the Kubernetes API at that address', async () => {
@@ -233,11 +233,11 @@ it('a user who follows the manual can set a shared address and reach the Kuberne
 
 it('a user who follows the manual can deploy an app, which `muster app list` then shows as "applied"', async () => {
   const offer = 'apiVersion: v1\nkind: ConfigMap\nmetadata: {name: offer, namespace: default}\ndata: {a: b}\n'
-  now.greeting = 'welcome'
-  rack1.write('shop.yaml', `${appManifest(now.greeting)}---\n${offer}`)
+  expected.greeting = 'welcome'
+  rack1.write('shop.yaml', `${appManifest(expected.greeting)}---\n${offer}`)
   await shop.type(rack1, COMMANDS.applyApp)
   expect(await configMaps()).toMatchObject({ shop: { greeting: 'welcome' }, offer: { a: 'b' } })
-  await soonShown(rack2, COMMANDS.listApps, (output) => expect(output).toMatch(/^shop .*\bapplied\b/m))
+  await expectOutputSoon(rack2, COMMANDS.listApps, (output) => expect(output).toMatch(/^shop .*\bapplied\b/m))
   await expectHealthy()
 })
 
@@ -251,10 +251,10 @@ it('a user who follows the manual is asked for confirmation before an app update
 
 it('a user who follows the manual views an app’s history and manifest, and rolls back its last update', async () => {
   await updateApp(rack2, 'typo')
-  await soonShown(rack2, COMMANDS.appHistory, (output) => expect(output).toMatch(/^3 /m))
+  await expectOutputSoon(rack2, COMMANDS.appHistory, (output) => expect(output).toMatch(/^3 /m))
   expect(await shop.typeAsRoot(rack2, COMMANDS.showApp)).toContain('greeting: typo')
   await shop.typeAsRoot(rack2, COMMANDS.rollBackApp)
-  now.greeting = 'new-prices'
+  expected.greeting = 'new-prices'
   await expectHealthy()
 })
 
@@ -262,7 +262,7 @@ it('a user who follows the manual can add an agent with a pinned token', async (
   const pinned = tokenIn(await shop.typeAsRoot(rack2, COMMANDS.pin))
   expect(pinned).not.toBe(token)
   await install(rack4, pinned)
-  now.agents = [rack4]
+  expected.agents = [rack4]
   await expectHealthy()
   expect(await shop.typeAsRoot(rack1, COMMANDS.listNodes)).toMatch(/^rack-4 .*\bagent\b/m)
   await shop.typeAsRoot(rack1, COMMANDS.approve, { fill: { NAME: rack4.name } })
@@ -282,15 +282,15 @@ it('a user who follows the manual changes a muster setting without restarting k3
 })
 
 it('a user who follows the manual can roll back a change of the k3s arguments without undoing an app update made after that change', async () => {
-  const hasIt = async (rack: DebianMachine): Promise<boolean> =>
+  const hasArgument = async (rack: DebianMachine): Promise<boolean> =>
     (await shop.shell(rack, 'systemctl cat k3s; cat /etc/rancher/k3s/config.yaml')).includes('traefik')
   expect(await shop.type(rack1, COMMANDS.addArgument)).toContain(shownOutput(COMMANDS.addArgument))
   await watchRollout()
-  expect(await Promise.all(now.servers.map(hasIt))).toEqual([true, true, true])
+  expect(await Promise.all(expected.servers.map(hasArgument))).toEqual([true, true, true])
   await updateApp(rack3, 'open-on-sundays')
   await shop.typeAsRoot(rack1, COMMANDS.rollBack)
   await watchRollout()
-  expect(await Promise.all(now.servers.map(hasIt))).toEqual([false, false, false])
+  expect(await Promise.all(expected.servers.map(hasArgument))).toEqual([false, false, false])
   await expectHealthy()
 })
 
@@ -305,14 +305,14 @@ itNeeds(
     expect(await shop.typeAsRoot(rack1, COMMANDS.showRollout)).toContain('paused')
     await shop.typeAsRoot(rack1, COMMANDS.resume)
     await watchRollout()
-    now.version = releases.next.version
+    expected.version = releases.next.version
     await expectHealthy()
   },
 )
 
 it('a user who follows the manual has a healthy cluster again after rebooting the server that has the shared address', async () => {
   const holder = (await shop.status(rack1)).cluster.address?.holder
-  const rack = now.servers.find(({ name }) => name === holder)
+  const rack = expected.servers.find(({ name }) => name === holder)
   if (rack === undefined) throw new Error(`the address is at ${holder}`)
   await shop.typeAsRoot(rack, COMMANDS.reboot, { isCutOff: true })
   await rack.untilBooted(2, TIMEOUT_MS)
@@ -326,13 +326,13 @@ it('a user who follows the manual can update the OS packages of all machines, an
   await watchRollout()
   expect(members().map((rack) => rack.boots)).toEqual(boots)
   await expectHealthy()
-  await soonShown(rack3, COMMANDS.history, (output) => expect(output).toContain('weekly updates'))
+  await expectOutputSoon(rack3, COMMANDS.history, (output) => expect(output).toContain('weekly updates'))
 })
 
 it('a user who follows the manual restarts muster with a changed configuration file, without restarting k3s', async () => {
   const starts = await k3sStarts()
   const added = [FILES.backupFolder, FILES.remote].map((file) => filled(file, { 'muster:\n': '' })).join('')
-  for (const rack of now.servers) {
+  for (const rack of expected.servers) {
     await shop.shell(rack, `mkdir -p ${BACKUP_FOLDER} && cat >>/etc/muster/muster.yaml`, added)
     await shop.typeAsRoot(rack, COMMANDS.restartMuster)
   }
@@ -386,7 +386,7 @@ it('a user who follows the manual can grant a colleague remote access by adding 
   )
   expect(await shop.typeAsRoot(laptop, COMMANDS.sites)).toMatch(/^shop-12 +formed /m)
   await shop.typeAsRoot(rack1, COMMANDS.removeKey, { fill: { KEY: key } })
-  await soonShown(laptop, COMMANDS.sites, (output) => expect(output).not.toMatch(/^shop-12 +formed /m))
+  await expectOutputSoon(laptop, COMMANDS.sites, (output) => expect(output).not.toMatch(/^shop-12 +formed /m))
 })
 
 it('a user who follows the manual starts the rendezvous service, and finds the rendezvous address in the service’s log', async () => {
@@ -417,10 +417,10 @@ it('a user who follows the manual compacts and defragments etcd on a server', as
 
 it('a user who follows the manual promotes an agent to a server, and demotes it again', async () => {
   await shop.typeAsRoot(rack1, COMMANDS.promote, { fill: { NAME: rack4.name } })
-  Object.assign(now, { servers: [rack1, rack2, rack3, rack4], agents: [] })
+  Object.assign(expected, { servers: [rack1, rack2, rack3, rack4], agents: [] })
   await expectHealthy()
   await shop.typeAsRoot(rack1, COMMANDS.demote, { fill: { NAME: rack4.name } })
-  Object.assign(now, { servers: [rack1, rack2, rack3], agents: [rack4] })
+  Object.assign(expected, { servers: [rack1, rack2, rack3], agents: [rack4] })
   await expectHealthy()
 })
 
@@ -442,7 +442,7 @@ it('a user who follows the manual can use `node replace` to give a wiped and rej
 it('a user who follows the manual removes an agent and uninstalls muster there, which leaves no muster or k3s files or processes', async () => {
   const [onServer, ...onMachine] = atLeast(1, BLOCKS.remove)
   await shop.typeAsRoot(rack1, onServer)
-  now.agents = []
+  expected.agents = []
   const { boots } = rack4
   for (const command of onMachine) {
     if (command.text.startsWith('rm ') && rack4.boots === boots) {
@@ -459,11 +459,11 @@ it('a user who follows the manual removes an agent and uninstalls muster there, 
 
 it('a user who follows the manual removes an app, which deletes its objects', async () => {
   await shop.typeAsRoot(rack3, COMMANDS.removeApp)
-  now.greeting = null
+  expected.greeting = null
   await shop.eventually('its objects are gone', async () =>
     expect(await configMaps()).not.toHaveProperty('shop'),
   )
-  await soonShown(rack1, COMMANDS.listApps, (output) => expect(output).not.toMatch(/^shop /m))
+  await expectOutputSoon(rack1, COMMANDS.listApps, (output) => expect(output).not.toMatch(/^shop /m))
   await expectHealthy()
 })
 

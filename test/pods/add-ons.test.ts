@@ -1,4 +1,4 @@
-/** The real k3s with its own add-ons, on three servers, as a client at the shared address sees them. Each test builds on the last. */
+/** Tests the add-ons of three real k3s servers from a client of the shared address. The tests build on each other. */
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { EXAMPLE_APP, supplyAddOns, TILL_APP, WITH_ADD_ONS } from '../../lab/k3s/with-add-ons.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
@@ -77,8 +77,8 @@ describeNeeds(['containerd', 'images'], 'a muster cluster with the default k3s a
   })
 
   it('runs Traefik’s Helm install Job with the failurePolicy that the Traefik HelmChart specifies', async () => {
-    const ofJob = await get('job/helm-install-traefik', '..env[?(@.name=="FAILURE_POLICY")].value')
-    expect(ofJob).toBe(await get('helmchart/traefik', '.spec.failurePolicy'))
+    const jobPolicy = await get('job/helm-install-traefik', '..env[?(@.name=="FAILURE_POLICY")].value')
+    expect(jobPolicy).toBe(await get('helmchart/traefik', '.spec.failurePolicy'))
   })
 
   it('moves Traefik and CoreDNS to the untainted server and still serves apps if two of three servers get a NoExecute taint', async () => {

@@ -1,4 +1,4 @@
-/** The router accepts no connections: the API server reaches the agent's kubelet through the mesh. */
+/** The agent's router blocks inbound connections, so the API server reaches the kubelet through the mesh. */
 import { expect, it } from 'vitest'
 import { pauseImage } from '../../lab/k3s/pause.ts'
 import { ADMINS } from '../../lab/kubernetes/administrator.ts'

@@ -28,17 +28,17 @@ spec:
 describeNeeds(['containerd', 'images'], 'a container image that a user uploads with an app', () => {
   let cluster: Cluster
   let server: LabHost
-  let later: LabHost
+  let lateJoiner: LabHost
 
   const env = { MUSTER_CONTEXTS: `${DISK_PATH}/contexts.yaml` }
-  const type = (line: string) => cluster.host(3).muster(line.split(' '), { env, timeoutMs: TIMEOUT_MS })
+  const onLaptop = (line: string) => cluster.host(3).muster(line.split(' '), { env, timeoutMs: TIMEOUT_MS })
   const archive = () => join(cluster.lab.directory, 'shared/shop.tar')
   const save = (tag: string) =>
     writeImages(archive(), [
       { names: [`shop:${tag}`], files: ['/usr/bin/busybox'], command: ['busybox', 'sleep', `${tag}d`] },
     ])
   const apply = (tag: string, timeout = '5m') =>
-    type(
+    onLaptop(
       `--cluster shop app apply ${cluster.lab.share('shop.yaml', shopWith(tag))} --image ${SHARED_PATH}/shop.tar --timeout ${timeout}`,
     )
   const running = async (): Promise<string[]> => {
@@ -64,13 +64,13 @@ describeNeeds(['containerd', 'images'], 'a container image that a user uploads w
       expect: 1,
       more: { remote: {} },
     })
-    ;[server, later] = [cluster.host(1), cluster.host(2)]
+    ;[server, lateJoiner] = [cluster.host(1), cluster.host(2)]
     await supplyAddOns(cluster.lab, testedK3s.images ?? '')
     await startAll([server])
     await serversOf(cluster, [server])
-    const key = await succeeds(type(`operator new ${DISK_PATH}/key.pem`))
+    const key = await succeeds(onLaptop(`operator new ${DISK_PATH}/key.pem`))
     await succeeds(server.muster(['operator', 'add', key, '--yes']))
-    await succeeds(type(`context add shop ${server.address} --key ${DISK_PATH}/key.pem --yes`))
+    await succeeds(onLaptop(`context add shop ${server.address} --key ${DISK_PATH}/key.pem --yes`))
   })
   afterAll(() => cluster?.lab.destroy())
 
@@ -80,11 +80,13 @@ describeNeeds(['containerd', 'images'], 'a container image that a user uploads w
     // Pin the token. With `expect: 1`, a machine that is slow to find the server would otherwise form its own cluster.
     const token = await succeeds(server.muster(['token', 'pin', '--config', CONFIG_PATH]))
     const upArguments = cluster.upWith('pinned', { token: token.trim() })
-    await later.startDaemon({ upArguments })
-    await expect.poll(() => logged(later, 'app.images-imported'), { ...SOON, interval: 200 }).toHaveLength(1)
-    await cluster.lab.powerOff(later)
-    await cluster.lab.powerOn(later)
-    await later.startDaemon({ upArguments })
+    await lateJoiner.startDaemon({ upArguments })
+    await expect
+      .poll(() => logged(lateJoiner, 'app.images-imported'), { ...SOON, interval: 200 })
+      .toHaveLength(1)
+    await cluster.lab.powerOff(lateJoiner)
+    await cluster.lab.powerOn(lateJoiner)
+    await lateJoiner.startDaemon({ upArguments })
     await expect.poll(running, SOON).toEqual(['shop:1', 'shop:1'])
   })
 
@@ -104,7 +106,7 @@ describeNeeds(['containerd', 'images'], 'a container image that a user uploads w
     await save('2')
     await succeeds(apply('2'))
     await expect.poll(running, SOON).toEqual(['shop:2', 'shop:2'])
-    for (const host of [server, later]) {
+    for (const host of [server, lateJoiner]) {
       await expect
         .poll(
           async () => (await imagesOn(host)).map(({ repoTags, pinned }) => `${repoTags} ${pinned}`).sort(),
@@ -119,9 +121,9 @@ describeNeeds(['containerd', 'images'], 'a container image that a user uploads w
   it('is deleted once no version in the app’s history needs it', async () => {
     for (let version = 0; version < 5; version++) {
       const file = cluster.lab.share('shop.yaml', map(`version-${version}`))
-      await succeeds(type(`--cluster shop app apply ${file} --name shop --yes`))
+      await succeeds(onLaptop(`--cluster shop app apply ${file} --name shop --yes`))
     }
-    for (const host of [server, later]) await expect.poll(() => imagesOn(host), SOON).toEqual([])
-    expect(logged(later, 'content.removed')).toHaveLength(3)
+    for (const host of [server, lateJoiner]) await expect.poll(() => imagesOn(host), SOON).toEqual([])
+    expect(logged(lateJoiner, 'content.removed')).toHaveLength(3)
   })
 })

@@ -13,7 +13,7 @@ import { K3S_LAB, TIMEOUT_MS } from '../k3s/machines.ts'
 import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
 import { listedOn, SOON, succeeds } from '../k3s/volume-checks.ts'
 
-/** Confirms a row only after it is synced. */
+/** A web server that appends rows to a file, and acknowledges a row only after syncing it to disk. */
 const SERVER = `busybox mkdir -p /www/cgi-bin
 busybox printf '#!/usr/bin/busybox sh\\n%s\\n' 'echo $QUERY_STRING >>/www/data/rows && busybox sync /www/data/rows && busybox printf "\\r\\nok"' >/www/cgi-bin/add
 busybox chmod +x /www/cgi-bin/add
@@ -45,13 +45,13 @@ spec:
 describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded container image', () => {
   let cluster: Cluster
   let server: LabHost
-  const confirmed: string[] = []
+  const acknowledged: string[] = []
 
-  const tries = (line: string) => server.muster(line.split(' '), { timeoutMs: 2 * TIMEOUT_MS })
-  const muster = (line: string) => succeeds(tries(line))
+  const tryMuster = (line: string) => server.muster(line.split(' '), { timeoutMs: 2 * TIMEOUT_MS })
+  const muster = (line: string) => succeeds(tryMuster(line))
   const sh = (script: string) => succeeds(server.exec(['sh', '-ec', script]))
   const apply = (text: string, flags = '--yes') =>
-    tries(`app apply ${cluster.lab.share('ledger.yaml', text)} ${flags}`)
+    tryMuster(`app apply ${cluster.lab.share('ledger.yaml', text)} ${flags}`)
   const get = async (path: string) =>
     (await server.exec(['curl', '-fsm', '40', `http://127.0.0.1:8080/${path}`])).stdout
   const versions = async (): Promise<{ version: number }[]> =>
@@ -65,18 +65,18 @@ describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded co
   }
   async function addRow(): Promise<boolean> {
     const row = crypto.randomUUID()
-    return (await get(`cgi-bin/add?${row}`)).endsWith('ok') && confirmed.push(row) > 0
+    return (await get(`cgi-bin/add?${row}`)).endsWith('ok') && acknowledged.push(row) > 0
   }
-  /** The client keeps writing until the mistake has taken the app down. */
+  /** Makes the mistake, and keeps writing rows until the app is down. */
   async function breakWith(mistake: () => Promise<unknown>): Promise<void> {
     await Promise.all([mistake(), expect.poll(addRow, { ...SOON, interval: 300 }).toBe(false)])
   }
   async function expectAllRows(): Promise<void> {
     await expect.poll(addRow, SOON).toBe(true)
     const rows = await get('data/rows')
-    expect(confirmed.filter((row) => !rows.includes(row))).toEqual([])
+    expect(acknowledged.filter((row) => !rows.includes(row))).toEqual([])
   }
-  async function form(host: LabHost, backups: string): Promise<void> {
+  async function formCluster(host: LabHost, backups: string): Promise<void> {
     server = host
     await sh(`${backups} /var/lib/usb`)
     await startAll([server])
@@ -94,7 +94,7 @@ describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded co
       more: { backups: { folder: '/var/lib/usb' } },
     })
     await supplyAddOns(cluster.lab, testedK3s.images ?? '')
-    await form(cluster.host(1), 'mkdir')
+    await formCluster(cluster.host(1), 'mkdir')
   })
   afterAll(() => cluster?.lab.destroy())
 
@@ -130,7 +130,7 @@ describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded co
         apply(LEDGER.replace('name: books', 'name: boks').replace('first', 'third'), '--name ledger --yes'),
       ),
     )
-    const { stderr } = await tries('app rollback ledger --yes --wait')
+    const { stderr } = await tryMuster('app rollback ledger --yes --wait')
     await muster(
       `${/`muster (volume restore shop\/books .*?)`/.exec(stderr)?.[1] ?? expect.fail(stderr)} --yes`,
     )
@@ -179,7 +179,7 @@ spec:
       recursive: true,
     })
     await cluster.lab.powerOff(server)
-    await form(cluster.host(2), `cp -a ${SHARED_PATH}/usb`)
+    await formCluster(cluster.host(2), `cp -a ${SHARED_PATH}/usb`)
     expect(await muster('snapshot recover --yes')).toContain('Everything in the backup came back')
     await expectAllRows()
     expect(await muster('app show ledger --revision 8')).toContain('boks')

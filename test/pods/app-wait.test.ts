@@ -42,7 +42,7 @@ spec: {storageClassName: ${storageClass}, accessModes: [ReadWriteOnce], resource
 
 describeNeeds(['containerd', 'images'], 'app apply --wait', () => {
   let cluster: Cluster
-  /** The installation of a chart whose hook hangs. It takes five minutes, so it runs while the other tests do. */
+  /** The installation of a chart whose hook hangs. It takes five minutes, so it runs during the other tests. */
   let hanging: Promise<ExecResult>
 
   const options = { env: { MUSTER_CONTEXTS: `${DISK_PATH}/contexts.yaml` }, timeoutMs: 2 * TIMEOUT_MS }

@@ -1,4 +1,4 @@
-/** Defective changes on three real k3s servers, as a client at the shared address sees them. */
+/** Rolls out defective changes to three real k3s servers while a client sends requests to the shared address. */
 import { expect, it } from 'vitest'
 import { applyDefect, DROPPED_TRAFFIC } from '../../lab/slots/defects.ts'
 import { LASTING_MS, longestGapMs, NO_CONTAINERS, site, useSite } from '../k3s/serving-site.ts'

@@ -7,7 +7,7 @@ import { itNeeds, testedK3s } from '../k3s/tested-program.ts'
 /** The length of the fault, plus the client's timeout. */
 const DOWNTIME_MAX_S = 14
 
-const say = (line: string): void => void process.stderr.write(`${line}\n`)
+const log = (line: string): void => void process.stderr.write(`${line}\n`)
 
 itNeeds(
   ['real', 'containerd', 'images'],
@@ -17,13 +17,13 @@ itNeeds(
     await withShop({ program: await findProgram() }, parts, async (shop) => {
       await shop.open()
       await moveVolumeToLeaseHolder(shop)
-      const withLeases = await cableFault(shop, 'blocked', say)
+      const withLeases = await cableFault(shop, 'blocked', log)
       expect(withLeases.log).toMatch(/datastore\.exited.*leaderelection lost/i)
       expect(withLeases.log.match(/node\.heartbeat-sent/g)?.length).toBeGreaterThan(4)
       expect(withLeases.downtime).toBeLessThan(DOWNTIME_MAX_S)
 
       // The first fault has moved the leases to other servers.
-      const withoutLeases = await cableFault(shop, 'normal', say)
+      const withoutLeases = await cableFault(shop, 'normal', log)
       expect(withoutLeases.log).not.toContain('datastore.exited')
       expect(withoutLeases.downtime).toBeLessThan(DOWNTIME_MAX_S)
     })

@@ -214,7 +214,7 @@ else
       await kubectl('delete pvc archive')
     })
 
-    it('a chart upgrade from a folder finishes after a power cut during the Helm job', async () => {
+    it('a chart upgrade from a folder finishes even if a power cut interrupts the Helm job', async () => {
       writeChart(shared('till'), 'till', '1.3.0', TILL_FILES)
       const line = `apply ${TILL} --values ${lab.share('till/private.yaml', 'image: {name: till, tag: 2}\nmigration: busybox sleep 15')}`
       await app(`${line} --timeout 1s`)

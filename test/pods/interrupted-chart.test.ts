@@ -16,9 +16,9 @@ import { UpgradeSite } from '../k3s/upgrade-site.ts'
 const CLAIM = 'ledger/books'
 let site: UpgradeSite
 /** The server that runs the app and the test's commands. */
-const home = (): LabHost => site.cluster.host(1)
+const appServer = (): LabHost => site.cluster.host(1)
 const kubectl = (line: string): Promise<string> =>
-  outputOf(home().exec([testedK3s.binary ?? '', 'kubectl', ...line.split(' ')]))
+  outputOf(appServer().exec([testedK3s.binary ?? '', 'kubectl', ...line.split(' ')]))
 
 /** Applies a version of a chart whose hook runs the command `migration`. */
 async function applyChart(version: string, migration = 'exit 0'): Promise<void> {
@@ -32,7 +32,7 @@ async function applyChart(version: string, migration = 'exit 0'): Promise<void> 
 /** Waits until this version answers, and returns its generated password and the content of its volume. */
 const dataOf = (version: string): Promise<string> =>
   eventually(`version ${version} answers`, async () => {
-    const { stdout } = await home().exec(['curl', '-sm', '3', `http://${home().address}:30080`])
+    const { stdout } = await appServer().exec(['curl', '-sm', '3', `http://${appServer().address}:30080`])
     return stdout.startsWith(version) && stdout.slice(version.length)
   })
 
@@ -41,12 +41,12 @@ async function scheduleOn(only: LabHost): Promise<void> {
 }
 
 async function otherServer(): Promise<string | null | undefined> {
-  const { volumes }: Listing = JSON.parse((await home().muster(['volume', 'list', '--json'])).stdout)
+  const { volumes }: Listing = JSON.parse((await appServer().muster(['volume', 'list', '--json'])).stdout)
   return volumes.find(({ claim }) => claim === CLAIM)?.otherServer
 }
 
 const hasSameMachineProblem = async (): Promise<boolean> =>
-  (await statusOf(home())).problems.some(({ code }) => code === `volume.same-machine.${CLAIM}`)
+  (await statusOf(appServer())).problems.some(({ code }) => code === `volume.same-machine.${CLAIM}`)
 
 async function expectWithin(limitMs: number, what: string, poll: () => Promise<boolean>): Promise<void> {
   const began = performance.now()
@@ -63,7 +63,7 @@ async function interruptUpgrade(server: LabHost): Promise<void> {
   await scheduleOn(server)
   const upgrading = Promise.allSettled([applyChart('2.0.0', 'busybox sleep 15')])
   const firstHook = await eventually('the hook runs', async () => (await hookUid()) || null)
-  await kubectl(`uncordon ${home().name}`)
+  await kubectl(`uncordon ${appServer().name}`)
   await site.machines.cutPower(server)
   await Promise.all([
     expectWithin(120_000, 'the hook runs again', async () => !['', firstHook].includes(await hookUid())),
@@ -72,7 +72,9 @@ async function interruptUpgrade(server: LabHost): Promise<void> {
   expect.soft(await upgrading).toEqual([{ status: 'fulfilled' }])
 }
 
-/** Powers the server on after its failover, with k3s' port taken. Its daemon answers again, but its kubelet does not. */
+/**
+ * Powers the server on after its failover, and occupies k3s' port, so that muster responds but the kubelet does not.
+ */
 async function returnWithoutK3s(server: LabHost): Promise<void> {
   await eventually('the server is failed over', async () =>
     (await kubectl(`get nodes -l ${LOST} -o name`)).includes(server.name),
@@ -83,11 +85,11 @@ async function returnWithoutK3s(server: LabHost): Promise<void> {
 
 /** Backs up the volume while the other servers' daemons hang. Their k3s keeps etcd's quorum. */
 async function saveOnOwnMachine(): Promise<void> {
-  const others = site.hosts.filter((host) => host !== home())
+  const others = site.hosts.filter((host) => host !== appServer())
   for (const host of others) host.pause()
-  await home().untilStatus('it is alone', ({ nodes }) => nodes.filter(({ alive }) => alive).length === 1)
+  await appServer().untilStatus('it is alone', ({ nodes }) => nodes.filter(({ alive }) => alive).length === 1)
   expect.soft(await otherServer()).toBeNull()
-  const { stderr } = await home().muster(['volume', 'save', CLAIM])
+  const { stderr } = await appServer().muster(['volume', 'save', CLAIM])
   for (const host of others) host.resume()
   expect.soft(stderr).toContain('no other server has the newest backup')
   expect.soft(await hasSameMachineProblem()).toBe(true)
@@ -114,9 +116,10 @@ describeNeeds(['containerd', 'images'], 'on three servers,', () => {
   })
   afterAll(() => site?.stop())
 
-  // The two scenarios overlap, because each of them mostly waits.
+  // This test also checks that muster repeats a backup that is stored only on the volume's own machine. The two checks
+  // run concurrently, because both spend most of their time waiting.
   it('a Helm release keeps its data if a server loses power during a chart upgrade', async () => {
-    await scheduleOn(home())
+    await scheduleOn(appServer())
     await applyChart('1.0.0')
     const data = await dataOf('1.0.0')
     await eventually('another server has a backup', otherServer)

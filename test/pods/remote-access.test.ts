@@ -60,7 +60,7 @@ function scenario(): void {
   let site: Awaited<ReturnType<typeof addOffice>>
   const keys = { anna: '', reader: '' }
 
-  /** Runs a script in the office, with the context and the kubeconfig of one person. */
+  /** Runs a script on the operators' computer, with this user's context and kubeconfig. */
   const as = (user: string, script: string, timeoutMs = 120_000): Promise<ExecResult> =>
     site.office.exec(['sh', '-ec', `cd; PATH=$HOME:${SHARED_PATH}:$PATH; ${script}`], {
       env: {
@@ -233,13 +233,13 @@ function scenario(): void {
       `${SSH.replace('2222', String(port))} 'echo started; sleep 1d'`,
       'started',
     )
-    const carrier = servers.find((host, index) => forwards(host).length !== before[index])
-    if (carrier === undefined) throw new Error('no server logged the session')
+    const connectedServer = servers.find((host, index) => forwards(host).length !== before[index])
+    if (connectedServer === undefined) throw new Error('no server logged the session')
     const start = performance.now()
-    await cluster.lab.powerOff(carrier)
+    await cluster.lab.powerOff(connectedServer)
     expect(await succeeds(as('shop', 'kubectl get pods'))).toContain('web-')
     const duration = performance.now() - start
-    await annotate(`kubectl answered ${Math.round(duration)} ms after the cut of ${carrier.name}`)
+    await annotate(`kubectl answered ${Math.round(duration)} ms after the cut of ${connectedServer.name}`)
     expect(await succeeds(as('shop', 'curl -sS 127.0.0.1:8081'))).toBe('hello')
     await expect.poll(() => ssh.endedAt() - start, SOON).toBeLessThan(60_000)
     await annotate(`the SSH session ended after ${Math.round(ssh.endedAt() - start)} ms`)

@@ -19,7 +19,7 @@ const REQUESTS = 300
 
 const BURN = 'for i in $(busybox seq 8); do while :; do :; done & done; wait'
 const FLOOD = 'busybox yes "$(busybox head -c 48k /dev/urandom | busybox base64 -w 1000)"'
-/** Takes 300 MiB, and then more each second. The last dd keeps all its input in one buffer. */
+/** Allocates 300 MiB, and then `mebibytes` more each second. The last dd keeps all its input in one buffer. */
 const leak = (mebibytes: number): string => `take() { busybox dd if=/dev/zero bs=1M count=$1 status=none; }
   (take 300; while take ${mebibytes}; do busybox sleep 1; done) | busybox dd bs=2000M iflag=fullblock of=/dev/null`
 
@@ -79,8 +79,11 @@ describeNeeds(['containerd', 'images'], 'three servers with little CPU, memory a
       expect(status.allocatable).toMatchObject({ cpu: status.capacity.cpu, memory })
   })
 
-  /** Runs the pod until status has named it on every server. Returns the fraction of the shop's requests that failed. */
-  async function expectSurvival(name: string, script: string, naming: RegExp): Promise<number> {
+  /**
+   * Runs the pod until `muster status` has reported it for every server. Returns the fraction of the example app's
+   * requests that failed.
+   */
+  async function expectSurvival(name: string, script: string, reportPattern: RegExp): Promise<number> {
     const before = await Promise.all(site.servers.map(stateOf))
     for (const state of before) expect.soft(Object.values(state)).not.toContain(null)
     await kubectl(first, 'apply -f -', onEveryServer(name, script))
@@ -94,7 +97,7 @@ describeNeeds(['containerd', 'images'], 'three servers with little CPU, memory a
       for (const { bavail, blocks } of site.servers.map((server) => statfsSync(server.outside('/'))))
         expect.soft(bavail / blocks).toBeGreaterThan(0.15)
       status = (await first.run(['muster', 'status'])).stdout
-      for (const [, machine] of status.matchAll(naming)) named.add(machine)
+      for (const [, machine] of status.matchAll(reportPattern)) named.add(machine)
       return named.size === 3 && requests.length >= REQUESTS
     }
     await until('status has named the pod on every server', isOver, { ...WAIT, describe: () => status })
@@ -110,9 +113,9 @@ describeNeeds(['containerd', 'images'], 'three servers with little CPU, memory a
     ['leaks memory slowly', 'slow', leak(8), /(node-\d).*(?:killed|Evicted:).* default\/slow-/g],
   ])(
     'keep serving an app while another pod %s, and report that pod by name',
-    async (_, name, script, naming) => {
+    async (_, name, script, reportPattern) => {
       // Apps compete with the runaway pod, so single requests can time out.
-      expect(await expectSurvival(name, script, naming)).toBeLessThan(0.05)
+      expect(await expectSurvival(name, script, reportPattern)).toBeLessThan(0.05)
     },
   )
 

@@ -37,7 +37,7 @@ const onlyOn = (host: LabHost) => ({
     nodeAffinity: { requiredDuringSchedulingIgnoredDuringExecution: { nodeSelectorTerms: [named(host)] } },
   },
 })
-const bestOn = (host: LabHost) => ({
+const preferablyOn = (host: LabHost) => ({
   affinity: {
     nodeAffinity: {
       preferredDuringSchedulingIgnoredDuringExecution: [{ weight: 100, preference: named(host) }],
@@ -66,7 +66,7 @@ describeNeeds(['containerd', 'images'], 'apps whose machine is disconnected from
     const pods: Pod[] = (await read(`/api/v1/namespaces/default/pods?labelSelector=app%3D${app}`)).items
     return pods.filter(({ metadata }) => metadata.deletionTimestamp === undefined)
   }
-  const placesOf = async (app: App): Promise<string[]> =>
+  const placementsOf = async (app: App): Promise<string[]> =>
     (await podsOf(app))
       .map(({ spec, status }) => {
         const isReady = status.conditions?.some(({ type, status }) => type === 'Ready' && status === 'True')
@@ -80,7 +80,7 @@ describeNeeds(['containerd', 'images'], 'apps whose machine is disconnected from
       .exitCode === 0
   const soon = { timeout: TIMEOUT_MS, interval: 2_000 }
   const untilAt = (app: App, places: RegExp) =>
-    expect.poll(async () => (await placesOf(app)).join(), soon).toMatch(places)
+    expect.poll(async () => (await placementsOf(app)).join(), soon).toMatch(places)
 
   beforeAll(async () => {
     cluster = await createK3sCluster({
@@ -100,7 +100,7 @@ describeNeeds(['containerd', 'images'], 'apps whose machine is disconnected from
     await until('both Nodes are schedulable', isUntainted, { timeoutMs: TIMEOUT_MS, everyMs: 2_000 })
     const input = [
       variant('shop', 3),
-      variant('single', 1, bestOn(agent)),
+      variant('single', 1, preferablyOn(agent)),
       variant('pinned', 1, onlyOn(agent)),
       variant('database', 1, onlyOn(agent)),
       variant('stubborn', 2, onlyOn(server)),
@@ -132,8 +132,8 @@ describeNeeds(['containerd', 'images'], 'apps whose machine is disconnected from
     await until('the failover is applied in Kubernetes', () => logged(server, 'failover.told').length > 0, {
       timeoutMs: TIMEOUT_MS,
     })
-    expect(await placesOf('database')).toEqual(['agent'])
-    expect(await placesOf('pinned')).toContain('agent')
+    expect(await placementsOf('database')).toEqual(['agent'])
+    expect(await placementsOf('pinned')).toContain('agent')
     await untilAt('single', /^server$/)
     await untilAt('shop', /^server,server,server$/)
     await expect.poll(() => answers('single'), soon).toBe(true)
@@ -151,13 +151,13 @@ describeNeeds(['containerd', 'images'], 'apps whose machine is disconnected from
     const isOver = async (): Promise<boolean> => {
       for (let n = 0; n < 3; n++) results.push(await answers('shop'))
       const { items } = await read('/api/v1/namespaces/default/pods?labelSelector=app%3Dshop')
-      return items.length === 3 && (await placesOf('shop')).join() === 'agent,server,server'
+      return items.length === 3 && (await placementsOf('shop')).join() === 'agent,server,server'
     }
     await expect.poll(isOver, { ...soon, interval: 500 }).toBe(true)
     expect(results).not.toContain(false)
   })
 
-  it('are listed in `muster status` if muster later evicts a pod to spread the replicas and the replacement lands on the same machine', async () => {
+  it('are listed in `muster status` if a pod that muster evicted to spread the replicas is replaced on the same machine', async () => {
     const status = async () => (await server.muster(['status'])).stdout.replaceAll(/\s+/g, ' ')
     await expect
       .poll(status, soon)

@@ -17,11 +17,11 @@ import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
 const BUSYBOX = 'lab.test/busybox:1'
 const DEPLOYMENTS = '/apis/apps/v1/namespaces/default/deployments'
 const BOOKS = `${DISK_PATH}/books`
-/** Like a database, it takes a while to close its files. */
+/** The app's script. Like a database, the app needs a few seconds to close its files after SIGTERM. */
 const TILL = `trap 'busybox sleep 3; echo closed >>/books; exit' TERM; echo opened >>/books
   while :; do busybox sleep 1; done`
 
-/** One replica on each machine. */
+/** The hostPort makes Kubernetes put each replica on a different machine. */
 const deployment = (replicas: number): object => ({
   metadata: { name: 'till' },
   spec: {
@@ -70,11 +70,11 @@ describeNeeds(['containerd'], 'an app on a server and an agent', () => {
 
     const books = () =>
       Promise.all(hosts.map(async (host) => (await host.exec(['cat', BOOKS])).stdout.trim()))
-    const untilBooksSay = (lines: string) =>
+    const untilFilesContain = (lines: string) =>
       expect.poll(books, { timeout: TIMEOUT_MS, interval: 1_000 }).toEqual([lines, lines])
-    const made = await machineOf(cluster, server).call('POST', DEPLOYMENTS, deployment(hosts.length))
-    expect(made.status, made.text).toBe(201)
-    await untilBooksSay('opened')
+    const created = await machineOf(cluster, server).call('POST', DEPLOYMENTS, deployment(hosts.length))
+    expect(created.status, created.text).toBe(201)
+    await untilFilesContain('opened')
 
     const { exitCode, stdout } = await server.muster(['shutdown', '--yes'], { timeoutMs: TIMEOUT_MS })
     expect([exitCode, stdout]).toEqual([0, expect.stringContaining('the apps have stopped: 2 pods')])
@@ -83,7 +83,7 @@ describeNeeds(['containerd'], 'an app on a server and an agent', () => {
       await lab.powerOn(host)
       await start(host)
     }
-    await untilBooksSay('opened\nclosed\nopened')
+    await untilFilesContain('opened\nclosed\nopened')
     expect(hosts.flatMap((host) => logged(host, 'failover.begun'))).toEqual([])
   })
 })

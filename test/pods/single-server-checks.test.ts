@@ -14,7 +14,7 @@ import {
 } from '../k3s/serving-site.ts'
 import { describeNeeds } from '../k3s/tested-program.ts'
 
-/** Pods that Traefik, CoreDNS and the load balancer do not own may send nothing. */
+/** Denies all traffic of the pods in kube-system, except for Traefik, CoreDNS and the load balancer. */
 const DEFAULT_DENY = `apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {name: deny, namespace: kube-system}
@@ -29,7 +29,7 @@ const SLOW_APP = daemonSet('slow', '/run').replace(
   'readinessProbe: {initialDelaySeconds: 100, exec: {command: [busybox, "true"]}}, volumeMounts',
 )
 
-/** Changes the settings, and waits for the end of their rollout. */
+/** Adds a k3s argument, and waits until its rollout has finished. */
 async function addArgument(argument: string): Promise<void> {
   const previous = lastPasses()[0]?.at
   await site.muster('config', 'add', '--yes', '--accept-downtime', 'distribution.args', argument)
@@ -40,7 +40,7 @@ async function addArgument(argument: string): Promise<void> {
   )
 }
 
-describeNeeds(['containerd', 'images'], 'in a rollout, a single-server cluster', () => {
+describeNeeds(['containerd', 'images'], 'a single-server cluster', () => {
   useSite(1, 1)
 
   it('accepts a working OS image even under restricted Pod Security and a default-deny NetworkPolicy', async () => {

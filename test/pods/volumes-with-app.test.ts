@@ -1,6 +1,7 @@
 /**
- * The end-to-end test of docs/volumes.md on the real k3s with local-path: SQLite in a Deployment and PostgreSQL in a StatefulSet,
- * both writing all the time. The bucket is SeaweedFS, from WEED_BIN. Each test builds on those before it.
+ * Tests docs/volumes.md end to end on the real k3s with local-path volumes. SQLite runs in a Deployment and PostgreSQL
+ * in a StatefulSet, and both write continuously. SeaweedFS (WEED_BIN) provides the S3 bucket. The tests build on each
+ * other.
  */
 import { readFileSync } from 'node:fs'
 import { basename, dirname } from 'node:path'
@@ -33,7 +34,7 @@ const MANUAL = readFileSync(new URL('../../docs/volumes.md', import.meta.url), '
 
 const CLAIM = { accessModes: ['ReadWriteOnce'], resources: { requests: { storage: '2Gi' } } }
 /** Host paths that the pods mount to run the host's programs. */
-const BORROWED = ['/usr', '/lib', '/lib64', '/bin', '/etc/passwd']
+const HOST_PATHS = ['/usr', '/lib', '/lib64', '/bin', '/etc/passwd']
 const workload = (kind: string, name: string, script: string, volumes: object[], more: object) => ({
   apiVersion: 'apps/v1',
   kind,
@@ -45,7 +46,7 @@ const workload = (kind: string, name: string, script: string, volumes: object[],
       metadata: { labels: { app: name } },
       spec: {
         terminationGracePeriodSeconds: 1,
-        volumes: [...volumes, ...BORROWED.map((path, i) => ({ name: `m${i}`, hostPath: { path } }))],
+        volumes: [...volumes, ...HOST_PATHS.map((path, i) => ({ name: `m${i}`, hostPath: { path } }))],
         containers: [
           {
             name,
@@ -54,7 +55,7 @@ const workload = (kind: string, name: string, script: string, volumes: object[],
             command: ['sh', '-ec', script],
             volumeMounts: [
               { name: 'data', mountPath: '/data' },
-              ...BORROWED.map((mountPath, i) => ({ name: `m${i}`, mountPath, readOnly: true })),
+              ...HOST_PATHS.map((mountPath, i) => ({ name: `m${i}`, mountPath, readOnly: true })),
             ],
           },
         ],
@@ -95,7 +96,7 @@ const BOOKS = {
 }
 const APPS = [TILL, BOOKS]
 
-const soundRows = (output: string): number =>
+const verifiedRowCount = (output: string): number =>
   Number(/^(?:ok 1 |t\|)([1-9]\d*)$/.exec(output)?.[1] ?? expect.fail(output))
 
 const NAME = 'with databases on local volumes,'
@@ -106,9 +107,9 @@ function scenario(): void {
   let cluster: Cluster
   let server: LabHost
   let agent: LabHost
-  let provider: LabHost
+  let s3Host: LabHost
 
-  async function form(hosts: readonly LabHost[]): Promise<void> {
+  async function formCluster(hosts: readonly LabHost[]): Promise<void> {
     await startAll(hosts.filter(({ running }) => !running))
     server = (await serversOf(cluster, hosts))[0]?.host ?? expect.fail('one is a server')
     agent = hosts.find((host) => host !== server) ?? expect.fail('one is an agent')
@@ -117,18 +118,18 @@ function scenario(): void {
     succeeds(host.exec(['sh', '-ec', script], { timeoutMs: TIMEOUT_MS }))
   const kubectl = (...words: string[]) =>
     succeeds(server.exec([testedK3s.binary ?? '', 'kubectl', ...words], { timeoutMs: TIMEOUT_MS }))
-  async function tries(line: string) {
+  async function tryMuster(line: string) {
     const done = await server.muster(line.split(' '), { timeoutMs: MUSTER_COMMAND_MS })
     process.stderr.write(`${new Date().toISOString()} $ muster ${line}\n${done.stderr}\n${done.stdout}\n`)
     return done
   }
-  const muster = (line: string) => succeeds(tries(line))
+  const muster = (line: string) => succeeds(tryMuster(line))
   /** Returns the muster command in docs/volumes.md that begins with `start`. */
-  const written = (start: string): string =>
+  const documentedCommand = (start: string): string =>
     new RegExp(`^muster (${start}.*?)( +#.*)?$`, 'm').exec(MANUAL)?.[1] ?? expect.fail(start)
   const inPod = ({ pod }: typeof TILL, script: string) => kubectl('exec', pod, '--', 'sh', '-ec', script)
   const untilAnswers = (app: typeof TILL) =>
-    expect.poll(() => inPod(app, app.rows).then(soundRows), SOON).toBeGreaterThan(0)
+    expect.poll(() => inPod(app, app.rows).then(verifiedRowCount), SOON).toBeGreaterThan(0)
   /** Records the last row with its timestamp. An app that lost the row would reuse its ID with a later timestamp. */
   async function lastSale() {
     const sale = (id: string) =>
@@ -154,13 +155,13 @@ function scenario(): void {
     })
     cluster.lab.share('keys', KEYS)
     await supplyAddOns(cluster.lab, testedK3s.images ?? '')
-    provider = await cluster.lab.addHost()
-    const flags = `-dir=${DISK_PATH} -ip=${provider.address} -master.telemetry=false -master.volumeSizeLimitMB=256 -volume.max=64`
-    provider.spawn(['sh', '-c', `${KEYS}exec ${WEED} server -s3 ${flags} >${DISK_PATH}/weed.log 2>&1`])
-    await form(cluster.lab.hosts.slice(0, 2))
+    s3Host = await cluster.lab.addHost()
+    const flags = `-dir=${DISK_PATH} -ip=${s3Host.address} -master.telemetry=false -master.volumeSizeLimitMB=256 -volume.max=64`
+    s3Host.spawn(['sh', '-c', `${KEYS}exec ${WEED} server -s3 ${flags} >${DISK_PATH}/weed.log 2>&1`])
+    await formCluster(cluster.lab.hosts.slice(0, 2))
     await sh(
-      provider,
-      `mkdir -m 777 /run/postgres; echo s3.bucket.create -name backups | ${WEED} shell -master=${provider.address}:9333`,
+      s3Host,
+      `mkdir -m 777 /run/postgres; echo s3.bucket.create -name backups | ${WEED} shell -master=${s3Host.address}:9333`,
     )
     await kubectl('cordon', server.name)
     await muster(
@@ -177,39 +178,41 @@ function scenario(): void {
       await expect
         .poll(() => listedOn(server, claim), SOON)
         .toMatchObject({ places: [server.name, 's3://backups/shop-12'] })
-    expect(await muster(written('volume list'))).toMatch(/default\/till .* ago/)
+    expect(await muster(documentedCommand('volume list'))).toMatch(/default\/till .* ago/)
     const key = await sh(server, `${testedK3s.binary} ${/^kubectl .*muster-volume-backups.*$/m.exec(MANUAL)}`)
-    const plainly = /^export RESTIC_REPOSITORY[^`]*/m.exec(MANUAL)?.[0].replace(/https:\S+shop-12/, BUCKET)
+    const resticScript = /^export RESTIC_REPOSITORY[^`]*/m
+      .exec(MANUAL)?.[0]
+      .replace(/https:\S+shop-12/, BUCKET)
     for (let round = 0; round < BACKUPS; round++)
       for (const app of APPS) {
-        const before = soundRows(await inPod(app, app.rows))
+        const before = verifiedRowCount(await inPod(app, app.rows))
         expect(await muster(`volume save ${app.claim}`)).toContain('consistent, paused for')
         const script = `${KEYS}export RESTIC_CACHE_DIR=/run/restic; key=${key} claim=${app.claim}
-          cd /run; rm -rf restored; { ${plainly} } >&2; chmod 755 restored; cd restored/*; ${app.check}`
-        expect(soundRows(await sh(provider, script))).toBeGreaterThanOrEqual(before)
+          cd /run; rm -rf restored; { ${resticScript} } >&2; chmod 755 restored; cd restored/*; ${app.check}`
+        expect(verifiedRowCount(await sh(s3Host, script))).toBeGreaterThanOrEqual(before)
       }
   })
 
   it('`volume restore` restores a volume on another machine if the volume’s machine loses power during a backup', async () => {
     const sale = await lastSale()
     await muster('volume save till')
-    const saving = tries('volume save till')
+    const saving = tryMuster('volume save till')
     await sh(agent, 'until pgrep -x restic; do sleep 0.05; done')
     await cluster.lab.powerOff(agent)
     await saving
     await expect.poll(() => listedOn(server, TILL.claim), SOON).toMatchObject({ isAlive: false })
-    await muster(`${written('volume restore')} --yes`)
+    await muster(`${documentedCommand('volume restore')} --yes`)
     await muster(`volume restore ${BOOKS.claim} --yes`)
     await sale.untilBack()
     for (const app of APPS) await untilAnswers(app)
     await cluster.lab.powerOn(agent)
-    await form([server, agent])
+    await formCluster([server, agent])
   })
 
   it('`volume move` moves a volume to another machine without losing the latest write', async () => {
     const sale = await lastSale()
     if ((await listedOn(server, TILL.claim)).machine === agent.name) await muster('volume move till --yes')
-    await muster(`${written('volume move').replace('rack-2', agent.name)} --yes`)
+    await muster(`${documentedCommand('volume move').replace('rack-2', agent.name)} --yes`)
     await sale.untilBack()
     expect(await kubectl('get', 'pods', '-l', 'app=till', '-o', 'wide')).toContain(agent.name)
   })
@@ -227,13 +230,13 @@ function scenario(): void {
     await mark('later')
     await sh(agent, `rm -rf ${path}.aside-*`)
     const restore = `volume restore till --at ${at} --yes`
-    const restoring = tries(restore)
+    const restoring = tryMuster(restore)
     const reached = `cd ${dirname(path)}; name=${basename(path)}; until [ -e ${trigger} ]; do sleep 0.01; done`
     await sh(agent, reached)
     const victims = whose === 'all machines' ? [agent, server] : [agent]
     await Promise.all(victims.map((host) => cluster.lab.powerOff(host)))
     for (const host of victims) await cluster.lab.powerOn(host)
-    await Promise.all([form([server, agent]), restoring])
+    await Promise.all([formCluster([server, agent]), restoring])
     await expect.poll(() => listedOn(server, TILL.claim), SOON).toMatchObject({ order: null })
     await untilAnswers(TILL)
     expect(await inPod(TILL, 'cat a z')).toMatch(/^(saved|later)\n\1$/)
@@ -246,7 +249,7 @@ function scenario(): void {
       kubectl('annotate', '--overwrite', 'pvc', 'till', `muster.dev/backup-command${rest}`)
     const consistent = new Date((await listedOn(server, TILL.claim)).backup?.at ?? 0).toISOString()
     await annotate('=seq 100000 >&2; exit 7')
-    expect((await tries('volume save till')).stderr).toMatch(/exit code:? 7/)
+    expect((await tryMuster('volume save till')).stderr).toMatch(/exit code:? 7/)
     await annotate(`=sqlite3 /data/till.db '.dump sales' > /data/dump.sql`)
     expect(await muster('volume save till')).toContain('with a dump')
     await annotate('-')
@@ -265,13 +268,13 @@ function scenario(): void {
   })
 
   it('`volume restore` succeeds, and cancels the running backup, if that backup hangs on an unresponsive S3 bucket', async () => {
-    const saving = tries(`volume save ${BOOKS.claim}`)
+    const saving = tryMuster(`volume save ${BOOKS.claim}`)
     await sh(
       server,
       `until pgrep --ns $$ --nslist net -ax restic | grep -q ' copy .*books'; do sleep 0.1; done`,
     )
     await sh(
-      provider,
+      s3Host,
       `nft 'add table ip cut; add chain ip cut input { type filter hook input priority 0; }; add rule ip cut input tcp dport 8333 drop'`,
     )
     await muster(`volume restore ${BOOKS.claim} --yes`)
@@ -292,7 +295,7 @@ function scenario(): void {
       Number(await inPod(TILL, `sqlite3 -cmd '.timeout 60000' till.db '${query}'`))
     const photos = () => inPod(TILL, 'cat photos/* | cksum')
     const [before, first] = [await photos(), await sqlite('select max(id) from sales')]
-    const cancelled = tries(`volume move till --to ${server.name} --yes`)
+    const cancelled = tryMuster(`volume move till --to ${server.name} --yes`)
     await expect
       .poll(async () => (await listedOn(server, TILL.claim)).order?.progress, SOON)
       .toContain('while the app runs')
@@ -317,8 +320,8 @@ function scenario(): void {
   it('muster reports a missing off-site volume backup during an S3 outage, and uploads the backup after the outage', async () => {
     const events = () => askText(server.place.socket(), '/v1/notices')
     await expect.poll(events, SOON).toContain('lacks the newest backup of')
-    await sh(provider, 'nft delete table ip cut')
-    expect((await tries('volume save till')).stderr).toContain('almost empty')
+    await sh(s3Host, 'nft delete table ip cut')
+    expect((await tryMuster('volume save till')).stderr).toContain('almost empty')
     await muster('volume save till --accept-size')
     await expect
       .poll(() => listedOn(server, NOTES_CLAIM), SOON)
@@ -335,7 +338,7 @@ function scenario(): void {
     await inPod(BOOKS, 'echo before > fire')
     for (const { claim } of APPS) await muster(`volume save ${claim}`)
     await Promise.all([server, agent].map((host) => cluster.lab.powerOff(host)))
-    await form(cluster.lab.hosts.slice(2, 4))
+    await formCluster(cluster.lab.hosts.slice(2, 4))
     await muster(`snapshot restore s3://backups/shop-12/${automatic} --yes`)
     await muster('status --wait ready --timeout 15m')
     await sale.untilBack()

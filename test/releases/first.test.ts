@@ -16,15 +16,15 @@ import {
   untilSeen,
 } from '../e2e/cluster.ts'
 
-let made: Released
+let released: Released
 
 beforeAll(async () => {
-  made = await release(FIRST_RELEASE)
+  released = await release(FIRST_RELEASE)
 })
-afterAll(() => rmSync(made.directory, { recursive: true }))
+afterAll(() => rmSync(released.directory, { recursive: true }))
 
 const addressesIn = (view: LabView): string[] => [...view.values()].flatMap(({ self }) => self.address ?? [])
-const tellsOf = (host: LabHost, code: string): Promise<unknown> =>
+const untilProblem = (host: LabHost, code: string): Promise<unknown> =>
   host.untilStatus(
     `the status reports ${code}`,
     ({ problems }) => problems.some((problem) => problem.code === code),
@@ -36,7 +36,7 @@ it('a cluster formed by muster’s first release keeps its ID and etcd data when
 }) => {
   const { lab } = await createCluster({ name: 'first', hosts: 3, distribution: 'etcd' })
   onTestFinished(() => lab.destroy())
-  const [hosts, first] = [lab.hosts, bringRelease(lab, made)]
+  const [hosts, first] = [lab.hosts, bringRelease(lab, released)]
   const [one, ...others] = atLeast(1, hosts)
   for (const host of hosts) host.install(first)
   await startAll(hosts)
@@ -47,7 +47,7 @@ it('a cluster formed by muster’s first release keeps its ID and etcd data when
   await one.stop()
   one.install(await cachedProgram())
   await one.startDaemon()
-  await tellsOf(one, 'release.too-old')
+  await untilProblem(one, 'release.too-old')
   for (const other of others)
     await other.untilStatus('it has a leader', ({ cluster }) => cluster.leader !== null, TIMEOUT_MS)
   expect(await keys.get(one, addressesIn(view), 'motto')).toBe('one token')
@@ -67,13 +67,13 @@ it('a machine that discovers a cluster of an incompatible muster release does no
   // lab's 2 s are too short on a busy computer.
   const { lab } = await createCluster({ name: 'beside', hosts: 3, expect: 1, more: { settle: undefined } })
   onTestFinished(() => lab.destroy())
-  const first = bringRelease(lab, made)
+  const first = bringRelease(lab, released)
   const [old, next, late] = atLeast(3, lab.hosts)
   old.install(first)
   late.install(first)
   await old.startDaemon()
   const genesis = genesisOf(await untilReady([old]))
-  const isShown = (host: LabHost): Promise<unknown> =>
+  const untilClusterDiscovered = (host: LabHost): Promise<unknown> =>
     host.untilStatus(
       'the machine has discovered the cluster',
       ({ cluster }) => cluster.id !== null,
@@ -81,8 +81,8 @@ it('a machine that discovers a cluster of an incompatible muster release does no
     )
 
   await next.startDaemon()
-  await isShown(next)
-  await tellsOf(next, 'release.too-old')
+  await untilClusterDiscovered(next)
+  await untilProblem(next, 'release.too-old')
   expect((await statusOf(next)).cluster.id).toBe(genesis)
 
   await old.stop()
@@ -91,7 +91,7 @@ it('a machine that discovers a cluster of an incompatible muster release does no
   expect(genesisOf(await untilReady([old, next]))).toBe(genesis)
 
   await late.startDaemon()
-  await isShown(late)
+  await untilClusterDiscovered(late)
   await untilSeen(lab.hosts, 'the status reports the old release', async () =>
     (await statusOf(old)).problems.some(({ code }) => code === 'release.too-old'),
   )

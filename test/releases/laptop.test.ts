@@ -19,19 +19,19 @@ import {
 } from '../e2e/cluster.ts'
 
 const IMAGE = `${SHARED_PATH}/v2.img`
-let made: Released
+let released: Released
 let cluster: Cluster
 let members: readonly LabHost[]
 let machines: SlotMachines
 
-const type = (...words: string[]): Promise<ExecResult> =>
-  cluster.host(4).muster(words, { env: { MUSTER_CONTEXTS: '/run/contexts.yaml' }, timeoutMs: TIMEOUT_MS })
-/** Each context has the address of one member. The first member runs 0.2.0. */
-const at = (index: number, ...words: string[]): Promise<ExecResult> =>
-  type('--cluster', `node-${index}`, ...words)
+const onLaptop = (...args: string[]): Promise<ExecResult> =>
+  cluster.host(4).muster(args, { env: { MUSTER_CONTEXTS: '/run/contexts.yaml' }, timeoutMs: TIMEOUT_MS })
+/** Runs a remote command through the member with this index. Member 1 runs 0.2.0. */
+const at = (index: number, ...args: string[]): Promise<ExecResult> =>
+  onLaptop('--cluster', `node-${index}`, ...args)
 
 beforeAll(async () => {
-  made = await release(LEVEL_15_RELEASE)
+  released = await release(LEVEL_15_RELEASE)
   cluster = await createCluster({
     name: 'sent',
     hosts: 4,
@@ -40,7 +40,7 @@ beforeAll(async () => {
   })
   const { lab } = cluster
   members = lab.hosts.slice(0, 3)
-  cluster.host(1).install(bringRelease(lab, made))
+  cluster.host(1).install(bringRelease(lab, released))
   makeSystem(join(lab.directory, 'shared/v2.img'), { version: 'v2', diesOn: [] }, 9 * 2 ** 20)
   machines = slotMachines({
     lab,
@@ -48,21 +48,21 @@ beforeAll(async () => {
   })
   for (const host of members) await machines.start(host)
   await untilReady(members)
-  const { stdout: key } = await succeeded(type('operator', 'new', '/run/me.pem'))
+  const { stdout: key } = await succeeded(onLaptop('operator', 'new', '/run/me.pem'))
   await succeeded(cluster.host(2).muster(['operator', 'add', key.trim(), '--yes']))
   for (const { name, address } of members)
     await untilSeen(members, `${name} knows the key`, async () => {
-      const { exitCode } = await type('context', 'add', name, address, '--key', '/run/me.pem', '--yes')
+      const { exitCode } = await onLaptop('context', 'add', name, address, '--key', '/run/me.pem', '--yes')
       return exitCode === 0
     })
 }, 6 * TIMEOUT_MS)
 afterAll(async () => {
   await machines?.stop()
   await cluster?.lab.destroy()
-  rmSync(made.directory, { recursive: true })
+  rmSync(released.directory, { recursive: true })
 })
 
-it('in a cluster with an old and a current muster release, both releases accept a remote `config set`, and refuse `level raise` with the outdated machine’s name', async () => {
+it('servers of muster 0.2.0 and of the current release both accept a remote `config set`, and refuse `level raise` while 0.2.0 is in the cluster', async () => {
   for (const index of [1, 2]) {
     await succeeded(at(index, 'config', 'set', 'max_nodes', `1${index}`, '--yes'))
     expect((await at(index, 'level', 'raise', '--yes')).stderr).toContain('muster on node-1 is too old')

@@ -1,4 +1,4 @@
-/** 0.2.0 and this release in one cluster at format level 15, and the update of such a cluster. */
+/** Tests a cluster that mixes 0.2.0 and this release at format level 15, and the update of that cluster. */
 import { readdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
@@ -19,8 +19,8 @@ import { expectNoneRefused, testMixedCluster, untilMotto, withShop } from './mix
 
 testMixedCluster(LEVEL_15_RELEASE, 15)
 
-const typed = async (host: LabHost, ...words: string[]): Promise<string> =>
-  (await succeeded(host.muster(words, { timeoutMs: TIMEOUT_MS }))).stdout
+const musterOutput = async (host: LabHost, ...args: string[]): Promise<string> =>
+  (await succeeded(host.muster(args, { timeoutMs: TIMEOUT_MS }))).stdout
 
 const untilReported = (host: LabHost, text: RegExp) =>
   host.untilStatus(
@@ -32,8 +32,8 @@ const untilReported = (host: LabHost, text: RegExp) =>
 it('a cluster that was updated from muster 0.2.0 and raised to format level 16 rejects machines that still run 0.2.0', {
   timeout: 10 * TIMEOUT_MS,
 }, async ({ onTestFinished }) => {
-  const made = await release(LEVEL_15_RELEASE)
-  onTestFinished(() => rmSync(made.directory, { recursive: true }))
+  const released = await release(LEVEL_15_RELEASE)
+  onTestFinished(() => rmSync(released.directory, { recursive: true }))
   const cluster = await createK3sCluster({
     name: 'raised',
     hosts: 3,
@@ -43,7 +43,7 @@ it('a cluster that was updated from muster 0.2.0 and raised to format level 16 r
   onTestFinished(() => cluster.lab.destroy())
   const hosts = cluster.lab.hosts.slice(0, 2)
   const late = cluster.host(3)
-  const [before, current] = [bringRelease(cluster.lab, made), await cachedProgram()]
+  const [before, current] = [bringRelease(cluster.lab, released), await cachedProgram()]
   const update = async (host: LabHost): Promise<void> => {
     await host.stop()
     host.install(current)
@@ -58,41 +58,41 @@ it('a cluster that was updated from muster 0.2.0 and raised to format level 16 r
     hosts.find(({ index }) => view.get(index)?.self.role === role),
   )
   if (server === undefined || agent === undefined) throw new Error('two machines are a server and an agent')
-  const reader = (await typed(server, 'operator', 'new', '/run/reader.pem')).trim()
-  await typed(server, 'operator', 'add', reader, '--read-only', '--yes')
+  const reader = (await musterOutput(server, 'operator', 'new', '/run/reader.pem')).trim()
+  await musterOutput(server, 'operator', 'add', reader, '--read-only', '--yes')
   const startsOfK3s = () => hosts.map((host) => logged(host, 'datastore.started').length)
   const starts = startsOfK3s()
   expect(starts).not.toContain(0)
 
   await update(server)
-  await typed(server, 'config', 'set', 'failover_after', '45s', '--yes')
-  const settings = await typed(agent, 'config', 'print', '--plan')
+  await musterOutput(server, 'config', 'set', 'failover_after', '45s', '--yes')
+  const settings = await musterOutput(agent, 'config', 'print', '--plan')
   expect(settings).toContain('failover_after: 45s')
   expect(settings).toContain(`reader:${reader}`)
   expect((await server.muster(['level', 'raise', '--yes'])).stderr).toContain(`${agent.name} is too old`)
   await update(agent)
   await expectNoneRefused(hosts)
-  expect(await typed(server, 'level', 'status')).toContain('has format level 15')
-  expect(await typed(server, 'level', 'raise', '--yes')).toContain('has format level 16')
+  expect(await musterOutput(server, 'level', 'status')).toContain('has format level 15')
+  expect(await musterOutput(server, 'level', 'raise', '--yes')).toContain('has format level 16')
   await agent.untilStatus('the format level is 16', (status) => status.cluster.level === 16, TIMEOUT_MS)
-  expect(await typed(agent, 'config', 'print', '--plan')).toBe(settings)
+  expect(await musterOutput(agent, 'config', 'print', '--plan')).toBe(settings)
 
   // The older CLI, which a laptop may still have, can read and change the settings.
   for (const host of hosts) host.install(before)
-  expect(await typed(agent, 'config', 'print', '--plan')).toBe(settings)
-  await typed(server, 'config', 'set', 'failover_after', '50s', '--yes')
+  expect(await musterOutput(agent, 'config', 'print', '--plan')).toBe(settings)
+  await musterOutput(server, 'config', 'set', 'failover_after', '50s', '--yes')
   server.install(current)
-  expect(await typed(server, 'config', 'print', '--plan')).toBe(settings.replace('45s', '50s'))
+  expect(await musterOutput(server, 'config', 'print', '--plan')).toBe(settings.replace('45s', '50s'))
   expect(startsOfK3s()).toEqual(starts)
 
   await agent.stop()
   const { stateDirectory } = agent.place
   const stored = () => [readdirSync(stateDirectory), readFileSync(join(stateDirectory, 'state'))]
-  const left = stored()
-  const fallen = await agent.up({ timeoutMs: TIMEOUT_MS })
-  expect(fallen.exitCode).not.toBe(0)
-  expect(fallen.stderr).toContain('start the newer muster')
-  expect(stored()).toEqual(left)
+  const storedBefore = stored()
+  const downgraded = await agent.up({ timeoutMs: TIMEOUT_MS })
+  expect(downgraded.exitCode).not.toBe(0)
+  expect(downgraded.stderr).toContain('start the newer muster')
+  expect(stored()).toEqual(storedBefore)
   await untilReported(server, /is unreachable.*too old for format level 16: boot its newer system/)
   await update(agent)
 

@@ -38,7 +38,7 @@ export const withShop = (motto: string) => ({
   ],
 })
 
-/** `muster config apply` of the cluster's first file, with this motto in its manifest. */
+/** Runs `muster config apply` with the cluster's initial configuration, but with this motto in the manifest. */
 function applyShop(cluster: Cluster, host: LabHost, motto: string) {
   const up = cluster.upWith(motto, { settings: settings(withShop(motto)) })
   return host.muster(['config', 'apply', '--yes', up[1] ?? ''])
@@ -52,12 +52,12 @@ export const untilMotto = (cluster: Cluster, motto: string, server = cluster.hos
 
 /** @param level the highest format level that the release at `commit` supports */
 export function testMixedCluster(commit: string, level: number): void {
-  let made: Released
+  let released: Released
 
   beforeAll(async () => {
-    made = await release(commit)
+    released = await release(commit)
   })
-  afterAll(() => rmSync(made.directory, { recursive: true }))
+  afterAll(() => rmSync(released.directory, { recursive: true }))
 
   it('a cluster formed by an earlier muster release keeps working through a rolling update to the current release and a rolling downgrade', async ({
     onTestFinished,
@@ -65,7 +65,7 @@ export function testMixedCluster(commit: string, level: number): void {
     const { lab } = await createCluster({ name: 'mixed', hosts: 3, distribution: 'etcd' })
     onTestFinished(() => lab.destroy())
     const { hosts } = lab
-    const [before, current] = [bringRelease(lab, made), await cachedProgram()]
+    const [before, current] = [bringRelease(lab, released), await cachedProgram()]
     for (const host of hosts) host.install(before)
     await startAll(hosts)
     const genesis = genesisOf(await untilReady(hosts))
@@ -97,7 +97,7 @@ export function testMixedCluster(commit: string, level: number): void {
       const { lab } = await createCluster({ name: `founded-${old}`, hosts: 3, distribution: 'etcd' })
       onTestFinished(() => lab.destroy())
       const { hosts } = lab
-      const before = bringRelease(lab, made)
+      const before = bringRelease(lab, released)
       for (const host of hosts.slice(0, old)) host.install(before)
       await startAll(hosts)
       const view = await untilReady(hosts)
@@ -115,7 +115,7 @@ export function testMixedCluster(commit: string, level: number): void {
     const cluster = await createK3sCluster({ name: 'mixed-apps', hosts: 3, settings: withShop('founded') })
     onTestFinished(() => cluster.lab.destroy())
     const { hosts } = cluster.lab
-    const before = bringRelease(cluster.lab, made)
+    const before = bringRelease(cluster.lab, released)
     for (const host of hosts) host.install(before)
     await startAll(hosts)
     await untilReady(hosts)
@@ -157,7 +157,7 @@ export function testMixedCluster(commit: string, level: number): void {
       const tested = await k3sBinary(cluster, hasK3s ? null : testedK3s.binary, NEXT_VERSION)
       const env = await (await OriginServer.start(lab)).publishK3s(tested.path, tested.version)
       const old = cluster.host(1)
-      old.install(bringRelease(lab, made))
+      old.install(bringRelease(lab, released))
       const options = hasK3s ? { upArguments: cluster.upWith('own', { settings: settings() }) } : { env }
       await old.startDaemon(options)
       for (const host of hosts.slice(1)) await host.startDaemon({ env })

@@ -1,4 +1,4 @@
-/** The previous release and this one in one cluster. */
+/** Tests a cluster that mixes the previous release and this release. */
 import { RELEASE_BEFORE } from '../../lab/machines/released.ts'
 import { testMixedCluster } from './mixed-scenarios.ts'
 

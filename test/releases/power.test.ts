@@ -12,12 +12,12 @@ import {
 import { cachedProgram, createCluster, logged, untilReady, untilSeen } from '../e2e/cluster.ts'
 
 describe.each([RELEASE_BEFORE, LEVEL_15_RELEASE])('in a cluster of muster release %s,', (commit) => {
-  let made: Released
+  let released: Released
 
   beforeAll(async () => {
-    made = await release(commit)
+    released = await release(commit)
   })
-  afterAll(() => rmSync(made.directory, { recursive: true }))
+  afterAll(() => rmSync(released.directory, { recursive: true }))
 
   it.for(['server', 'agent', 'server and agent'])(
     '`node reset` and `shutdown` on the server still reach the agent after muster is updated on the %s',
@@ -34,7 +34,7 @@ describe.each([RELEASE_BEFORE, LEVEL_15_RELEASE])('in a cluster of muster releas
         await lab.destroy()
       })
       const { hosts } = lab
-      const before = bringRelease(lab, made)
+      const before = bringRelease(lab, released)
       for (const host of hosts) host.install(before)
       await Promise.all(hosts.map((host) => host.startDaemon({ env: buttons.env })))
       const view = await untilReady(hosts)

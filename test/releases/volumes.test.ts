@@ -1,4 +1,4 @@
-/** Volume jobs between the previous release and this one, with the real restic. */
+/** Tests volume backups, restores and moves between the previous release and this one, with the real restic. */
 import { rmSync } from 'node:fs'
 import { expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
@@ -15,13 +15,13 @@ import { expectNoneRefused } from './mixed-scenarios.ts'
 it('volume backup, restore and move work in both directions between machines that run different muster releases', async ({
   onTestFinished,
 }) => {
-  const made = await release(RELEASE_BEFORE)
-  onTestFinished(() => rmSync(made.directory, { recursive: true }))
+  const released = await release(RELEASE_BEFORE)
+  onTestFinished(() => rmSync(released.directory, { recursive: true }))
   const cluster = await createK3sCluster({ name: 'mixed-volumes', hosts: 3 })
   const { lab } = cluster
   onTestFinished(() => lab.destroy())
   const [current, old, third] = [cluster.host(1), cluster.host(2), cluster.host(3)]
-  old.install(bringRelease(lab, made))
+  old.install(bringRelease(lab, released))
   await startAll(lab.hosts)
   await serversOf(cluster, lab.hosts)
 

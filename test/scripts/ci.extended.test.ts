@@ -11,7 +11,7 @@ function run(stages: string, ...args: string[]) {
   const root = testDirectory()
   cpSync(CI, join(root, '.ci'), { recursive: true })
   writeFileSync(join(root, '.ci/stages'), `declare -A REASONS=([BY_HAND]='no download')\n${stages}`)
-  // The installation stages do nothing.
+  // Replace npm and Node.js with /bin/true, so that the installation stages do nothing.
   mkdirSync(join(root, 'node_modules/.bin'), { recursive: true })
   for (const program of ['npm', 'node_modules/.bin/node']) symlinkSync('/bin/true', join(root, program))
   return execa(join(root, '.ci/run'), args, { reject: false, env: { PATH: `${root}:${process.env.PATH}` } })

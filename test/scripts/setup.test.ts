@@ -134,7 +134,7 @@ describe('scripts/setup.mjs', () => {
   })
 
   it('runs first in every npm script except prepare and prepack', () => {
-    // npm runs these two itself: while it installs, and before it packs.
+    // npm runs `prepare` itself during an installation, and `prepack` before packing.
     const { prepare: _within, prepack: _before, ...scripts } = packageJson.scripts
     for (const [name, script] of Object.entries(scripts)) {
       const [first, ...rest] = script.split(' && ')

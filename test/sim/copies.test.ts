@@ -30,13 +30,16 @@ describe('when a simulation copies a machine’s disk, the safety checker', () =
       granted: true,
       signature: new Uint8Array(16),
     }
-    const held = (to: Actor) => ({ ...diskOf(a), voting: { term: term(7), vote: to.id, accepted: null } })
-    written(a, held(b))
-    say(a, b, vote, held(b))
+    const diskWithVote = (to: Actor) => ({
+      ...diskOf(a),
+      voting: { term: term(7), vote: to.id, accepted: null },
+    })
+    written(a, diskWithVote(b))
+    say(a, b, vote, diskWithVote(b))
     oracles.copied(a.id, 'restored', diskOf(a))
     expect(oracles.copies.exemption()).toBeNull()
     forget()
-    say(a, c, vote, held(c))
+    say(a, c, vote, diskWithVote(c))
     expect(found).toEqual([])
     expect(oracles.copies.exemption()).toContain('equivocated')
   })
@@ -71,12 +74,12 @@ describe('when a simulation copies a machine’s disk, the safety checker', () =
       granted: true,
       signature: own.signature,
     }
-    const blamed = (): boolean => found.some(({ message }) => message.includes('its disk is stale'))
+    const reportsStaleDisk = (): boolean => found.some(({ message }) => message.includes('its disk is stale'))
     say(a, b, vote, diskOf(a))
-    expect(blamed()).toBe(false)
+    expect(reportsStaleDisk()).toBe(false)
     setTime(130_000)
     say(a, b, vote, diskOf(a))
-    expect(blamed()).toBe(true)
+    expect(reportsStaleDisk()).toBe(true)
   })
 
   test('keeps checking a cloned single-server cluster until the server and its clone store conflicting plans', async () => {
@@ -85,18 +88,18 @@ describe('when a simulation copies a machine’s disk, the safety checker', () =
     const { certified } = diskOf(a)
     if (certified === null) throw new Error('it has no plan')
     const { plan, index } = certified
-    const then = (cause: string, position: number) => {
+    const withEntry = (cause: string, position: number) => {
       const line = { index: position, term: certified.term, cause, node: a.id, at: 0, by: null }
       return { ...certified, index: position, plan: { ...plan, history: [...plan.history, line] } }
     }
     written(a, {})
     oracles.copied(a.id, 'cloned', diskOf(a))
-    written(a, { certified: then('admitted', index + 1) })
+    written(a, { certified: withEntry('admitted', index + 1) })
     written(a, { certified })
-    written(a, { certified: then('admitted', index + 1) })
+    written(a, { certified: withEntry('admitted', index + 1) })
     expect(oracles.copies.exemption()).toBeNull()
     // One write contains two entries, so the intermediate state is on no disk.
-    written(a, { certified: then('removed', index + 2) })
+    written(a, { certified: withEntry('removed', index + 2) })
     expect(oracles.copies.exemption()).toContain('equivocated')
   })
 

@@ -21,7 +21,7 @@ describe('a large simulated cluster', () => {
     expect(result.counts.get('joining nodes')).toBe(COUNT - 3)
     expect(result.counts.get('failed relay requests')).toBeGreaterThan(0)
     expect(result.counts.get('messages beyond the budget')).toBeUndefined()
-    // Every member counts each plan. One entry per new node would give ten times as many.
+    // Each member counts every plan. Without batched joins, the count would be ten times as high.
     expect(result.counts.get('plans certified')).toBeLessThan(40 * COUNT)
     expect(result.counts.get('messages')).toBeLessThan(1_200 * COUNT)
   })

@@ -33,7 +33,7 @@ describe('a simulator seed', () => {
     expect(one.digest).toMatch(/^[0-9a-f]{16}-[0-9a-f]{8}$/)
   })
 
-  test('produces a unique simulation for each value from 20 to 29', async () => {
+  test('from 20 to 29 produces a different simulation than every other seed in that range', async () => {
     const digests = new Set<string>()
     for (let seed = 20; seed < 30; seed++) digests.add((await runSchedule(drawSchedule(seed))).digest)
     expect(digests.size).toBe(10)

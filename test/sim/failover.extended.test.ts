@@ -1,4 +1,7 @@
-/** Tests rule 14. The oracle also checks each scenario. Scenarios that expose a planted bug are in the corpus. */
+/**
+ * Tests failover (protocol rule 14). The failover oracle also checks each scenario. Scenarios that expose an injected
+ * bug are in the simulator's corpus instead.
+ */
 import { describe, expect, test } from 'vitest'
 import { machines, type Scenario } from '../../sim/engine/scenario.ts'
 import type { Fault } from '../../sim/faults/list.ts'
@@ -23,8 +26,8 @@ const scenario = (
   calmAt: AT + 200_000,
   endAt: AT + afterMs,
 })
-const failedOver = async (told: Scenario): Promise<number> =>
-  (await simulate(told)).count('machines marked as failed')
+const failedOver = async (input: Scenario): Promise<number> =>
+  (await simulate(input)).count('machines marked as failed')
 const cutOff = (machine: number, other: number): Fault => ({
   kind: 'sever',
   at: AT,

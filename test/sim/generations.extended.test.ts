@@ -32,19 +32,19 @@ describe('after the permanent loss of two of three servers', () => {
   test('`muster recover` makes the surviving server ready again as the only voter and datastore member', async () => {
     const run = await simulate({ ...three, faults: [...lost, recover(70_000, 2)], calmAt: 71_000 })
     ends(run)
-    const left = run.machine(2)
-    expect(generationsOf(left)).toBe(1)
-    expect(planOf(left).voters).toEqual([left.keys.id])
-    expect(planOf(left).departed.map(({ why }) => why)).toEqual(['dead', 'dead'])
-    expect(planOf(left).datastore).toMatchObject({
-      members: [left.keys.id],
+    const survivor = run.machine(2)
+    expect(generationsOf(survivor)).toBe(1)
+    expect(planOf(survivor).voters).toEqual([survivor.keys.id])
+    expect(planOf(survivor).departed.map(({ why }) => why)).toEqual(['dead', 'dead'])
+    expect(planOf(survivor).datastore).toMatchObject({
+      members: [survivor.keys.id],
       epoch: 2,
       made: 1,
       remains: null,
     })
     expect(run.count('datastores reset')).toBe(1)
     expect(run.count('datastores made')).toBe(2)
-    expect(stageOf(left)).toBe('ready')
+    expect(stageOf(survivor)).toBe('ready')
   })
 
   test('the cluster does not recover without an operator', async () => {
@@ -120,7 +120,7 @@ describe('a simulated `muster recover`', () => {
   })
 
   test('causes every running machine to report era.conflict if the command is run on both sides of a network partition', async () => {
-    const four: Scenario = {
+    const fiveServers: Scenario = {
       ...three,
       expect: 5,
       machines: machines(5),
@@ -128,9 +128,9 @@ describe('a simulated `muster recover`', () => {
       membership: { replaceAfterMs: 0 },
     }
     const faults = [dies(80_000, 0), cut(80_000, 1, [2], 120_000), recover(100_000, 1), recover(100_000, 3)]
-    const run = await simulate({ ...four, faults, calmAt: 205_000, endAt: 300_000 })
-    const eras = new Set([1, 2, 3, 4].map((i) => generationOf(run.machine(i))))
-    expect(eras.size).toBe(2)
+    const run = await simulate({ ...fiveServers, faults, calmAt: 205_000, endAt: 300_000 })
+    const generations = new Set([1, 2, 3, 4].map((i) => generationOf(run.machine(i))))
+    expect(generations.size).toBe(2)
     expect(generationOf(run.machine(1))).toBe(generationOf(run.machine(2)))
     expect(generationOf(run.machine(3))).toBe(generationOf(run.machine(4)))
     for (const i of [1, 2, 3, 4]) {

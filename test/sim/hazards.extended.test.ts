@@ -1,4 +1,4 @@
-/** All oracles check these scenarios too, as they do for random seeds. */
+/** Fixed failure scenarios. The simulator's oracles check them in the same way as random seeds. */
 import { describe, expect, test } from 'vitest'
 import { machines, type Scenario, scheduleOf } from '../../sim/engine/scenario.ts'
 import { type FinalWorld, runSchedule } from '../../sim/engine/world.ts'
@@ -63,11 +63,11 @@ describe('a simulated bootstrap', () => {
   })
 
   test('forms two clusters if each side of a network partition has enough machines, and a later machine joins neither cluster', async () => {
-    const apart: Fault = { at: 0, machine: 0, kind: 'cut', with: [1], oneWay: false, ms: 60_000 }
+    const partition: Fault = { at: 0, machine: 0, kind: 'cut', with: [1], oneWay: false, ms: 60_000 }
     const scenario: Scenario = {
       expect: 2,
       machines: [{ startAt: 0 }, { startAt: 0 }, { startAt: 0 }, { startAt: 0 }, { startAt: 70_000 }],
-      faults: [apart],
+      faults: [partition],
       calmAt: 60_000,
       endAt: 200_000,
     }
@@ -76,7 +76,7 @@ describe('a simulated bootstrap', () => {
       ending = end
     })
     expect(violation).toBeNull()
-    // Two extra machines make promises, which is more than rule 1 covers.
+    // Rule 1 (a single genesis) does not apply, because two more machines than expected take part in bootstrap.
     expect(exemption).toContain('more machines promised')
     if (ending === null) throw new Error('it did not end')
     const all: readonly Machine[] = (ending as FinalWorld).machines
@@ -115,7 +115,7 @@ describe('a simulated bootstrap', () => {
     for (const machine of run.machines) expect(problemsOf(machine)).not.toContain('genesis.conflict')
   })
 
-  test('is not blocked by a malicious machine with the token that keeps trying to lead the bootstrap and rejects all other candidates', async () => {
+  test('completes even if an attacker who has the network token keeps campaigning and rejects all other candidates', async () => {
     const byzantine = {
       everyMs: 2_000,
       startAt: 0,
@@ -355,10 +355,10 @@ describe('a simulated machine', () => {
 })
 
 describe('simulated attackers that have the network token', () => {
-  const crowd = Array.from({ length: 8 }, (_, i) => ({ startAt: 20_000 + i, memoryMiB: 1_048_576 }))
+  const attackers = Array.from({ length: 8 }, (_, i) => ({ startAt: 20_000 + i, memoryMiB: 1_048_576 }))
   const scenario: Scenario = {
     expect: 1,
-    machines: [{}, ...crowd.map((machine) => ({ ...machine, preference: 'prefer' as const }))],
+    machines: [{}, ...attackers.map((machine) => ({ ...machine, preference: 'prefer' as const }))],
     servers: 5,
     membership: { promote: 'founders', maxNodes: 6 },
     calmAt: 60_000,
@@ -423,14 +423,14 @@ describe('a simulated cluster', () => {
       machines: [{ wallOffsetMs: 3_600_000 }, { wallOffsetMs: -3_600_000 }, { driftPpm: 500 }],
       calmAt: 40_000,
     }
-    const quiet = await simulate({ ...scenario, faults: [crash(20_000, 1, 1_000)] })
-    const wild = await simulate({
+    const withoutJumps = await simulate({ ...scenario, faults: [crash(20_000, 1, 1_000)] })
+    const withJumps = await simulate({
       ...scenario,
       faults: [jump(100, 0, 86_400_000), jump(10_000, 1, -86_400_000), crash(20_000, 1, 1_000)],
     })
-    ends(quiet)
-    ends(wild)
-    expect(wild.readyAt).toBe(quiet.readyAt)
+    ends(withoutJumps)
+    ends(withJumps)
+    expect(withJumps.readyAt).toBe(withoutJumps.readyAt)
   })
 
   test('converges after a one-way partition of any server, including the leader', async () => {

@@ -93,9 +93,9 @@ describe('a simulated k3s cluster', () => {
   })
 
   test('reports datastore-lost on every remaining machine if two of three servers are lost', async () => {
-    const calm = await simulate(five)
-    const servers = planOf(calm.machine(0)).datastore.members
-    const gone = calm.machines
+    const baseline = await simulate(five)
+    const servers = planOf(baseline.machine(0)).datastore.members
+    const gone = baseline.machines
       .filter(({ keys }) => servers.slice(0, 2).includes(keys.id))
       .map(({ index }) => index)
     const run = await simulate({
@@ -104,9 +104,9 @@ describe('a simulated k3s cluster', () => {
       calmAt: 991_000,
       endAt: 300_000,
     })
-    const left = run.machines.filter(({ state }) => state !== null)
-    expect(left).toHaveLength(3)
-    for (const machine of left) {
+    const survivors = run.machines.filter(({ state }) => state !== null)
+    expect(survivors).toHaveLength(3)
+    for (const machine of survivors) {
       expect(planOf(machine).act).toBeNull()
       expect(problemsOf(machine)).toContain('datastore-lost')
     }
@@ -114,9 +114,9 @@ describe('a simulated k3s cluster', () => {
 })
 
 test('a revoked k3s server is removed from the plan and the datastore, and its Node is deleted', async () => {
-  const calm = await simulate(five)
-  const { voters } = planOf(calm.machine(0))
-  const [issuer, target] = calm.machines.flatMap(({ keys, index }) =>
+  const baseline = await simulate(five)
+  const { voters } = planOf(baseline.machine(0))
+  const [issuer, target] = baseline.machines.flatMap(({ keys, index }) =>
     voters.includes(keys.id) ? [index] : [],
   )
   if (issuer === undefined || target === undefined) throw new Error('no servers')
@@ -185,7 +185,7 @@ describe('a simulated k3s rollout', () => {
     for (const machine of run.machines) expect(problemsOf(machine)).toContain('rollout.halted')
   })
 
-  test('repairs a crashing server if it corrects the bad settings that halted the previous rollout', async () => {
+  test('with corrected settings repairs the server that the previous rollout made crash', async () => {
     const fixed = configure(300_000, { server: { ...plainKubernetes().server, args: ['--fine'] } })
     const run = await simulate({
       ...five,
@@ -228,13 +228,13 @@ describe('a simulated k3s rollout', () => {
   })
 
   test('restarts no machine while a server is down', async () => {
-    const calm = await simulate(five)
-    const away = calm.machines.findIndex(
-      ({ keys }) => keys.id === planOf(calm.machine(0)).datastore.members[1],
+    const baseline = await simulate(five)
+    const downServer = baseline.machines.findIndex(
+      ({ keys }) => keys.id === planOf(baseline.machine(0)).datastore.members[1],
     )
     const run = await simulate({
       ...five,
-      faults: [crash(80_000, away, 300_000), upgrade],
+      faults: [crash(80_000, downServer, 300_000), upgrade],
       calmAt: 385_000,
       endAt: 300_000,
     })
@@ -254,12 +254,12 @@ describe('a simulated k3s rollout', () => {
 
   test('starts on a single-server cluster only if the operator accepts downtime', async () => {
     const scenario: Scenario = { ...three, expect: 1, machines: machines(1) }
-    const asked = await simulate({
+    const refused = await simulate({
       ...scenario,
       faults: [configure(60_000, { registry: true })],
       calmAt: 61_000,
     })
-    expect(planOf(asked.machine(0)).rollout).toBeNull()
+    expect(planOf(refused.machine(0)).rollout).toBeNull()
     const accepted = configure(60_000, { registry: true }, { acceptDowntime: true })
     const run = await simulate({ ...scenario, faults: [accepted], calmAt: 61_000 })
     ends(run)
@@ -278,9 +278,9 @@ describe('a simulated k3s rollout', () => {
   test('can be paused and resumed', async () => {
     const steer = (at: number, to: 'pause' | 'resume'): Fault => ({ kind: 'steer', at, machine: 0, to })
     const faults = [upgrade, steer(91_000, 'pause'), steer(300_000, 'resume')]
-    const held = await simulate({ ...five, faults, calmAt: 301_000, endAt: 290_000 })
-    expect(rolloutIn(held).state).toBe('paused')
-    expect(held.count('k3s restarts')).toBeLessThan(2)
+    const paused = await simulate({ ...five, faults, calmAt: 301_000, endAt: 290_000 })
+    expect(rolloutIn(paused).state).toBe('paused')
+    expect(paused.count('k3s restarts')).toBeLessThan(2)
     const run = await simulate({ ...five, faults, calmAt: 301_000 })
     ends(run)
     expect(rolloutIn(run).state).toBe('done')

@@ -44,14 +44,14 @@ describe('after an update from muster 0.2.0 and a recovery from the loss of quor
   ])('%s', async (_, faults, level) => {
     const run = await simulate({ ...initial, faults: [...updated, ...recovered, ...faults], calmAt: 180_000 })
     ends(run)
-    const left = run.machine(2)
-    expect(planOf(left).voters).toEqual([left.keys.id])
-    expect(levelOf(planOf(left))).toBe(level)
+    const survivor = run.machine(2)
+    expect(planOf(survivor).voters).toEqual([survivor.keys.id])
+    expect(levelOf(planOf(survivor))).toBe(level)
     expect(run.count('datastores reset')).toBe(1)
   })
 })
 
-// In seed 3, an earlier core saves the downtime of a member. Seeds 27 and 35 enable failover.
+// In seed 3, an older release saves a member's downtime. Seeds 27 and 35 enable failover.
 test.each([3, 27, 35])(
   'a simulated cluster with mixed muster releases has no safety violation under random faults (seed %i)',
   async (seed) => {

@@ -97,8 +97,8 @@ describe('simulated server loss:', () => {
         return crash(at, i, day * dayMs + 450_000 - at)
       }),
     )
-    const school: Scenario = { ...five, expect: 7, machines: machines(7) }
-    const run = await simulate({ ...school, faults, calmAt: 8 * dayMs })
+    const scenarioOfSeven: Scenario = { ...five, expect: 7, machines: machines(7) }
+    const run = await simulate({ ...scenarioOfSeven, faults, calmAt: 8 * dayMs })
     ends(run)
     expect(run.count('removals begun')).toBeGreaterThan(0)
     expect(run.count('removals begun')).toBeLessThan(5)
@@ -134,15 +134,15 @@ describe('simulated server loss:', () => {
 
   test('a server catches up with the new set of voters if it was offline while another server was being removed', async () => {
     const { servers } = await roles()
-    const [sleeper, gone, issuer] = servers
-    if (sleeper === undefined || gone === undefined || issuer === undefined) throw new Error('no servers')
+    const [offline, gone, issuer] = servers
+    if (offline === undefined || gone === undefined || issuer === undefined) throw new Error('no servers')
     const scenario: Scenario = { ...five, membership: { promote: 'any', replaceAfterMs: 0 } }
-    const faults = [command(60_000, issuer, 'remove', gone), crash(75_000, sleeper, 30_000)]
+    const faults = [command(60_000, issuer, 'remove', gone), crash(75_000, offline, 30_000)]
     const run = await simulate({ ...scenario, faults, calmAt: 106_000 })
     ends(run)
-    const plan = planOf(run.machine(sleeper))
+    const plan = planOf(run.machine(offline))
     expect(plan.voters).not.toContain(run.machine(gone).keys.id)
-    expect(run.machine(sleeper).disk.durable?.certified?.chain.length).toBeGreaterThan(0)
+    expect(run.machine(offline).disk.durable?.certified?.chain.length).toBeGreaterThan(0)
   })
 })
 
@@ -150,16 +150,16 @@ describe('a revoked machine', () => {
   test('needs an operator’s approval to rejoin after it is wiped and has a new key', async () => {
     const { servers, agents } = await roles()
     const [issuer] = servers
-    const [out] = agents
-    if (issuer === undefined || out === undefined) throw new Error('no agent')
+    const [revoked] = agents
+    if (issuer === undefined || revoked === undefined) throw new Error('no agent')
     const faults: Fault[] = [
-      command(60_000, issuer, 'revoke', out),
-      { at: 80_000, machine: out, kind: 'wipe', offMs: 1_000 },
+      command(60_000, issuer, 'revoke', revoked),
+      { at: 80_000, machine: revoked, kind: 'wipe', offMs: 1_000 },
     ]
     const run = await simulate({ ...five, faults, calmAt: 82_000 })
     ends(run)
     const plan = planOf(run.machine(issuer))
-    const back = run.machine(out)
+    const back = run.machine(revoked)
     expect(plan.departed.map(({ id }) => id)).toEqual(back.formerIds)
     expect(plan.members.map(({ id }) => id)).not.toContain(back.keys.id)
     expect(stageOf(back)).toBe('joining')

@@ -44,7 +44,7 @@ describe('the simulator’s check that only one cluster is bootstrapped', () => 
 })
 
 describe('the simulator’s check that nodes honour their Paxos messages during bootstrap', () => {
-  const founding = (inTerm: number, candidate: Actor) => ({
+  const promiseTo = (inTerm: number, candidate: Actor) => ({
     term: term(inTerm),
     candidate: candidate.id,
     accepted: null,
@@ -53,13 +53,13 @@ describe('the simulator’s check that nodes honour their Paxos messages during 
   test('detects a node that makes promises to two candidates in one term, or goes back to a lower term', async () => {
     const world = await createWorld({ count: 3, expect: 9 })
     const [a, b, c] = [world.actor(0), world.actor(1), world.actor(2)]
-    written(a, { founding: founding(2, b) })
+    written(a, { founding: promiseTo(2, b) })
     expect(found).toEqual([])
-    written(a, { founding: founding(2, c) })
+    written(a, { founding: promiseTo(2, c) })
     broken(2, 'promised twice in term 2')
     forget()
-    written(b, { founding: founding(5, b) })
-    written(b, { founding: founding(4, b) })
+    written(b, { founding: promiseTo(5, b) })
+    written(b, { founding: promiseTo(4, b) })
     broken(2, 'went back from bootstrap term 5 to 4')
   })
 
@@ -358,7 +358,7 @@ describe('the simulator’s check of nodes’ gossip records', () => {
 
 describe('the simulator’s check that only one server is taken down at a time', () => {
   /** Returns a machine whose own plan gives it the disruption lock. */
-  const inStep = (actor: Actor, kind: 'reboot' | 'upgrade', attempt: number) => {
+  const withLock = (actor: Actor, kind: 'reboot' | 'upgrade', attempt: number) => {
     const certified = planIn(actor)
     const plan: Plan = { ...certified.plan, act: { kind, node: actor.id, attempt } }
     return machineOf(actor, { ...diskOf(actor), certified: { ...certified, plan } })
@@ -368,16 +368,16 @@ describe('the simulator’s check that only one server is taken down at a time',
     const world = await history()
     const [a, b] = [world.actor(0), world.actor(1)]
     const { era } = planIn(a).plan
-    oracles.rebooted(inStep(a, 'upgrade', 1), 1)
+    oracles.rebooted(withLock(a, 'upgrade', 1), 1)
     broken(6, 'holds no lock for it')
     forget()
-    oracles.rebooted(inStep(a, 'reboot', 1), 1)
+    oracles.rebooted(withLock(a, 'reboot', 1), 1)
     expect(found.map(({ message }) => message).join()).not.toMatch(/holds no lock|not back/)
-    oracles.rebooted(inStep(b, 'reboot', 2), 2)
+    oracles.rebooted(withLock(b, 'reboot', 2), 2)
     broken(6, `goes down while ${a.name} is not back`)
     written(a, { declined: { era, attempt: 1 } })
     broken(6, 'releases lock 1 as unused after going down')
-    oracles.rebooted(inStep(a, 'reboot', 1), 1)
+    oracles.rebooted(withLock(a, 'reboot', 1), 1)
     broken(6, 'goes down for lock 1 after releasing it')
   })
 })

@@ -47,7 +47,7 @@ describe('the simulator’s check of the cluster plan detects', () => {
     broken(9, 'votes in plan 51, but is not a server')
   })
 
-  test('two additions or removals of servers in one Raft log entry', async () => {
+  test('the removal of two voters in one Raft log entry', async () => {
     await changed((plan) => ({ ...plan, voters: plan.voters.slice(2) }))
     broken(3, 'change the voters at once')
   })

@@ -26,13 +26,13 @@ describe('the simulator’s summary', () => {
   })
 
   test('reports "nothing proven" if a required event, such as a bootstrap, occurred in none of the simulations', () => {
-    const moved = new Map(REQUIRED_COUNTERS.map((name) => [name, 1]))
-    expect(summaryOf([tally(moved)], 1, REQUIRED_COUNTERS).violations).toEqual([])
-    moved.delete('bootstraps')
-    expect(summaryOf([tally(moved)], 1, REQUIRED_COUNTERS).violations).toEqual([
+    const counters = new Map(REQUIRED_COUNTERS.map((name) => [name, 1]))
+    expect(summaryOf([tally(counters)], 1, REQUIRED_COUNTERS).violations).toEqual([])
+    counters.delete('bootstraps')
+    expect(summaryOf([tally(counters)], 1, REQUIRED_COUNTERS).violations).toEqual([
       'nothing proven: no bootstraps in 1000 seeds',
     ])
-    expect(summaryOf([tally(moved)], 1, []).violations).toEqual([])
+    expect(summaryOf([tally(counters)], 1, []).violations).toEqual([])
   })
 
   test('adds up the counters of all workers', () => {

@@ -44,7 +44,7 @@ const certifiedOf = (actor: Actor): CertifiedPlan => {
   if (certified === null) throw new Error('no plan')
   return certified
 }
-const shows = ({ state }: Actor, certified: CertifiedPlan): void => {
+const setPlanInMemory = ({ state }: Actor, certified: CertifiedPlan): void => {
   state.durable = { ...state.durable, certified }
 }
 
@@ -64,7 +64,7 @@ test('the simulator reports an error if a machine’s status shows a Raft term t
 test('the simulator reports a violation if a node’s status shows a newer plan than the node has saved to disk', async () => {
   const { actor, read } = await scenario()
   const certified = certifiedOf(actor)
-  shows(actor, { ...certified, index: certified.index + 1 })
+  setPlanInMemory(actor, { ...certified, index: certified.index + 1 })
   expect(read().join()).toContain(`and its disk has ${certified.index}`)
 })
 
@@ -74,7 +74,7 @@ test('the simulator’s check of status output detects a node shown with another
   const [one, two, ...rest] = certified.plan.members
   if (one === undefined || two === undefined) throw new Error('no members')
   const members = [{ ...one, address: two.address }, { ...two, address: one.address }, ...rest]
-  shows(actor, { ...certified, plan: { ...certified.plan, members } })
+  setPlanInMemory(actor, { ...certified, plan: { ...certified.plan, members } })
   expect(read().join()).toContain(`rule 5: ${actor.id}'s status gives ${two.address} to ${one.id}`)
 })
 

@@ -48,8 +48,8 @@ it.each([
   'muster suggests registry credentials or a mirror if an OS update tool fails with the rate-limit error "%s"',
   async (output) => {
     const shell = systemShell({ env: process.env, notes: tmpdir() })
-    const asked = runOrThrow(shell, 'sh', ['-c', `echo '${output}' >&2; exit 1`])
-    await expect(asked).rejects.toMatchObject({
+    const result = runOrThrow(shell, 'sh', ['-c', `echo '${output}' >&2; exit 1`])
+    await expect(result).rejects.toMatchObject({
       code: 'MUSTER_E_SLOT_SOURCE',
       hint: expect.stringMatching(/registry credentials .* mirror/),
     })

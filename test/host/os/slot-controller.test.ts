@@ -16,7 +16,7 @@ import {
 } from './slot-controller.ts'
 import { NEW, OLD } from './two-slots.ts'
 
-const wayBack = (step: OsOrder['step']): OsOrder => ({ number: 2, target: null, window: null, step })
+const rollbackOrder = (step: OsOrder['step']): OsOrder => ({ number: 2, target: null, window: null, step })
 
 useSlotMachine()
 
@@ -24,12 +24,12 @@ describe('an OS image download', () => {
   test('reports its progress in steps of 5%, and reports a problem if the image’s source does not answer', async () => {
     const seen: OsFacts['fetched'][] = []
     const problems = new Set<string | null>()
-    const whole = Promise.withResolvers<void>()
+    const downloadFinished = Promise.withResolvers<void>()
     const slots = start({
       prepare: async (_target, _signal, onProgress) => {
         onProgress({ bytes: 0, size: null, problem: 'the origin does not answer' })
         for (let bytes = 0; bytes <= 1_000; bytes++) onProgress({ bytes, size: 1_000, problem: null })
-        await whole.promise
+        await downloadFinished.promise
         return { path: '/image', digest: NEW, size: 1_000, version: 'v2', ref: null }
       },
       onFacts: (facts) => {
@@ -42,7 +42,7 @@ describe('an OS image download', () => {
     await expectFacts({ fetched: { bytes: 1_000, size: 1_000 } })
     expect(problems).toContain('the origin does not answer')
     expect(seen.map((fetched) => fetched?.bytes)).toEqual(Array.from({ length: 21 }, (_, i) => i * 50))
-    whole.resolve()
+    downloadFinished.resolve()
     await expectFacts({ staged: 1, fetched: null, problem: null })
   })
 })
@@ -63,14 +63,14 @@ test('a machine reports a problem, including the read error, for as long as its 
 })
 
 test('muster keeps re-marking the OS image as on trial during a trial boot, so that no other program can confirm the image early', async () => {
-  let held = 0
+  let markCount = 0
   machine.begin = async () => {
-    if (machine.isTried) held += 1
+    if (machine.isTried) markCount += 1
   }
   machine.armed = { attempt: 7, digest: NEW }
   machine.boot()
   start()
-  await eventually(() => expect(held).toBeGreaterThan(3))
+  await eventually(() => expect(markCount).toBeGreaterThan(3))
 })
 
 test('a machine does not schedule a trial boot of its staged OS image if the rollout’s target has changed to a different image', async () => {
@@ -140,7 +140,7 @@ describe('a machine that upgrades its OS in a rollout', () => {
     await expectFacts({ drained: null, staged: 1 })
   })
 
-  test('reboots into the previous image and reports the reason if the new image is found unhealthy', async () => {
+  test('requests a rollback and a reboot, and reports the reason, if the new image is found unhealthy', async () => {
     const slots = start()
     machine.armed = { attempt: 7, digest: NEW }
     machine.boot()
@@ -186,17 +186,17 @@ describe('a requested rollback to the previous OS image', () => {
 
   test('drains the Node and reboots the machine without downloading an image', async () => {
     const slots = start({ prepare: () => Promise.reject(new Error('fetched')) })
-    slots.apply(wayBack({ kind: 'stage' }))
+    slots.apply(rollbackOrder({ kind: 'stage' }))
     await expectFacts({ isReversible: true, problem: null, drained: null })
-    slots.apply(wayBack({ kind: 'drain', attempt: 9 }))
+    slots.apply(rollbackOrder({ kind: 'drain', attempt: 9 }))
     await expectFacts({ drained: 9 })
     await restart()
     await expectFacts({ drained: 9 })
-    running?.apply(wayBack({ kind: 'reboot', attempt: 9 }))
+    running?.apply(rollbackOrder({ kind: 'reboot', attempt: 9 }))
     await eventually(() => expect(machine.calls).toContain('reboot'))
     machine.boot()
     await restart()
-    running?.apply(wayBack({ kind: 'rest' }))
+    running?.apply(rollbackOrder({ kind: 'rest' }))
     await eventually(() => expect(machine.calls).toContain('restore'))
     await expectFacts({
       booted: { slot: 'active', digest: OLD, version: null },
@@ -227,24 +227,24 @@ describe('a requested rollback to the previous OS image', () => {
     ],
   ])('%s', async (_, isBroken, Failure, expected) => {
     const drainer = { drain: () => Promise.reject(new Failure('x', 'y')), uncordon: async () => undefined }
-    start({ drainer, isBroken: () => isBroken }).apply(wayBack({ kind: 'drain', attempt: 9 }))
+    start({ drainer, isBroken: () => isBroken }).apply(rollbackOrder({ kind: 'drain', attempt: 9 }))
     await expectFacts(expected)
   })
 
   test('leaves the reboot to the OS update tool if the tool’s rollback command includes a reboot', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true, rollbackReboots: true }
     const slots = start()
-    slots.apply(wayBack({ kind: 'drain', attempt: 9 }))
+    slots.apply(rollbackOrder({ kind: 'drain', attempt: 9 }))
     await expectFacts({ drained: 9 })
     expect(machine.calls).toEqual(['empty'])
-    slots.apply(wayBack({ kind: 'reboot', attempt: 9 }))
+    slots.apply(rollbackOrder({ kind: 'reboot', attempt: 9 }))
     await eventually(() => expect(machine.calls).toEqual(['empty', 'rollback 7']))
   })
 
   test('fails with the reason and uncordons the Node if the OS update tool refuses to roll back', async () => {
     machine.rollback = () => Promise.reject(new SlotError('MUSTER_E_SLOT_LAYOUT', 'passive is empty', 'x'))
     const slots = start()
-    slots.apply(wayBack({ kind: 'drain', attempt: 9 }))
+    slots.apply(rollbackOrder({ kind: 'drain', attempt: 9 }))
     await expectFacts({
       fallback: { attempt: 9, reason: 'cannot roll back: passive is empty' },
       drained: null,
@@ -255,13 +255,13 @@ describe('a requested rollback to the previous OS image', () => {
   test('fails without a retry if the machine comes back from the reboot with an unchanged image', async () => {
     machine.former = NEW
     const slots = start()
-    slots.apply(wayBack({ kind: 'drain', attempt: 9 }))
+    slots.apply(rollbackOrder({ kind: 'drain', attempt: 9 }))
     await expectFacts({ drained: 9 })
-    slots.apply(wayBack({ kind: 'reboot', attempt: 9 }))
+    slots.apply(rollbackOrder({ kind: 'reboot', attempt: 9 }))
     await eventually(() => expect(machine.calls).toContain('reboot'))
     machine.boot()
     await restart()
-    running?.apply(wayBack({ kind: 'drain', attempt: 9 }))
+    running?.apply(rollbackOrder({ kind: 'drain', attempt: 9 }))
     const reason = 'rebooted to roll back, but booted the same system again'
     await expectFacts({ fallback: { attempt: 9, reason } })
     expect(machine.calls).toEqual(['empty', 'rollback 7', 'reboot', 'restore'])
@@ -345,7 +345,7 @@ describe('if a requested reboot does not happen during an OS upgrade,', () => {
 })
 
 describe('if staging an OS image also makes the image boot next,', () => {
-  const emptied = (): void => running?.apply(order({ kind: 'drain', attempt: 7 }))
+  const requestDrain = (): void => running?.apply(order({ kind: 'drain', attempt: 7 }))
 
   test('muster downloads the image in advance, but delays staging until the rollout reaches the machine', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true }
@@ -355,18 +355,18 @@ describe('if staging an OS image also makes the image boot next,', () => {
     start().apply(order({ kind: 'stage' }))
     await expectFacts({ staged: 1 })
     expect(machine.calls).toEqual(['prefetch'])
-    emptied()
+    requestDrain()
     await expectFacts({ drained: 7 })
     expect(machine.calls).toEqual(['prefetch', 'stage b', 'arm 7', 'empty'])
   })
 
-  test('muster switches the next boot back to the current image after a failed drain', async () => {
+  test('muster sets the current image to boot next again after a failed drain', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true }
     const empty = () =>
       Promise.reject(new DrainError('default/web did not leave', 'let it run elsewhere too'))
     start({ drainer: { drain: empty, uncordon: async () => undefined } }).apply(order({ kind: 'stage' }))
     await expectFacts({ staged: 1 })
-    emptied()
+    requestDrain()
     await expectFacts({ fallback: { attempt: 7, reason: 'did not reboot: default/web did not leave' } })
     expect(machine.calls).toEqual(['stage b', 'arm 7', 'rollback 7'])
     expect(machine.armed).toBeNull()
@@ -379,7 +379,7 @@ describe('if staging an OS image also makes the image boot next,', () => {
     }
     start().apply(order({ kind: 'stage' }))
     await expectFacts({ staged: 1 })
-    emptied()
+    requestDrain()
     await expectFacts({
       booted: { slot: 'active', digest: NEW, version: null },
       drained: null,
@@ -397,7 +397,7 @@ describe('if staging an OS image also makes the image boot next,', () => {
     start().apply(order({ kind: 'stage' }))
     await expectFacts({ staged: 1 })
     expect(machine.calls).toEqual([])
-    emptied()
+    requestDrain()
     await expectFacts({ drained: 7 })
     running?.apply(order({ kind: 'reboot', attempt: 7 }))
     await eventually(() => expect(machine.calls).toEqual(['empty', 'stage b', 'arm 7']))
@@ -406,12 +406,12 @@ describe('if staging an OS image also makes the image boot next,', () => {
 
 describe('when draining the Node for an OS upgrade,', () => {
   test('muster reports a drain error as a failed upgrade attempt, and schedules no trial boot', async () => {
-    let stays = true
+    let isDrainBlocked = true
     const slots = start({
       drainer: {
         drain: async () => {
           machine.calls.push('empty')
-          if (stays) throw new DrainError('default/web did not leave', 'let it run elsewhere too')
+          if (isDrainBlocked) throw new DrainError('default/web did not leave', 'let it run elsewhere too')
           return true
         },
         uncordon: async () => {
@@ -430,7 +430,7 @@ describe('when draining the Node for an OS upgrade,', () => {
     running?.apply(order({ kind: 'drain', attempt: 7 }))
     await expectFacts({ fallback })
     expect(machine.calls).toHaveLength(3)
-    stays = false
+    isDrainBlocked = false
     running?.apply(order({ kind: 'drain', attempt: 8 }))
     await expectFacts({ drained: 8, fallback: null })
   })

@@ -1,4 +1,4 @@
-/** Engines that start real programs are in slot-engine.slow.test.ts. */
+/** Tests the OS upgrade backends against in-process fakes. slot-engine.slow.test.ts has the slower backends. */
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { ExecTool } from '../../../src/host/os/engines/exec.ts'

@@ -1,4 +1,4 @@
-/** Engines that start real programs. */
+/** Runs the contract tests for the OS upgrade backends whose tests start real programs. */
 import { execFileSync } from 'node:child_process'
 import { chmodSync, mkdtempSync, writeFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
@@ -34,7 +34,7 @@ slotContract({
   },
 })
 
-/** Runs one process for each operation. */
+/** A machine with a fake custom update program, which runs as a new process for each operation. */
 class ExecMachine implements TestMachine {
   readonly #directory = mkdtempSync(join(tmpdir(), 'muster-exec-'))
   readonly program = join(this.#directory, 'slots')

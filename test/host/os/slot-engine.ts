@@ -22,9 +22,9 @@ export interface TestMachine {
   /** Reboots and returns the running version, which is initially v1. */
   boot(): Promise<string>
   remove?(): Promise<void>
-  /** During a shutdown the system's tool does not answer. */
+  /** Whether the machine is shutting down, so that its OS update tool no longer responds. */
   readonly isUnresponsive?: boolean
-  /** The file with muster's own record. */
+  /** The path of the state file in which muster records the slots. */
   readonly record?: string
 }
 
@@ -114,13 +114,13 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       const { digest } = machine.target('v2')
       if (declares.stageArms || former === undefined)
         notApplicable(test, 'an engine that can stage from another slot')
-      const slotted = { digest, version: null, path: null, size: null, ref: null }
+      const passiveTarget = { digest, version: null, path: null, size: null, ref: null }
       await expect(
-        (await machine.engine()).stage({ ...slotted, digest: 'f'.repeat(64) }),
+        (await machine.engine()).stage({ ...passiveTarget, digest: 'f'.repeat(64) }),
       ).rejects.toMatchObject({
         code: 'MUSTER_E_SLOT_NOT_STAGED',
       })
-      await (await machine.engine()).stage(slotted)
+      await (await machine.engine()).stage(passiveTarget)
       expect((await status()).booted.digest).toBe(machine.target('v3').digest)
       await (await machine.engine()).arm({ attempt: 7, digest })
       expect(await machine.boot()).toBe('v2')
@@ -265,7 +265,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
     it('completes and reports a rollback even if the backend’s state file cannot be written', async (test) => {
       if (machine.record === undefined) notApplicable(test, 'an engine that has a state file')
       await upgrade('v2', 1)
-      // Blocks the temporary file's path.
+      // A directory at the temporary file's path makes writes fail, as a full disk would.
       const full = `${machine.record}.new`
       mkdirSync(full)
       const engine = await machine.engine()

@@ -3,7 +3,7 @@ import { FIRST_LEVEL, LEVEL } from '../../../src/core/base/levels.ts'
 import { trackSlotLevels } from '../../../src/host/os/slot-levels.ts'
 import { testDirectory } from '../../directories.ts'
 
-/** Takes the digests of the active (running), passive and recovery slots. */
+/** Builds a slot status from the digests of the active (running), passive and recovery slots. */
 const slots = (...digests: (string | null)[]) => ({
   booted: { slot: 'active', digest: digests[0] ?? null, version: null },
   slots: digests.map((digest, i) => ({

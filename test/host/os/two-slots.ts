@@ -1,4 +1,4 @@
-/** A machine with two slots in memory. */
+/** An in-memory slot engine for tests of the slot controller. */
 import {
   type EngineTraits,
   NO_TRAITS,
@@ -10,7 +10,7 @@ import {
 export const NEW = 'b'.repeat(64)
 export const OLD = 'a'.repeat(64)
 
-/** muster starts in every image, and the disk has space. */
+/** Slot controller options that accept every staged image and reserve almost no disk space. */
 export const NO_CHECKS = { stagedImageError: async () => null, reserveBytes: 1 } as const
 
 /** A fake machine that never reboots by itself. The test triggers each reboot. */

@@ -38,7 +38,7 @@ const HEALTHY: Survey = {
 const till = (changes: Partial<WorkloadPod>): Partial<Survey> => ({ pods: [{ ...TILL, ...changes }] })
 const NO_PODS = { testPod: { state: 'failing', reason: 'no runc' } } as const
 
-/** Starts one phase. Null stands for a Kubernetes that does not answer. */
+/** Starts the serving checks before or after a change. If `state` is null, Kubernetes does not respond. */
 function start(order: Partial<ServingOrder>, state: Partial<Survey> | null, stored: Baseline | null = null) {
   const results: ServingResult[] = []
   const machine = {
@@ -70,7 +70,7 @@ function start(order: Partial<ServingOrder>, state: Partial<Survey> | null, stor
   return { machine, checks, round }
 }
 
-/** Runs both phases with a reboot in between. */
+/** Runs the serving checks before a change, and again after a simulated reboot. Returns the second result. */
 async function change(
   before: Partial<Survey> | null,
   after: Partial<Survey> | null,
@@ -91,7 +91,7 @@ describe('if Kubernetes was unreachable during a machine’s pre-rollout health 
     ['no pod starts', NO_PODS],
     ['an app is not ready', till({ isReady: false })],
     ['Kubernetes does not answer', null],
-  ] as const)('the new OS image is still rejected when %s after the upgrade', async (_, after) => {
+  ] as const)('the new OS image is still rejected if %s after the upgrade', async (_, after) => {
     expect((await change(null, after)).failure).toContain('its result before the change is unknown')
   })
 

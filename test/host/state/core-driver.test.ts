@@ -41,7 +41,7 @@ async function makeIdentity(): Promise<Identity> {
 const own = await makeIdentity()
 const peer = (await makeIdentity()).id
 
-const given = (changes: Partial<NodeStart> = {}): NodeStart => ({
+const nodeStart = (changes: Partial<NodeStart> = {}): NodeStart => ({
   ...FIRST_START,
   id: own.id,
   settings: { ...NODE_SETTINGS, network: 'lab', networkId: digest('1'.repeat(64)), expect: 3 },
@@ -60,7 +60,7 @@ const given = (changes: Partial<NodeStart> = {}): NodeStart => ({
 })
 
 /** Records all effects in order. `disk` decides the outcome of each save. */
-class Notes implements CoreHost {
+class RecordingHost implements CoreHost {
   readonly done: string[] = []
   readonly saved: Durable[] = []
   readonly counts: string[] = []
@@ -113,10 +113,10 @@ class Notes implements CoreHost {
 }
 
 describe('the daemon’s consensus event loop', () => {
-  let machine: Notes
+  let machine: RecordingHost
   let driver: CoreDriver | null = null
   beforeEach(() => {
-    machine = new Notes()
+    machine = new RecordingHost()
   })
   afterEach(async () => {
     await driver?.stop()
@@ -124,7 +124,7 @@ describe('the daemon’s consensus event loop', () => {
   })
 
   const run = (changes: Partial<NodeStart> = {}): CoreDriver => {
-    driver = startCoreDriver(createCrypto(own), machine, given(changes))
+    driver = startCoreDriver(createCrypto(own), machine, nodeStart(changes))
     return driver
   }
   const sent = (): string[] => machine.done.filter((what) => what.startsWith('sent'))
@@ -200,7 +200,7 @@ describe('the daemon’s consensus event loop', () => {
     expect(await node.survey(null, by)).toMatchObject({ refused: { hint: expect.stringContaining('free') } })
   })
 
-  it('answers a request to remove a node with an error that names the cause if the state cannot be saved to disk', async () => {
+  it('fails a `node remove` request with the write error if the state cannot be saved to disk', async () => {
     machine.disk = () => Promise.reject(new Error('no space left'))
     const answer = await run().command(
       { verb: 'remove', node: 'node-2' },
@@ -215,21 +215,21 @@ describe('the daemon’s consensus event loop', () => {
     }
     const node = run()
     await eventually(() => expect(node.status().problems.map(({ code }) => code)).toContain('store.failed'))
-    let asked = 0
+    let readCount = 0
     const facts = { up: true, peers: [], problems: [] }
     for (let i = 0; i < 1_000; i++) {
       const get = (): typeof facts => {
-        asked += 1
+        readCount += 1
         return facts
       }
       node.handle(Object.defineProperty({ kind: 'mesh', facts } as const, 'facts', { get }))
     }
     machine.disk = async () => undefined
-    await vi.waitFor(() => expect(asked).toBeGreaterThan(0), { timeout: 60_000 })
+    await vi.waitFor(() => expect(readCount).toBeGreaterThan(0), { timeout: 60_000 })
     await eventually(() =>
       expect(node.status().problems.map(({ code }) => code)).not.toContain('store.failed'),
     )
-    expect(asked).toBeLessThan(20)
+    expect(readCount).toBeLessThan(20)
   })
 
   it('starts an OS rollback if a trial boot does not become healthy in time, even while the state cannot be saved to disk', async () => {
@@ -241,12 +241,12 @@ describe('the daemon’s consensus event loop', () => {
     const ordered: OsOrder[] = []
     machine.orderOs = (order) => void ordered.push(order)
     const real = performance.now.bind(performance)
-    let passed = 0
-    const clock = vi.spyOn(performance, 'now').mockImplementation(() => real() + passed)
+    let elapsedMs = 0
+    const clock = vi.spyOn(performance, 'now').mockImplementation(() => real() + elapsedMs)
     try {
       const { id, disk: durable, settings } = server
       driver = startCoreDriver(server.keys.crypto, machine, {
-        ...given(),
+        ...nodeStart(),
         id,
         settings,
         durable,
@@ -256,7 +256,7 @@ describe('the daemon’s consensus event loop', () => {
       const codes = () => driver?.status().problems.map(({ code }) => code)
       await eventually(() => expect(codes()).toContain('store.failed'))
       expect(ordered).toEqual([])
-      passed = 2 * ISOLATED_MS
+      elapsedMs = 2 * ISOLATED_MS
       await eventually(() => expect(ordered[0]?.step.kind).toBe('rollback'))
       expect(machine.done).toEqual([])
     } finally {
@@ -267,7 +267,7 @@ describe('the daemon’s consensus event loop', () => {
   it('timestamps a new plan with the current system time', async () => {
     const world = await slotted({ count: 1 })
     const { keys, id, disk: durable, settings } = leaderOf(world)
-    driver = startCoreDriver(keys.crypto, machine, { ...given(), id, settings, durable })
+    driver = startCoreDriver(keys.crypto, machine, { ...nodeStart(), id, settings, durable })
     const isDatedNow = ({ at }: { at: string | null }) => Date.parse(at ?? '') > Date.now() - 60_000
     await eventually(() => expect(driver?.history().some(isDatedNow)).toBe(true))
   })
@@ -302,7 +302,7 @@ describe('the daemon’s consensus event loop', () => {
 
   it('reports a fatal error and sends no more messages to peers if the consensus logic throws', async () => {
     const node = run()
-    // No real host reports such facts.
+    // This malformed event makes the consensus logic throw. A real host never sends it.
     node.handle(Object.freeze({ kind: 'mesh', facts: null }) as never)
     await eventually(() => expect(machine.failures).toHaveLength(1))
     node.handle({ kind: 'connected', peer })
@@ -311,7 +311,7 @@ describe('the daemon’s consensus event loop', () => {
   })
 
   it('keeps running if a diagnostic check throws, and reports the exception as a problem', async () => {
-    const { settings } = given()
+    const { settings } = nodeStart()
     let polls = 0
     // Only the comparison of the local configuration with the plan reads `operators`, so inject the bug there.
     const cluster = { ...CLUSTER }
@@ -361,7 +361,7 @@ describe('the daemon’s consensus event loop', () => {
     await eventually(() => expect(machine.saved).not.toEqual([]))
     await node.stop()
     const durable = defined(machine.saved.at(-1))
-    machine = new Notes()
+    machine = new RecordingHost()
     run({ durable })
     driver?.handle({ kind: 'connected', peer })
     await eventually(() => expect(machine.saved).not.toEqual([]))
@@ -372,7 +372,7 @@ describe('the daemon’s consensus event loop', () => {
 describe('a machine that lost its saved cluster state', () => {
   it('is blocked, reports state.damaged and waits for an operator', async () => {
     const damaged = { message: 'the state cannot be read', hint: 'reset' }
-    const node = startReadOnlyDriver(createCrypto(own), new Notes().bugs, given({ damaged }))
+    const node = startReadOnlyDriver(createCrypto(own), new RecordingHost().bugs, nodeStart({ damaged }))
     node.handle({ kind: 'connected', peer })
     const status = node.status()
     expect(status.self.stage).toBe('blocked')

@@ -141,7 +141,7 @@ describe.each([
     ).toBe(true)
   })
 
-  it('can be used to start the current release, which saves the state again without adding fields', async () => {
+  it('gains no new fields when the current release starts from it and saves it', async () => {
     const { store, durable, identity, crypto } = await open()
     const { state, effects } = start(crypto, millis(0), {
       ...FIRST_START,
@@ -235,7 +235,7 @@ describe('given files written by an older muster (commit ff7c959e), the current 
     cpSync(join(FIXTURES, 'ff7c959e'), directory, { recursive: true })
   })
 
-  it('reads every field of the state file, and the backup schedules', () => {
+  it('reads the backup schedules and every field of the state file', () => {
     const durable = STATE_FORMAT.parse(rawState(at('node-2')))
     expect(durable).toEqual(rawState(at('node-2')))
     expect(durable.certified?.plan.settings.volumeBackupsMs).toBe(3_600_000)

@@ -19,7 +19,7 @@ afterEach(async () => {
 })
 
 /** Creates the state directory of a node that has run, and returns the node's ID. */
-async function used(): Promise<string> {
+async function populateDirectory(): Promise<string> {
   const store = await openStateStore(directory, format)
   const { id } = await loadOrCreateIdentity(store)
   await store.save({ voted: 'for somebody' })
@@ -31,7 +31,7 @@ async function used(): Promise<string> {
 
 describe('resetting the state directory', () => {
   it('moves the state, the identity key and the etcd data into a timestamped subdirectory, and returns that path', async () => {
-    await used()
+    await populateDirectory()
     const before = readFileSync(join(directory, 'state'))
     const outcome = await resetDirectory(directory, new Date('2026-01-02T03:04:05Z'))
     const aside = join(directory, 'aside-2026-01-02T03-04-05.000Z')
@@ -42,21 +42,21 @@ describe('resetting the state directory', () => {
   })
 
   it('gives the node a new identity at the next start', async () => {
-    const id = await used()
+    const id = await populateDirectory()
     await resetDirectory(directory)
-    expect(await used()).not.toBe(id)
+    expect(await populateDirectory()).not.toBe(id)
   })
 
   it('does not touch the files that an earlier reset moved aside', async () => {
-    await used()
+    await populateDirectory()
     const first = await resetDirectory(directory, new Date(1))
-    await used()
+    await populateDirectory()
     const second = await resetDirectory(directory, new Date(2))
     for (const { aside } of [first, second]) expect(existsSync(join(aside ?? '', 'identity'))).toBe(true)
   })
 
   it('is refused while a daemon has the directory locked', async () => {
-    await used()
+    await populateDirectory()
     const store = await openStateStore(directory, format)
     await expect(resetDirectory(directory)).rejects.toMatchObject({ code: 'MUSTER_E_STATE_IN_USE' })
     await store.close()
@@ -72,7 +72,7 @@ describe('resetting the state directory', () => {
   it('fails with EBUSY if the etcd directory is a mount point, and succeeds after the unmount', {
     tags: ['root'],
   }, async () => {
-    await used()
+    await populateDirectory()
     const data = join(directory, 'etcd')
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=64k', 'tmpfs', data])
     try {

@@ -24,12 +24,12 @@ class PowerCut extends Error {}
 
 vi.mock('node:fs/promises', async (importOriginal) => {
   const real = await importOriginal<typeof FsPromises>()
-  const step = async <T>(name: string, act: () => Promise<T>, after: () => void): Promise<T> => {
-    if (disk.left === null) return await act()
+  const step = async <T>(name: string, operation: () => Promise<T>, after: () => void): Promise<T> => {
+    if (disk.left === null) return await operation()
     if (disk.left === 0) throw new PowerCut(name)
     disk.left -= 1
     disk.steps.push(name)
-    const result = await act()
+    const result = await operation()
     after()
     return result
   }
@@ -115,7 +115,7 @@ async function saveUntil(steps: number): Promise<boolean> {
 }
 
 /** Simulates the data loss of a power cut. Each unsynced file keeps its first `kept` bytes. */
-function forget(kept: number, losesRenames: boolean): void {
+function loseUnsyncedData(kept: number, losesRenames: boolean): void {
   if (losesRenames) {
     for (const [from, to] of disk.renamed.splice(0).reverse()) {
       renameSync(to, from)
@@ -138,7 +138,7 @@ describe('saving the state', () => {
           await rm(directory, { recursive: true, force: true })
           const acknowledged = await saveUntil(steps)
           if (acknowledged) total = steps
-          forget(kept, losesRenames)
+          loseUnsyncedData(kept, losesRenames)
           const store = await openStateStore(directory, format)
           const loaded = store.load()
           await store.close()

@@ -98,7 +98,7 @@ describe('the state directory lock', () => {
     expect((await failure(open())).code).toBe('MUSTER_E_STATE_IN_USE')
     writer.process.kill('SIGKILL')
     await once(writer.process, 'exit')
-    // As if the dead daemon's PID had been reused.
+    // Simulate the reuse of the dead daemon's PID by another process.
     writeFileSync(join(directory, 'lock'), `${process.pid}\n`)
     expect((await open()).load().kind).toBe('state')
   })
@@ -114,7 +114,7 @@ describe('the state directory lock', () => {
 })
 
 describe('kill -9 while saving the state', () => {
-  it('leaves on disk either the last state whose save completed or the state that was being saved', async () => {
+  it('leaves a readable state that is at least as new as the last completed save', async () => {
     for (const acknowledgements of [1, 2, 5, 9, 14]) {
       const writer = startWriter(directory)
       let last = -1
@@ -295,7 +295,7 @@ describe('the daemon’s on-disk state store', () => {
   })
 })
 
-/** Saves one value after another, and reports before and after each. */
+/** Starts a process that saves an increasing counter, and prints a line after each save. */
 function startWriter(path: string) {
   const child = spawn(process.execPath, [join(import.meta.dirname, 'store-writer.ts'), path], {
     stdio: ['ignore', 'pipe', 'inherit'],

@@ -29,7 +29,8 @@ describe('the test helper that searches for leaked secrets', () => {
   it('collects the command lines and environment variables of running processes', async () => {
     const child = spawn('sleep', ['60.5'], { env: { ...process.env, MARK: 'of a test' } })
     onTestFinished(() => void child.kill())
-    // The kernel shows them a moment after `spawn` has returned. A failure must not print other processes' variables.
+    // /proc shows the child's command line and environment shortly after `spawn` returns. Assert only on the missing
+    // strings, so that a failure does not print the environment of other processes.
     const missing = async () => {
       const seen = (await new ProcessWatch().texts()).join('\n')
       return ['sleep 60.5', 'MARK=of a test'].filter((text) => !seen.includes(text))

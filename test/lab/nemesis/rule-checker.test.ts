@@ -3,7 +3,7 @@ import { type LoggedEvent, RULES, type Rule, RuleChecker } from '../../../lab/ne
 import type { StatusDocument } from '../../../src/core/status/status.ts'
 import { node, readyStatus } from '../../host/api/fixtures.ts'
 
-type News = readonly { readonly host: string; readonly line: LoggedEvent }[]
+type LogBatch = readonly { readonly host: string; readonly line: LoggedEvent }[]
 
 const on = (host: string, event: string, fields: Readonly<Record<string, unknown>> = {}) => ({
   host,
@@ -12,9 +12,9 @@ const on = (host: string, event: string, fields: Readonly<Record<string, unknown
 const started = on('one', 'node.started', { id: 'A' })
 const startedToo = on('two', 'node.started', { id: 'B' })
 
-function broken(polls: readonly News[]): Rule[] {
+function violatedRules(polls: readonly LogBatch[]): Rule[] {
   const checker = new RuleChecker()
-  for (const news of polls) checker.lines(news)
+  for (const batch of polls) checker.lines(batch)
   return (Object.keys(RULES) as Rule[]).filter((rule) => checker.faults(rule).length > 0)
 }
 
@@ -28,7 +28,7 @@ const permitted = (host: string, act: string, attempt: number) => on(host, 'act.
 const done = (host: string, attempt: number) => on(host, 'act.done', { act: 'join', attempt })
 
 describe('the chaos test’s log checker', () => {
-  it.for<[Rule, string, News[]]>([
+  it.for<[Rule, string, LogBatch[]]>([
     [
       'genesis',
       'the bootstrap of two clusters',
@@ -80,10 +80,10 @@ describe('the chaos test’s log checker', () => {
       [[on('one', 'datastore.ending')], [on('two', 'datastore.ending')]],
     ],
   ])('reports $1 as a safety violation', ([rule, , polls]) => {
-    expect(broken([[started, startedToo], ...polls])).toEqual([rule])
+    expect(violatedRules([[started, startedToo], ...polls])).toEqual([rule])
   })
 
-  it.for<[string, News[]]>([
+  it.for<[string, LogBatch[]]>([
     [
       'two servers that hold the disruption lock one after the other',
       [[permitted('one', 'join', 2)], [permitted('two', 'join', 3), done('one', 2)]],
@@ -118,7 +118,7 @@ describe('the chaos test’s log checker', () => {
       ],
     ],
   ])('reports no safety violation for %s', ([, polls]) => {
-    expect(broken([[started, startedToo], ...polls])).toEqual([])
+    expect(violatedRules([[started, startedToo], ...polls])).toEqual([])
   })
 })
 

@@ -48,7 +48,7 @@ describe('the CLI fuzzer', () => {
     expect(hosts.filter((host) => !/^(10\.77\.0\.\d+|127\.0\.0\.1|0\.0\.0\.0)$/.test(host))).toEqual([])
     const paths = found(/(?<=[\s="'])\/[\w./-]*/g)
     expect(paths).toContain('/etc/muster/muster.yaml')
-    // The last two begin a multiaddr and the name of a protocol.
+    // /ip4/ and /drawn/ are not file paths: they start a multiaddr and a protocol name.
     expect(paths.filter((path) => !/^\/(run|etc\/muster|ip4|drawn)\//.test(path))).toEqual([])
   })
 })

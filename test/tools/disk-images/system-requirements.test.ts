@@ -165,10 +165,10 @@ it('the OS image check warns that muster’s Debian image ignores `packages:` in
 
 it('the OS image check fails if the cloud-config refers to a file that will be missing or hidden by a mount at boot', async () => {
   const image = await imageOf([...DEBIAN, 'etc/muster/password', 'usr/local/password'])
-  const naming = (file: string) => checkSystemRequirements(image, { ...NOTHING, files: [file] })
-  expect(await naming('/etc/muster/password')).toEqual([])
-  await expect(naming('/etc/muster/ca.pem')).rejects.toThrow(
+  const checkWithFile = (file: string) => checkSystemRequirements(image, { ...NOTHING, files: [file] })
+  expect(await checkWithFile('/etc/muster/password')).toEqual([])
+  await expect(checkWithFile('/etc/muster/ca.pem')).rejects.toThrow(
     /refers to \/etc\/muster\/ca\.pem, .* would be missing/,
   )
-  await expect(naming('/usr/local/password')).rejects.toThrow(/\/usr\/local\/password/)
+  await expect(checkWithFile('/usr/local/password')).rejects.toThrow(/\/usr\/local\/password/)
 })

@@ -12,15 +12,15 @@ let root: string
 let server: Server
 let url: string
 /** The document at `config_url`, or null if the URL is unreachable. */
-let there: string | null
+let remoteDocument: string | null
 
 beforeEach(async () => {
   root = testDirectory()
   mkdirSync(join(root, 'run/systemd/system'), { recursive: true })
-  there = null
+  remoteDocument = null
   server = createServer((request, response) => {
-    if (there === null) request.socket.destroy()
-    else response.end(there)
+    if (remoteDocument === null) request.socket.destroy()
+    else response.end(remoteDocument)
   })
   const port = await listenOnLoopback(server)
   url = `http://127.0.0.1:${port}/cluster`
@@ -53,7 +53,7 @@ it('the Kairos provider starts muster with the cached configuration if `config_u
 })
 
 it('the Kairos provider fetches `config_url` itself if Kairos failed to fetch it', async () => {
-  there = `#cloud-config\n${muster()}`
+  remoteDocument = `#cloud-config\n${muster()}`
   expect(await boot()).toMatchObject({ state: 'success' })
   expect(read().expect).toBe(3)
 })
@@ -65,7 +65,7 @@ it.each([
 ])(
   'the Kairos provider logs an error and does not start muster if no configuration is cached and `config_url` %s',
   async (_, page) => {
-    there = page
+    remoteDocument = page
     const log = expect.stringMatching(/^(?!.*hunter2).*cannot get `config_url`: (http|the response)/s)
     expect(await boot()).toMatchObject({ state: '', error: '', log })
   },
@@ -73,9 +73,9 @@ it.each([
 
 it('the Kairos provider does not start muster at later boots once the cluster settings are removed from the `config_url` document', async () => {
   expect(await boot(muster())).toMatchObject({ state: 'success' })
-  there = '#cloud-config\nusers: []\n'
+  remoteDocument = '#cloud-config\nusers: []\n'
   expect(await boot('users: []')).toMatchObject({ state: '', error: '' })
-  there = null
+  remoteDocument = null
   expect(await boot()).toMatchObject({ state: '', error: '' })
 })
 

@@ -35,14 +35,14 @@ const machine = (): ProviderMachine => ({
 })
 const make = (path: string, text = ''): string => putFile(join(root, path), text)
 /** Calls the provider as go-pluggable does. */
-const ask = (name: string, data: unknown = null): Promise<PluginResponse> =>
+const sendEvent = (name: string, data: unknown = null): Promise<PluginResponse> =>
   answerEvent(
     name,
     JSON.stringify({ name, data: data === null ? '' : JSON.stringify(data), file: '' }),
     machine(),
   )
 const bootstrap = (config: string): Promise<PluginResponse> =>
-  ask('agent.bootstrap', { api: 'http://127.0.0.1:8080', config, logfile: '/tmp/log' })
+  sendEvent('agent.bootstrap', { api: 'http://127.0.0.1:8080', config, logfile: '/tmp/log' })
 
 describe('at boot, muster’s Kairos provider plugin', () => {
   it.each([
@@ -107,15 +107,15 @@ describe('at boot, muster’s Kairos provider plugin', () => {
   it('refreshes muster’s OpenRC script after an image update, but keeps a user’s own script', async () => {
     make('run/openrc/softlevel')
     const service = readFileSync('config/muster.initd', 'utf8')
-    const there = (): string => readFileSync(join(root, 'etc/init.d/muster'), 'utf8')
+    const installedScript = (): string => readFileSync(join(root, 'etc/init.d/muster'), 'utf8')
     make('usr/share/muster/muster.initd', service)
     make('etc/init.d/muster', service.replace('respawn_delay=2', 'respawn_delay=60'))
     await bootstrap(WITH_TOKEN)
-    expect(there()).toBe(service)
+    expect(installedScript()).toBe(service)
     const own = '#!/sbin/openrc-run\ncommand="/usr/bin/muster"\n'
     make('etc/init.d/muster', own)
     await bootstrap(WITH_TOKEN)
-    expect(there()).toBe(own)
+    expect(installedScript()).toBe(own)
   })
 
   it.each([
@@ -142,7 +142,7 @@ describe('at boot, muster’s Kairos provider plugin', () => {
     expect(read).toThrow(/agent-provider-kairos.*use a \*core\* image/s)
   })
 
-  it('rejects `k3s.enabled` on a machine that has not joined yet if agent-provider-kairos is installed, even if the network token is pinned', () => {
+  it('rejects `k3s.enabled` on a new machine with a pinned token if Kairos’ own provider plugin is also installed', () => {
     const pinned = encodeToken(pinToken(parseToken(TOKEN), 'ab'.repeat(32)))
     make('system/providers/agent-provider-kairos')
     make('oem/90_custom.yaml', `#cloud-config\nmuster: {token: ${pinned}}\nk3s: {enabled: true}\n`)
@@ -255,15 +255,15 @@ describe('at boot, muster’s Kairos provider plugin', () => {
 })
 
 it('muster’s Kairos provider answers the event agent.install.challenge with the network token, and the event agent.install with an error', async () => {
-  expect((await ask('agent.install.challenge', { config: WITH_TOKEN })).data).toBe('secret-token')
-  expect((await ask('agent.install', { token: 'x', config: '' })).error).toMatch(/does not pair/)
+  expect((await sendEvent('agent.install.challenge', { config: WITH_TOKEN })).data).toBe('secret-token')
+  expect((await sendEvent('agent.install', { token: 'x', config: '' })).error).toMatch(/does not pair/)
 })
 
 it('muster’s Kairos provider answers the build event init.provider.install with "success" for the provider muster, and with "non-applicable" for k3s', async () => {
-  expect((await ask('init.provider.install', { provider: 'k3s' })).state).toBe('non-applicable')
-  expect((await ask('init.provider.install', { provider: 'muster' })).state).toBe('success')
-  // The last provider's answer wins, and should name the image's k3s.
-  expect(await ask('init.provider.info')).toMatchObject({ state: 'non-applicable', data: '' })
+  expect((await sendEvent('init.provider.install', { provider: 'k3s' })).state).toBe('non-applicable')
+  expect((await sendEvent('init.provider.install', { provider: 'muster' })).state).toBe('success')
+  // Kairos uses the last provider's response, which should describe the image's k3s, so muster returns no data.
+  expect(await sendEvent('init.provider.info')).toMatchObject({ state: 'non-applicable', data: '' })
 })
 
 it('the Kairos provider returns an empty response for Kairos events that it does not handle, and a well-formed response for any input', async () => {
@@ -275,7 +275,7 @@ it('the Kairos provider returns an empty response for Kairos events that it does
     'agent.available_releases',
     'x',
   ]) {
-    expect(await ask(event, { config: WITH_TOKEN })).toEqual(empty)
+    expect(await sendEvent(event, { config: WITH_TOKEN })).toEqual(empty)
   }
   await fc.assert(
     fc.asyncProperty(

@@ -10,7 +10,7 @@ import { useEmptyDirectory } from '../../directories.ts'
 const KERNEL = 'boot/vmlinuz'
 const SHIM = 'usr/lib/shim/shimx64.efi.signed'
 const NETWORK_GRUB = 'usr/lib/grub/x86_64-efi-signed/grubnetx64.efi.signed'
-const MAC = { name: 'eth0', address: '192.0.2.1', netmask: '255.255.255.0' }
+const NIC = { name: 'eth0', address: '192.0.2.1', netmask: '255.255.255.0' }
 
 /** Builds the headers of an x86-64 UEFI executable, followed by this text. */
 function program(text: string, certificateBytes = 1_472): Buffer {
@@ -66,7 +66,7 @@ it.each([
 ])('the PXE install server offers %s', async (_, files, isDhcp, why) => {
   const [tftp, any] = [join(directory, 'tftp'), join(directory, 'tree', KERNEL)]
   const installer = { kernel: any, initrd: any, mark: '', programs: await programsOf(files) }
-  const offer = await writeBootPrograms(tftp, installer, { nic: MAC, isDhcp, isUnsigned: false })
+  const offer = await writeBootPrograms(tftp, installer, { nic: NIC, isDhcp, isUnsigned: false })
   const offered = readFileSync(join(tftp, offer.files.get(7) ?? ''))
   expect(offer.unsignedBecause).toEqual(why === null ? null : expect.stringMatching(why))
   expect(offered.equals(program('shim'))).toBe(why === null)

@@ -138,8 +138,8 @@ describe('in a network installation', () => {
     ['gets a response that only starts with "yes"', ['wait', 'yes, all of them'], 'waits'],
   ])('a machine boots its existing OS if the disk erase prompt %s', (_, answers, report) => {
     addWindows('sda')
-    const said = askServer(...answers).filter((line) => line !== WINDOWS)
-    expect(said.slice(-2)).toEqual([report, 'boots what it has'])
+    const reports = askServer(...answers).filter((line) => line !== WINDOWS)
+    expect(reports.slice(-2)).toEqual([report, 'boots what it has'])
   })
 
   it('if the user declines to erase one disk, the installer offers the next disk, so that Windows can be kept', () => {

@@ -1,4 +1,4 @@
-/** test/boot covers installations on virtual machines. */
+/** Tests the parts of the PXE install server. test/boot tests complete installations on virtual machines. */
 import { createHash, randomUUID } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -117,14 +117,14 @@ describe('the PXE install server', () => {
     }
     return { updates, machines, hear }
   }
-  const asks = (kind: string): readonly string[] => [
+  const dhcpRequestLines = (kind: string): readonly string[] => [
     `dnsmasq-dhcp[7]: 1365568864 vendor class: PXEClient:Arch:${kind}:UNDI:002001`,
     `dnsmasq-dhcp[7]: 1365568864 PXE(br0) ${MAC} proxy`,
   ]
 
   it('reports each stage of a machine’s installation, from the first DHCP request to completion', () => {
     const { updates, machines, hear } = follow()
-    hear(0, ...asks('00000'))
+    hear(0, ...dhcpRequestLines('00000'))
     hear(
       1,
       'dnsmasq-dhcp[7]: 0 vendor class: PXEClient',
@@ -150,32 +150,37 @@ describe('the PXE install server', () => {
 
   it('reports a machine that has not acted on the PXE boot offer within a minute, or whose CPU architecture is unsupported', () => {
     const { updates, machines, hear } = follow()
-    hear(0, ...asks('00007'))
+    hear(0, ...dhcpRequestLines('00007'))
     machines.expire(10_000)
     expect(updates.map(({ state }) => state)).toEqual(['asked'])
     machines.expire(60_000)
     expect(updates.at(-1)?.state).toBe('ignores')
-    hear(70_000, ...asks('00011'))
+    hear(70_000, ...dhcpRequestLines('00011'))
     expect(updates.at(-1)?.state).toBe('unfit')
   })
 
   it('marks a machine as "unfit" if its CPU is unsupported, and as "silent" if no status follows the initrd download', () => {
     const { updates, machines, hear } = follow()
-    hear(0, ...asks('00000'), `dnsmasq-dhcp[7]: 0 PXE(br0) 192.0.2.87 ${MAC} bios.0`)
-    hear(1_000, loads('processor.cfg'))
+    hear(0, ...dhcpRequestLines('00000'), `dnsmasq-dhcp[7]: 0 PXE(br0) 192.0.2.87 ${MAC} bios.0`)
+    hear(1_000, tftpLine('processor.cfg'))
     expect(updates.at(-1)?.state).toBe('unfit')
-    hear(2_000, loads('initrd'))
+    hear(2_000, tftpLine('initrd'))
     machines.expire(100_000)
     expect(updates.at(-1)?.state).toBe('loading')
     machines.expire(400_000)
     expect(updates.at(-1)?.state).toBe('silent')
   })
 
-  const loads = (file: string) => `dnsmasq-tftp[7]: sent /tmp/muster-serve-1/tftp/${file} to 192.0.2.87`
+  const tftpLine = (file: string) => `dnsmasq-tftp[7]: sent /tmp/muster-serve-1/tftp/${file} to 192.0.2.87`
 
   it('suggests Secure Boot as the cause if a machine loads only the boot loader', () => {
     const { machines, hear } = follow()
-    hear(0, ...asks('00007'), `dnsmasq-dhcp[7]: 0 PXE(br0) 192.0.2.87 ${MAC} uefi.efi`, loads('uefi.efi'))
+    hear(
+      0,
+      ...dhcpRequestLines('00007'),
+      `dnsmasq-dhcp[7]: 0 PXE(br0) 192.0.2.87 ${MAC} uefi.efi`,
+      tftpLine('uefi.efi'),
+    )
     machines.expire(60_000)
     expect(machines.all.get(MAC)).toMatchObject({
       state: 'stuck',
@@ -188,7 +193,7 @@ describe('the PXE install server', () => {
     const leavesAfter = (state: string) => {
       machines.reported({ card: MAC, address: '192.0.2.87', state, text: state }, 0)
       const first = machines.all.get(MAC)?.leaves
-      hear(1, loads('machines.cfg'))
+      hear(1, tftpLine('machines.cfg'))
       return [first, machines.all.get(MAC)?.leaves]
     }
     expect(leavesAfter('unanswered')).toEqual(['once', 'no'])

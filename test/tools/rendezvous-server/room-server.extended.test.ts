@@ -16,26 +16,26 @@ import {
   type RendezvousMachine,
 } from '../../host/net/rendezvous/rendezvous-lab.ts'
 
-const points = makeRendezvousServers()
-afterEach(points.end)
+const harness = makeRendezvousServers()
+afterEach(harness.end)
 
 const newToken = (): Token => makeToken(randomBytes(32), 3, 'shop-12', null)
 const heard = (peer: TestPeer): string[] => peer.received.map((each) => text(each.bytes))
 /** Starts a machine that accepts no incoming connections. */
-const home = (token: Token, rendezvous: readonly string[]): Promise<RendezvousMachine> =>
-  points.machine(token, rendezvous, { listen: [] })
+const startUnreachable = (token: Token, rendezvous: readonly string[]): Promise<RendezvousMachine> =>
+  harness.machine(token, rendezvous, { listen: [] })
 
 it('the rendezvous relays between machines that cannot reach each other, but only if they share a token', async () => {
-  const rendezvous = [addressOf(await points.open())]
+  const rendezvous = [addressOf(await harness.open())]
   const token = newToken()
   const [a, b, c] = [
-    await home(token, rendezvous),
-    await home(token, rendezvous),
-    await home(token, rendezvous),
+    await startUnreachable(token, rendezvous),
+    await startUnreachable(token, rendezvous),
+    await startUnreachable(token, rendezvous),
   ]
   const ours = [a, b, c]
-  // This machine knows the libp2p pre-shared key, so only the separate room keeps it out.
-  const stranger = await home(newToken(), rendezvous)
+  // This machine has the libp2p pre-shared key. It is excluded only because its token selects another rendezvous room.
+  const stranger = await startUnreachable(newToken(), rendezvous)
   await eventually(() => {
     for (const { id, network } of ours)
       expect(network.connected().toSorted()).toEqual(
@@ -51,67 +51,70 @@ it('the rendezvous relays between machines that cannot reach each other, but onl
 })
 
 it('two machines connect through a rendezvous even if one of its two configured addresses is unreachable', async () => {
-  const good = addressOf(await points.open())
+  const good = addressOf(await harness.open())
   const dead = good.replace(/tcp\/\d+/, `tcp/${await freePort()}`)
   expect(await testRendezvous([dead, good], PROTOCOL)).toMatchObject(
     [dead, good].map((address) => ({ address, failure: null, relays: true })),
   )
   const token = newToken()
-  const [a, b] = [await home(token, [dead, good]), await home(token, [good, dead])]
+  const [a, b] = [await startUnreachable(token, [dead, good]), await startUnreachable(token, [good, dead])]
   await eventually(() => expect(a.network.connected()).toEqual([b.id]))
 })
 
 it('a client that knows a cluster’s rendezvous lookup key, but not the network token, cannot connect to the cluster’s machines', async () => {
-  const rendezvous = [addressOf(await points.open())]
+  const rendezvous = [addressOf(await harness.open())]
   const token = newToken()
-  const one = await home(token, rendezvous)
-  const liar = await points.machine(token, rendezvous, { listen: [], token: 8 })
+  const one = await startUnreachable(token, rendezvous)
+  const impostor = await harness.machine(token, rendezvous, { listen: [], token: 8 })
   await eventually(() =>
-    expect(one.count('network.stranger') + liar.count('network.stranger')).toBeGreaterThan(0),
+    expect(one.count('network.stranger') + impostor.count('network.stranger')).toBeGreaterThan(0),
   )
-  expect([one, liar].map(({ network }) => network.connected())).toEqual([[], []])
+  expect([one, impostor].map(({ network }) => network.connected())).toEqual([[], []])
 })
 
 it('two machines that relay traffic through the rendezvous switch to relaying through a cluster member once both are connected to that member', async () => {
-  const rendezvous = [addressOf(await points.open())]
+  const rendezvous = [addressOf(await harness.open())]
   const token = newToken()
-  const member = await points.machine(token, [])
-  const [a, b] = [await home(token, rendezvous), await home(token, rendezvous)]
-  const ways = (): unknown[] => [a.network.routeTo(b.id)?.via, b.network.routeTo(a.id)?.via]
-  await eventually(() => expect(ways()).toEqual(['rendezvous', 'rendezvous']))
+  const member = await harness.machine(token, [])
+  const [a, b] = [await startUnreachable(token, rendezvous), await startUnreachable(token, rendezvous)]
+  const routes = (): unknown[] => [a.network.routeTo(b.id)?.via, b.network.routeTo(a.id)?.via]
+  await eventually(() => expect(routes()).toEqual(['rendezvous', 'rendezvous']))
   for (const { network } of [a, b])
     network.dial(member.id, [`/ip4/127.0.0.1/tcp/${member.address.split(':')[1]}`])
-  await eventually(() => expect(ways()).toEqual([member.id, member.id]))
+  await eventually(() => expect(routes()).toEqual([member.id, member.id]))
 })
 
 it('after a token rotation, a machine with either the old or the new network token can reach the members through the rendezvous', async () => {
-  const rendezvous = [addressOf(await points.open())]
+  const rendezvous = [addressOf(await harness.open())]
   const [former, newest] = [newToken(), newToken()]
   let tokens: readonly [Token, ...Token[]] = [former]
   const ended: string[] = []
-  const awake = (): Promise<RendezvousMachine> =>
-    points.machine(() => tokens, rendezvous, { listen: [], onDisconnected: (peer) => ended.push(peer) })
-  const [a, b] = [await awake(), await awake()]
+  const startMember = (): Promise<RendezvousMachine> =>
+    harness.machine(() => tokens, rendezvous, { listen: [], onDisconnected: (peer) => ended.push(peer) })
+  const [a, b] = [await startMember(), await startMember()]
   await eventually(() => expect([a, b].map(({ network }) => network.connected())).toEqual([[b.id], [a.id]]))
   tokens = [newest, former]
-  const [newcomer, sleeper] = [await home(newest, rendezvous), await home(former, rendezvous)]
+  const [newcomer, outdated] = [
+    await startUnreachable(newest, rendezvous),
+    await startUnreachable(former, rendezvous),
+  ]
   await eventually(() => {
-    for (const { network } of [newcomer, sleeper])
+    for (const { network } of [newcomer, outdated])
       expect(network.connected()).toEqual(expect.arrayContaining([a.id, b.id]))
   })
   expect(ended.filter((peer) => peer === a.id || peer === b.id)).toEqual([])
 })
 
 it('machines reconnect after the rendezvous restarts', async () => {
-  const place = [`127.0.0.1:${await freePort()}`, points.directory()] as const
-  const first = await points.open(...place)
+  const place = [`127.0.0.1:${await freePort()}`, harness.directory()] as const
+  const first = await harness.open(...place)
   const rendezvous = [addressOf(first)]
   const token = newToken()
-  const [a, b] = [await home(token, rendezvous), await home(token, rendezvous)]
+  const [a, b] = [await startUnreachable(token, rendezvous), await startUnreachable(token, rendezvous)]
   await eventually(() => expect(a.network.connected()).toEqual([b.id]))
   await first.stop()
   await eventually(() => expect(a.network.connected()).toEqual([]))
-  await points.open(...place)
+  await harness.open(...place)
   await eventually(() => {
     if (!heard(b).includes('again')) a.network.send(b.id, bytes('again'))
     expect(heard(b)).toContain('again')
@@ -119,10 +122,10 @@ it('machines reconnect after the rendezvous restarts', async () => {
 })
 
 it('machines switch to a second rendezvous when the first goes down', async () => {
-  const [first, second] = [await points.open(), await points.open()]
+  const [first, second] = [await harness.open(), await harness.open()]
   const rendezvous = [first, second].map(addressOf)
   const token = newToken()
-  const [a, b] = [await home(token, rendezvous), await home(token, rendezvous)]
+  const [a, b] = [await startUnreachable(token, rendezvous), await startUnreachable(token, rendezvous)]
   await eventually(() => expect(a.network.connected()).toEqual([b.id]))
   await first.stop()
   await eventually(() => {
@@ -132,9 +135,9 @@ it('machines switch to a second rendezvous when the first goes down', async () =
 })
 
 it('the rendezvous relays UDP datagrams only for machines with an established connection', async () => {
-  const rendezvous = [addressOf(await points.open())]
+  const rendezvous = [addressOf(await harness.open())]
   const token = newToken()
-  const [a, b] = [await home(token, rendezvous), await home(token, rendezvous)]
+  const [a, b] = [await startUnreachable(token, rendezvous), await startUnreachable(token, rendezvous)]
   await eventually(() => expect([a.network.connected(), b.network.connected()]).toEqual([[b.id], [a.id]]))
   const given = await Promise.all([a.network.relayTicket(b.id), b.network.relayTicket(a.id)])
   const tickets = given.filter((ticket) => ticket !== null)
@@ -176,23 +179,26 @@ it('one cluster on a rendezvous cannot use up the relay capacity of other cluste
 })
 
 it('a machine reports rendezvous.full while the rendezvous is at its --max-machines limit, and clears the problem once the limit is raised', async () => {
-  const place = [`127.0.0.1:${await freePort()}`, points.directory()] as const
-  const full = await points.open(...place, { maxMachines: 0 })
-  const { rendezvous } = await home(newToken(), [addressOf(full)])
+  const place = [`127.0.0.1:${await freePort()}`, harness.directory()] as const
+  const full = await harness.open(...place, { maxMachines: 0 })
+  const { rendezvous } = await startUnreachable(newToken(), [addressOf(full)])
   const problem = expect.objectContaining({
     code: 'rendezvous.full',
     message: expect.stringContaining('--max-machines 0'),
   })
   await eventually(() => expect(rendezvous.problems()).toContainEqual(problem))
   await full.stop()
-  await points.open(...place)
+  await harness.open(...place)
   await eventually(() => expect(rendezvous.problems()).not.toContainEqual(problem))
 })
 
 it('a machine reports rendezvous.full if the --max-connections limit of the rendezvous prevents a connection to another machine', async () => {
-  const full = await points.open(`127.0.0.1:${await freePort()}`, points.directory(), { maxConnections: 0 })
+  const full = await harness.open(`127.0.0.1:${await freePort()}`, harness.directory(), { maxConnections: 0 })
   const token = newToken()
-  const machines = [await home(token, [addressOf(full)]), await home(token, [addressOf(full)])]
+  const machines = [
+    await startUnreachable(token, [addressOf(full)]),
+    await startUnreachable(token, [addressOf(full)]),
+  ]
   await eventually(() =>
     expect(machines.flatMap(({ rendezvous }) => rendezvous.problems())).toContainEqual(
       expect.objectContaining({

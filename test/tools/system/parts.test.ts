@@ -70,7 +70,7 @@ describe('the k3s binary for an OS image', () => {
   })
   afterEach(() => void mirror.close())
 
-  async function got(arch: 'amd64' | 'arm64', distribution = '{}'): Promise<string | null> {
+  async function binaryFor(arch: 'amd64' | 'arm64', distribution = '{}'): Promise<string | null> {
     const token = encodeToken(makeToken(new Uint8Array(32).fill(7), 3, 'shop-12', null))
     const file = saved(
       'shop.yaml',
@@ -88,26 +88,26 @@ describe('the k3s binary for an OS image', () => {
   }
 
   it('is muster’s default k3s release for the target architecture, unless the configuration names a version', async () => {
-    expect(await got('arm64')).toBe('tested, arm64')
-    expect(await got('amd64', '{version: v1.35.7+k3s1}')).toBe('older')
-    expect(await got('amd64', '{kind: none}')).toBeNull()
+    expect(await binaryFor('arm64')).toBe('tested, arm64')
+    expect(await binaryFor('amd64', '{version: v1.35.7+k3s1}')).toBe('older')
+    expect(await binaryFor('amd64', '{kind: none}')).toBeNull()
   })
 
   it('can be a local file, which must match the configured checksum', async () => {
     const own = `{version: v1.36.3+k3s1, download: {amd64: {checksum: "${sha256('own')}"}}}`
-    await expect(got('amd64', own)).rejects.toMatchObject({ code: 'MUSTER_E_CONTENT_NOBODY' })
+    await expect(binaryFor('amd64', own)).rejects.toMatchObject({ code: 'MUSTER_E_CONTENT_NOBODY' })
     const path = saved('k3s', 'other')
-    await expect(got('amd64', own)).rejects.toThrow(`${path} has SHA-256 ${sha256('other')}`)
+    await expect(binaryFor('amd64', own)).rejects.toThrow(`${path} has SHA-256 ${sha256('other')}`)
     saved('k3s', 'own')
-    expect(await got('amd64', own)).toBe('own')
+    expect(await binaryFor('amd64', own)).toBe('own')
   })
 
   it('is rejected if its download has the wrong checksum, with a hint that says where to put a correct copy', async () => {
-    await expect(got('amd64')).rejects.toMatchObject({
+    await expect(binaryFor('amd64')).rejects.toMatchObject({
       code: 'MUSTER_E_CONTENT_CHECKSUM',
       hint: expect.stringContaining(`at ${directory}/k3s`),
     })
     saved('k3s', 'tested')
-    expect(await got('amd64')).toBe('tested')
+    expect(await binaryFor('amd64')).toBe('tested')
   })
 })

@@ -17,17 +17,18 @@ import { NEW } from '../two-slots.ts'
 useSlotMachine()
 
 describe('a new OS image that does not contain muster', () => {
-  let why: string | null
-  const stagedImageError = async () => (why === null ? null : new SlotError('MUSTER_E_SLOT_IMAGE', why, 'x'))
+  let imageProblem: string | null
+  const stagedImageError = async () =>
+    imageProblem === null ? null : new SlotError('MUSTER_E_SLOT_IMAGE', imageProblem, 'x')
   beforeEach(() => {
-    why = 'muster is not in it'
+    imageProblem = 'muster is not in it'
   })
 
   test('is reported as a problem and does not count as staged', async () => {
     await restart({ stagedImageError })
     running?.apply(order({ kind: 'stage' }))
     await expectFacts({ staged: null, problem: 'muster is not in it' })
-    why = null
+    imageProblem = null
     await expectFacts({ staged: 1, problem: null })
   })
 
@@ -51,7 +52,7 @@ describe('a new OS image that fills the disk during its trial boot', () => {
     machine.boot()
     await restart()
     await expectFacts({ trial: 7 })
-    // Blocks the temporary file's path.
+    // A directory at the temporary file's path makes writes fail, as a full disk would.
     const full = join(directory, 'rollout.json.new')
     mkdirSync(full)
     running?.apply(order({ kind: 'rollback', attempt: 7, reason: 'no room' }))

@@ -44,7 +44,7 @@ beforeEach(async () => {
   files = new Map()
 })
 
-const wanted = (source: string, more: Partial<OfferRequest> = {}): OfferRequest => ({
+const offerRequest = (source: string, more: Partial<OfferRequest> = {}): OfferRequest => ({
   source,
   architectures: [],
   signature: null,
@@ -73,7 +73,7 @@ const options = (more: Partial<OfferOptions> = {}): OfferOptions => ({
 describe('an OS container image in a registry', () => {
   const amd = () => containerOf([base])
   const arm = () => containerOf([base], { architecture: 'arm64' })
-  const both = (tag = 'v1') =>
+  const multiPlatformIndex = (tag = 'v1') =>
     indexOf(
       [
         { built: amd(), architecture: 'amd64' },
@@ -85,12 +85,12 @@ describe('an OS container image in a registry', () => {
   beforeEach(async () => {
     registry = await startRegistry(work, 'r.test')
     publish(registry, arm(), 'arm')
-    publish(registry, amd(), 'v1', both())
+    publish(registry, amd(), 'v1', multiPlatformIndex())
     return () => registry[Symbol.asyncDispose]()
   })
 
   it('is converted to a disk image, which other machines fetch from a peer instead of the registry', async () => {
-    const offer = await offerImage(wanted(`docker://${registry.host}/os/test:v1`), options())
+    const offer = await offerImage(offerRequest(`docker://${registry.host}/os/test:v1`), options())
     const [image] = offer.images
     expect(offer).toEqual({
       version: 'v1.2-container',
@@ -99,7 +99,7 @@ describe('an OS container image in a registry', () => {
           digest: [...files.keys()][0],
           arch: null,
           size: image?.size,
-          source: `docker://${registry.host}/os/test:v1@sha256:${digestOf(both())}`,
+          source: `docker://${registry.host}/os/test:v1@sha256:${digestOf(multiPlatformIndex())}`,
           signature: null,
         },
       ],
@@ -130,8 +130,8 @@ describe('an OS container image in a registry', () => {
     const others = containerOf([base], { packing: 'plain' })
     const resolved = indexOf([{ built: amd(), architecture: 'amd64' }], 'first')
     publish(registry, amd(), 'moves', resolved)
-    const asking = offerImage(wanted(`oci:${registry.host}/os/test:moves`), options())
-    const offer = await asking
+    const offering = offerImage(offerRequest(`oci:${registry.host}/os/test:moves`), options())
+    const offer = await offering
     publish(registry, others, 'moves')
     expect(offer.images[0]?.source).toMatch(new RegExp(`@sha256:${digestOf(resolved)}$`))
     const tags = registry.asked.filter((line) => line.includes('/manifests/moves'))
@@ -139,7 +139,7 @@ describe('an OS container image in a registry', () => {
   })
 
   it('is converted to a disk image without leaving a temporary .img file behind', async () => {
-    await offerImage(wanted(`docker://${registry.host}/os/test:v1`), options())
+    await offerImage(offerRequest(`docker://${registry.host}/os/test:v1`), options())
     const left = await readdir(join(work, 'offered'))
     expect(left.filter((name) => name.endsWith('.img'))).toEqual([])
   })
@@ -151,8 +151,8 @@ describe('an OS container image in a registry', () => {
     ['exec', (pinned) => pinned],
   ])(
     'is not downloaded by muster if the upgrade backend is "%s", which gets a reference pinned to a digest instead',
-    async (kind, words) => {
-      const offer = await offerImage(wanted(`docker://${registry.host}/os/test:v1`), options({ kind }))
+    async (kind, toReference) => {
+      const offer = await offerImage(offerRequest(`docker://${registry.host}/os/test:v1`), options({ kind }))
       expect(offer.images.map(({ arch, digest }) => ({ arch, digest }))).toEqual([
         { arch: 'amd64', digest: digestOf(amd().manifest) },
         { arch: 'arm64', digest: digestOf(arm().manifest) },
@@ -161,14 +161,14 @@ describe('an OS container image in a registry', () => {
       expect(registry.sent).toBe(0)
       const [image] = offer.images
       expect(referenceFor(kind, image?.source ?? '')).toBe(
-        words(`${registry.host}/os/test@sha256:${digestOf(amd().manifest)}`),
+        toReference(`${registry.host}/os/test@sha256:${digestOf(amd().manifest)}`),
       )
     },
   )
 
   it('gets its CPU architecture from the OCI image configuration if there is no multi-platform index', async () => {
     const offer = await offerImage(
-      wanted(`docker://${registry.host}/os/test:arm`),
+      offerRequest(`docker://${registry.host}/os/test:arm`),
       options({ kind: 'bootc' }),
     )
     expect(offer).toMatchObject({
@@ -214,22 +214,25 @@ describe('an OS container image in a registry', () => {
       /does not match/,
     ],
   ])('is refused %s', async (_, want, more, code, message) => {
-    const asking = offerImage(wanted(`docker://${registry.host}/os/test:v1`, want), options(more))
-    await expect(asking).rejects.toMatchObject({ code, message: expect.stringMatching(message) })
+    const offering = offerImage(offerRequest(`docker://${registry.host}/os/test:v1`, want), options(more))
+    await expect(offering).rejects.toMatchObject({ code, message: expect.stringMatching(message) })
     expect(files.size).toBe(0)
   })
 
   it('is accepted on a bootc system with signing keys only if the image’s digest is signed', async () => {
     const source = `docker://${registry.host}/os/test:v1`
     const keys = [SIGNER.key]
-    const asking = offerImage(wanted(source, { architectures: ['amd64'] }), options({ kind: 'bootc', keys }))
+    const offering = offerImage(
+      offerRequest(source, { architectures: ['amd64'] }),
+      options({ kind: 'bootc', keys }),
+    )
     const line = `sha256:${digestOf(amd().manifest)}`
-    await expect(asking).rejects.toMatchObject({
+    await expect(offering).rejects.toMatchObject({
       code: 'MUSTER_E_SLOT_SIGNATURE',
       hint: expect.stringContaining(`echo ${line} >os.digest && minisign -S -m os.digest`),
     })
     const signature = SIGNER.sign(`${line}\n`)
-    const signed = wanted(source, { architectures: ['amd64'], signature })
+    const signed = offerRequest(source, { architectures: ['amd64'], signature })
     const target = await offerImage(signed, options({ kind: 'bootc', keys }))
     const there = (images: typeof target.images, by = SIGNER) =>
       fetchForSystem({ ...target, images }, 'bootc', {
@@ -248,26 +251,26 @@ describe('an OS container image in a registry', () => {
 
   it('is rejected if a required signature is missing, with a hint that names the converted disk image to sign', async () => {
     const keys = [SIGNER.key]
-    const asking = offerImage(wanted(`docker://${registry.host}/os/test:v1`), options({ keys }))
-    const refusal: unknown = await asking.catch((error: unknown) => error)
+    const offering = offerImage(offerRequest(`docker://${registry.host}/os/test:v1`), options({ keys }))
+    const refusal: unknown = await offering.catch((error: unknown) => error)
     expect(refusal).toMatchObject({ code: 'MUSTER_E_SLOT_SIGNATURE' })
     expect(files.size).toBe(0)
     const [, path = ''] = /upgrade file:(\S+) --signature/.exec((refusal as SlotError).hint) ?? []
     const signature = SIGNER.sign(await readFile(path))
-    const { images } = await offerImage(wanted(`file:${path}`, { signature }), options({ keys }))
+    const { images } = await offerImage(offerRequest(`file:${path}`, { signature }), options({ keys }))
     expect(images).toMatchObject([{ digest: [...files.keys()][0], signature }])
-    const unsigned = offerImage(wanted(`file:${path}`), options({ keys }))
+    const unsigned = offerImage(offerRequest(`file:${path}`), options({ keys }))
     await expect(unsigned).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_SIGNATURE' })
   })
 
   it('can be downloaded on a second attempt after a registry outage made the first attempt fail', async () => {
     registry.breaks = { after: 100, times: 1, status: 503 }
-    const asking = (): Promise<unknown> =>
-      offerImage(wanted(`docker://${registry.host}/os/test:v1`), options())
-    await expect(asking()).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_SOURCE' })
+    const offering = (): Promise<unknown> =>
+      offerImage(offerRequest(`docker://${registry.host}/os/test:v1`), options())
+    await expect(offering()).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_SOURCE' })
     registry.breaks = null
     registry.status = null
-    await asking()
+    await offering()
     expect(files.size).toBe(1)
   })
 
@@ -276,14 +279,14 @@ describe('an OS container image in a registry', () => {
     const bytes = Buffer.from(registry.blobs.get(layer ?? '') ?? '')
     bytes.writeUInt8(bytes.readUInt8(40) ^ 1, 40)
     registry.blobs.set(layer ?? '', bytes)
-    const asking = offerImage(wanted(`docker://${registry.host}/os/test:v1`), options())
-    await expect(asking).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_DIGEST' })
+    const offering = offerImage(offerRequest(`docker://${registry.host}/os/test:v1`), options())
+    await expect(offering).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_DIGEST' })
   })
 })
 
 it('muster refuses to download an OS image from an HTTPS URL without a checksum', async () => {
   registry = { host: 'none.test', caFile: '' } as Registry
-  await expect(offerImage(wanted('https://files.test/os.img'), options())).rejects.toMatchObject({
+  await expect(offerImage(offerRequest('https://files.test/os.img'), options())).rejects.toMatchObject({
     code: 'MUSTER_E_SLOT_DIGEST',
   })
 })
@@ -314,7 +317,7 @@ describe('an OS container image from an offline bundle', () => {
     source: null,
   } as const
   const bundled = async () => ({ file: { ...file, sha256: 'a'.repeat(64), size: 5 }, path: '/x' }) as const
-  const offered = (kind: SlotKind) => offerImage(wanted('bundle:os-v2.tar'), options({ kind, bundled }))
+  const offered = (kind: SlotKind) => offerImage(offerRequest('bundle:os-v2.tar'), options({ kind, bundled }))
 
   it.each<SlotKind>(['bootc', 'rpm-ostree', 'kairos-agent'])(
     'is distributed without conversion to a disk image if the OS update tool is %s',

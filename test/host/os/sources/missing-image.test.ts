@@ -3,7 +3,7 @@ import { type ContentError, checksumMismatch, nobodyHas } from '../../../../src/
 import { delayMissingImage } from '../../../../src/host/os/sources/missing-image.ts'
 
 const image = { name: 'v2', sha256: 'a'.repeat(64) }
-const scarce = nobodyHas(image)
+const unavailable = nobodyHas(image)
 const progress = (problem: ContentError | null) => ({
   bytes: 5,
   size: 9,
@@ -21,11 +21,11 @@ afterEach(() => {
 test('an OS image download reports a checksum mismatch immediately, but reports an unavailable image only after ten minutes', () => {
   const reported: (string | null)[] = []
   using delayed = delayMissingImage(({ problem }) => void reported.push(problem))
-  delayed.onProgress(progress(scarce))
+  delayed.onProgress(progress(unavailable))
   vi.advanceTimersByTime(599_000)
   expect(reported).toEqual([null])
   vi.advanceTimersByTime(1_000)
-  expect(reported).toEqual([null, scarce.message])
+  expect(reported).toEqual([null, unavailable.message])
   const wrong = checksumMismatch(image, 'there', 'b'.repeat(64))
   delayed.onProgress(progress(wrong))
   expect(reported.at(-1)).toBe(wrong.message)
@@ -34,10 +34,10 @@ test('an OS image download reports a checksum mismatch immediately, but reports 
 test('the ten-minute delay before an OS image is reported as unavailable starts again if the image is briefly available', () => {
   const reported: (string | null)[] = []
   const delayed = delayMissingImage(({ problem }) => void reported.push(problem))
-  delayed.onProgress(progress(scarce))
+  delayed.onProgress(progress(unavailable))
   vi.advanceTimersByTime(500_000)
   delayed.onProgress(progress(null))
-  delayed.onProgress(progress(scarce))
+  delayed.onProgress(progress(unavailable))
   vi.advanceTimersByTime(500_000)
   delayed[Symbol.dispose]()
   vi.advanceTimersByTime(500_000)

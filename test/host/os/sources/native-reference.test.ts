@@ -94,7 +94,7 @@ describe('OS upgrade sources:', () => {
     async (kind, make, command) => {
       const machine = make()
       const image = { digest: SUM, arch: 'amd64', size: null, signature: null }
-      // The digest of docker://r.test/os:v2, as in image-offer.extended.test.ts.
+      // offerImage pins docker://r.test/os:v2 to a digest in this form (see image-offer.extended.test.ts).
       const source = `docker://r.test/os:v2@sha256:${SUM}`
       const target = { version: 'v2', images: [{ ...image, source }] }
       await (await machine.engine()).stage(await fetchForSystem(target, kind, fetching))
@@ -106,7 +106,7 @@ describe('OS upgrade sources:', () => {
 
 it('an OS upgrade to an OSTree branch installs the commit that was current when the upgrade was requested, even if the branch moves later', async () => {
   const machine = new OstreeFake()
-  const pin = (words: string) => pinBranch(machine.shell, words)
+  const pin = (reference: string) => pinBranch(machine.shell, reference)
   const target = osReleaseSchema.parse(await offer('ref:debian:v2', 'ostree', { pin }))
   expect(target.images).toMatchObject([{ digest: COMMIT, source: `ref:debian:v2@${COMMIT}` }])
   machine.moved = 'v3'
@@ -120,7 +120,7 @@ it('an OS upgrade to an OSTree branch installs the commit that was current when 
 
 it('an OS upgrade to an rpm-ostree branch passes the pinned commit to `rpm-ostree rebase`', async () => {
   const machine = new RpmOstreeFake()
-  const pin = async (words: string) => `${words}@${COMMIT}`
+  const pin = async (reference: string) => `${reference}@${COMMIT}`
   const target = osReleaseSchema.parse(await offer('ref:fedora:stable', 'rpm-ostree', { pin }))
   expect(target.images).toMatchObject([{ digest: COMMIT, source: 'ref:fedora:stable' }])
   const engine = await machine.engine()
@@ -168,11 +168,11 @@ it('an OS upgrade of openSUSE MicroOS finishes without a reboot if there are no 
 
 describe('a `ref:` upgrade source, which names a version for the OS’s own update tool,', () => {
   it('gets a timestamped image ID for a moving target such as a branch, but not for a fixed version', async () => {
-    const named = async (source: string, kind: SlotKind) => (await offer(source, kind)).images[0]?.digest
-    expect(await named('ref:pc-kernel=2', 'snap')).toBe('pc-kernel=2')
-    expect(await named(`ref:debian:stable@${COMMIT}`, 'ostree')).toBe(COMMIT)
-    expect(await named('ref:dup', 'transactional-update')).toMatch(/^dup \d{4}-\d\d-\d\dT/)
-    expect(await named('ref:debian:stable', 'ostree')).toMatch(/^debian:stable \d{4}/)
+    const imageIdOf = async (source: string, kind: SlotKind) => (await offer(source, kind)).images[0]?.digest
+    expect(await imageIdOf('ref:pc-kernel=2', 'snap')).toBe('pc-kernel=2')
+    expect(await imageIdOf(`ref:debian:stable@${COMMIT}`, 'ostree')).toBe(COMMIT)
+    expect(await imageIdOf('ref:dup', 'transactional-update')).toMatch(/^dup \d{4}-\d\d-\d\dT/)
+    expect(await imageIdOf('ref:debian:stable', 'ostree')).toMatch(/^debian:stable \d{4}/)
   })
 
   it.each<[SlotKind, string, string, RegExp]>([
@@ -191,8 +191,8 @@ describe('a `ref:` upgrade source, which names a version for the OS’s own upda
   )
 
   it('is rejected if the configuration requires signed OS images', async () => {
-    const asking = offer('ref:dup', 'transactional-update', { keys: [newSigner().key] })
-    await expect(asking).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_SIGNATURE' })
+    const offering = offer('ref:dup', 'transactional-update', { keys: [newSigner().key] })
+    await expect(offering).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_SIGNATURE' })
   })
 
   it('is rejected if it could inject an option or an extra argument into the tool’s command line', () => {
@@ -210,15 +210,15 @@ describe('a `ref:` upgrade source, which names a version for the OS’s own upda
       fc.property(
         fc.constantFrom(...kinds),
         fc.string({ unit: characters, maxLength: 12 }),
-        (kind, words) => {
-          let taken: string
+        (kind, reference) => {
+          let accepted: string
           try {
-            taken = checkNativeReference(kind, words)
+            accepted = checkNativeReference(kind, reference)
           } catch {
             return
           }
-          expect(taken).toMatch(/^[^-\s]\S*$/)
-          expect(taken).not.toMatch(/:-/)
+          expect(accepted).toMatch(/^[^-\s]\S*$/)
+          expect(accepted).not.toMatch(/:-/)
         },
       ),
     )

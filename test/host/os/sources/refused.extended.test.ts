@@ -163,12 +163,12 @@ describe('staging an OS image', () => {
   it('reports a problem if the download is interrupted, and succeeds once a retry completes the download', async () => {
     const bytes = Buffer.concat([good, Buffer.alloc(1)])
     origin.content = bytes
-    const breakOff: TestOrigin['behaviour'] = (_request, response) => {
+    const interruptResponse: TestOrigin['behaviour'] = (_request, response) => {
       response.writeHead(200, { 'content-length': bytes.length })
       response.write(bytes.subarray(0, 1024 * 1024), () => response.destroy())
       return true
     }
-    origin.behaviour = breakOff
+    origin.behaviour = interruptResponse
     await stage({ digest: 'b'.repeat(64) })
     await expectFacts({ problem: expect.stringMatching(/the connection broke/), staged: null })
     expect(machine.steps).toEqual([])
@@ -176,7 +176,7 @@ describe('staging an OS image', () => {
 
     origin.behaviour = (request, response) => {
       origin.behaviour = null
-      return breakOff(request, response)
+      return interruptResponse(request, response)
     }
     await stage({ digest: sha256(bytes) })
     await expectFacts({ problem: null, staged: 1 })

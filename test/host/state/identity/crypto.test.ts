@@ -48,11 +48,11 @@ describe('Ed25519 signatures', () => {
     )
   })
 
-  it('do not verify if the signer’s key is given in the format in which the settings store reader keys, so that readers cannot sign commands', () => {
+  it('do not verify against the stored form of a reader key, so a reader cannot sign commands', () => {
     const signed = utf8ToBytes('a command')
-    const [word = alice.id] = writtenKeys({ operators: [], readers: [alice.id] })
+    const [readerKey = alice.id] = writtenKeys({ operators: [], readers: [alice.id] })
     expect(asBob.verify(alice.id, signed, asAlice.sign(signed))).toBe(true)
-    expect(asBob.verify(word, signed, asAlice.sign(signed))).toBe(false)
+    expect(asBob.verify(readerKey, signed, asAlice.sign(signed))).toBe(false)
   })
 
   it('are deterministic and identical to libp2p’s', async () => {
@@ -68,7 +68,7 @@ describe('Ed25519 signatures', () => {
     const message = Uint8Array.from([1, 2, 3])
     const signature = asAlice.sign(message)
     const secp = peerIdFromPrivateKey(await generateKeyPair('secp256k1')).toString()
-    const strange = [
+    const malformedIds = [
       '',
       'x',
       '0OIl',
@@ -79,7 +79,7 @@ describe('Ed25519 signatures', () => {
       alice.id.slice(0, -1),
       'ü',
     ]
-    for (const id of strange) expect(asBob.verify(nodeId(id), message, signature), id).toBe(false)
+    for (const id of malformedIds) expect(asBob.verify(nodeId(id), message, signature), id).toBe(false)
     fc.assert(
       fc.property(fc.string(), fc.uint8Array({ maxLength: 128 }), (id, junk) => {
         expect(asBob.verify(nodeId(id), message, signature)).toBe(false)

@@ -81,26 +81,28 @@ describe('the hardware IDs of a machine without DMI', () => {
     return machineHardwareIds(root)
   }
   const [A, B] = ['b8:27:eb:12:34:56', 'b8:27:eb:65:43:21']
-  const [NIC, COPY] = ['035344534c33324780', '1b534d454231515430']
+  const [DISK_ID, OTHER_DISK_ID] = ['035344534c33324780', '1b534d454231515430']
 
   it('indicate a cloned disk if the CPU serial number has changed', () => {
-    const known = board({ serial: '100000003d1d1c36', mac: A, card: NIC })
-    expect(isOtherMachine(known, board({ serial: '10000000aabbccdd', mac: A, card: NIC }))).toBe(true)
-    expect(isOtherMachine(known, board({ serial: '100000003d1d1c36', mac: B, card: COPY }))).toBe(false)
+    const known = board({ serial: '100000003d1d1c36', mac: A, card: DISK_ID })
+    expect(isOtherMachine(known, board({ serial: '10000000aabbccdd', mac: A, card: DISK_ID }))).toBe(true)
+    expect(isOtherMachine(known, board({ serial: '100000003d1d1c36', mac: B, card: OTHER_DISK_ID }))).toBe(
+      false,
+    )
   })
 
   it('indicate a cloned disk if there is no CPU serial number and both the MAC address and the disk ID have changed', () => {
-    const known = board({ mac: A, card: NIC })
-    expect(isOtherMachine(known, board({ mac: B, card: COPY }))).toBe(true)
+    const known = board({ mac: A, card: DISK_ID })
+    expect(isOtherMachine(known, board({ mac: B, card: OTHER_DISK_ID }))).toBe(true)
   })
 
   it.each([
-    ['only the MAC address has changed', { mac: B, card: NIC }],
-    ['only the disk ID has changed', { mac: A, card: COPY }],
-    ['the disk ID has changed but no MAC address can be read yet', { card: COPY }],
+    ['only the MAC address has changed', { mac: B, card: DISK_ID }],
+    ['only the disk ID has changed', { mac: A, card: OTHER_DISK_ID }],
+    ['the disk ID has changed but no MAC address can be read yet', { card: OTHER_DISK_ID }],
     ['none of the IDs can be read', {}],
   ])('do not indicate a cloned disk if %s', (_what, parts) => {
-    const known = board({ mac: A, card: NIC })
+    const known = board({ mac: A, card: DISK_ID })
     const found = board(parts)
     expect(isOtherMachine(known, found)).toBe(false)
     expect(renewedHardwareIds(known, found).networks).toHaveLength(1)

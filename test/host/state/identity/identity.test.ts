@@ -106,16 +106,16 @@ describe('loading a machine’s identity key', () => {
   it('fails with MUSTER_E_IDENTITY_DAMAGED instead of generating a new key if the key file is truncated or has a flipped bit', async () => {
     await loadOrCreateIdentity(store)
     const path = join(directory, 'identity')
-    const whole = readFileSync(path)
-    for (let length = 0; length < whole.length; length++) {
-      writeFileSync(path, whole.subarray(0, length))
+    const intact = readFileSync(path)
+    for (let length = 0; length < intact.length; length++) {
+      writeFileSync(path, intact.subarray(0, length))
       await expect(loadOrCreateIdentity(store), `${length} bytes`).rejects.toMatchObject({
         code: 'MUSTER_E_IDENTITY_DAMAGED',
       })
       expect(readFileSync(path)).toHaveLength(length)
     }
-    for (let at = 0; at < whole.length; at++) {
-      const bytes = Buffer.from(whole)
+    for (let at = 0; at < intact.length; at++) {
+      const bytes = Buffer.from(intact)
       bytes[at] = (bytes[at] ?? 0) ^ (1 << (at & 7))
       writeFileSync(path, bytes)
       await expect(loadOrCreateIdentity(store), `byte ${at}`).rejects.toMatchObject({
