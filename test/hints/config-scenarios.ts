@@ -13,7 +13,7 @@ type Fix = string | ((hint: string, machine: HintMachine) => unknown)
  * Builds a scenario that edits the configuration.
  * @param remedy the file's new text, or a function that fixes the problem
  * @param beside other files by name, with text and mode. `ROOT` in the configuration stands for their directory.
- * @param lasting a warning that remains because its cause remains.
+ * @param lasting an unrelated warning that the fix does not clear, and that the scenario ignores
  */
 const edited =
   (
@@ -26,7 +26,7 @@ const edited =
     const { root } = machine
     const file = join(root, 'muster.yaml')
     const write = (text: string): void => writeFileSync(file, text.replaceAll('ROOT', root), { mode: 0o600 })
-    // A private directory would protect files that everyone may read.
+    // muster does not warn about a world-readable file inside a private directory.
     chmodSync(root, 0o755)
     write(before)
     for (const [name, [text, mode]] of Object.entries(beside)) {

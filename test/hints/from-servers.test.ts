@@ -6,8 +6,8 @@ import {
 } from '../../src/host/distribution/kubernetes/program/from-servers.ts'
 import { readyStatus } from '../host/api/fixtures.ts'
 
-const WISH: ProgramRequest = { kind: 'k3s', arch: 'amd64', version: 'v1.33.10+k3s1' }
-const GIVEN = { version: 'v1.33.10+k3s1', sha256: 'ab'.repeat(32) }
+const REQUEST: ProgramRequest = { kind: 'k3s', arch: 'amd64', version: 'v1.33.10+k3s1' }
+const ANSWER = { version: 'v1.33.10+k3s1', sha256: 'ab'.repeat(32) }
 
 const node = (name: string, role: 'server' | 'agent', alive = true) =>
   ({ ...readyStatus().nodes[0], id: name, name, role, alive }) as StatusDocument['nodes'][number]
@@ -35,15 +35,15 @@ async function asked(answers: Readonly<Record<string, unknown>>) {
       if (answers[name] !== null) yield answers[name]
     })()
   }
-  return { given: await askServers({ status, ask }, WISH, new AbortController().signal), names }
+  return { given: await askServers({ status, ask }, REQUEST, new AbortController().signal), names }
 }
 
-it('a machine that needs information from a server asks the leader first, and then the other reachable servers', async () => {
-  expect(await asked({ c: GIVEN })).toEqual({ given: GIVEN, names: ['c'] })
-  expect(await asked({ c: null, b: GIVEN })).toEqual({ given: GIVEN, names: ['c', 'b'] })
+it('a machine that needs the checksum of the k3s binary asks the leader first, and then the other reachable servers', async () => {
+  expect(await asked({ c: ANSWER })).toEqual({ given: ANSWER, names: ['c'] })
+  expect(await asked({ c: null, b: ANSWER })).toEqual({ given: ANSWER, names: ['c', 'b'] })
 })
 
-it('a machine that needs information from a server skips servers that do not support the request or return invalid data', async () => {
+it('a machine that needs the checksum of the k3s binary skips servers that do not support the request or return invalid data', async () => {
   expect(await asked({ b: { version: 'x', sha256: '../../etc' } })).toEqual({
     given: null,
     names: ['c', 'b'],

@@ -91,7 +91,7 @@ const SETTINGS: ClusterSettings = {
   k3s: plainKubernetes(),
 }
 
-const PROSPECT: PreflightConfig = {
+const PREFLIGHT_CONFIG: PreflightConfig = {
   cluster: SETTINGS,
   etcd: [],
   k3s: { dataDirectory: null },
@@ -129,7 +129,7 @@ const wrongProgram =
     }
   }
 
-const OTHER_MACHINE = `\x7fELF\x02\x01${'\0'.repeat(12)}\x16\0${'\0'.repeat(40)}`
+const FOREIGN_ELF_HEADER = `\x7fELF\x02\x01${'\0'.repeat(12)}\x16\0${'\0'.repeat(40)}`
 
 async function listeningOn(
   address: string,
@@ -150,10 +150,10 @@ function installedK3s({ root, run }: HintMachine): HintScenario {
   mkdirSync(wants)
   symlinkSync(path, join(wants, 'k3s.service'))
   put(root, 'var/lib/rancher/k3s/server/db/state.db', 'SQLite format 3')
-  const prospect = { ...PROSPECT, root }
+  const preflightConfig = { ...PREFLIGHT_CONFIG, root }
   return {
     look: async () =>
-      (await runCheck('ports', prospect)).filter(({ code }) => code === 'datastore.foreign-data'),
+      (await runCheck('ports', preflightConfig)).filter(({ code }) => code === 'datastore.foreign-data'),
     follow: async (hint) => {
       await run(commandsIn(hint)[0] ?? '')
       if (!existsSync(join(root, 'var/lib/rancher/k3s/server.old/db/state.db'))) throw new Error('it is gone')
@@ -161,7 +161,7 @@ function installedK3s({ root, run }: HintMachine): HintScenario {
   }
 }
 
-const around =
+const environmentCheck =
   ({ root }: HintMachine, name: string, now = Date.now) =>
   async (): Promise<readonly ReportedProblem[]> =>
     (await checkEnvironment({ cluster: SETTINGS, peers: [] }, { root, now })).find(
@@ -186,7 +186,7 @@ export const MACHINE_SCENARIOS: HintScenarios = {
   'KIND.no-binary': wrongProgram(null),
   'KIND.wrong-version': wrongProgram(script('v1.32.1+k3s1')),
   'KIND.no-program': wrongProgram('<html>403 Forbidden, and no program at all</html>'),
-  'KIND.wrong-architecture': wrongProgram(OTHER_MACHINE),
+  'KIND.wrong-architecture': wrongProgram(FOREIGN_ELF_HEADER),
   'KIND.unusable-binary': wrongProgram('#!/bin/sh\necho broken >&2\nexit 1\n'),
   'KIND.wrong-checksum': wrongProgram(
     script('v1.32.1+k3s1'),
@@ -201,7 +201,7 @@ export const MACHINE_SCENARIOS: HintScenarios = {
   },
   'KIND.no-cgroups': (machine) => {
     put(machine.root, 'sys/fs/cgroup/cgroup.controllers', 'cpu pids\n')
-    const look = around(machine, 'kernel')
+    const look = environmentCheck(machine, 'kernel')
     return {
       look,
       follow: () => put(machine.root, 'sys/fs/cgroup/cgroup.controllers', 'cpuset cpu memory pids\n'),
@@ -224,7 +224,7 @@ export const MACHINE_SCENARIOS: HintScenarios = {
     let args = [`--cluster-cidr=${own?.address}/30`]
     const look = async () => {
       const k3s = { ...settings, server: { ...settings.server, args } }
-      return runCheck('ranges', { ...PROSPECT, cluster: { ...SETTINGS, k3s } })
+      return runCheck('ranges', { ...PREFLIGHT_CONFIG, cluster: { ...SETTINGS, k3s } })
     }
     return { look, follow: (hint) => (args = [/--cluster-cidr=[\d./]+/.exec(hint)?.[0] ?? '']) }
   },
@@ -248,12 +248,12 @@ export const MACHINE_SCENARIOS: HintScenarios = {
   },
   'clock.past': (machine) => {
     let now = Date.UTC(1970, 0, 1)
-    return { look: around(machine, 'clock', () => now), follow: () => (now = Date.now()) }
+    return { look: environmentCheck(machine, 'clock', () => now), follow: () => (now = Date.now()) }
   },
   'clock.unset': (machine) => {
     mkdirSync(join(machine.root, 'run/systemd/timesync'), { recursive: true })
     return {
-      look: around(machine, 'clock'),
+      look: environmentCheck(machine, 'clock'),
       follow: () => put(machine.root, 'run/systemd/timesync/synchronized', ''),
     }
   },

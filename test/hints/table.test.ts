@@ -26,7 +26,7 @@ ${Object.entries(PROBLEMS)
  */
 const VALUE = /(?:[(:?]| =)\s*['`]([\w.${}()-]+)['`]/g
 
-/** Each `${…}` becomes `*`. */
+/** Returns the string literals that the source uses as values, with each `${…}` replaced by `*`. */
 const valuesIn = (source: string): string[] =>
   [...source.matchAll(VALUE)].map(([, text = '']) => text.replace(/\$\{.*?\}/g, '*'))
 

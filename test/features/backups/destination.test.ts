@@ -7,12 +7,12 @@ import { testDirectory } from '../../directories.ts'
 import { backupIn } from './fixtures.ts'
 import { bucketAt } from './served-bucket.ts'
 
-interface DemoEnvironment {
+interface TestDestination {
   readonly place: BackupDestination
   corrupt(name: string, offset?: number): void
 }
 
-function folder(): DemoEnvironment {
+function folder(): TestDestination {
   const directory = join(testDirectory(), 'usb')
   mkdirSync(directory)
   const corrupt = (name: string, offset = 9_000): void => {
@@ -23,7 +23,7 @@ function folder(): DemoEnvironment {
   return { place: new BackupFolder('usb', directory, false), corrupt }
 }
 
-async function s3(): Promise<DemoEnvironment> {
+async function s3(): Promise<TestDestination> {
   const { bucket, s3: place } = await bucketAt()
   bucket.page = 1
   const corrupt = (name: string, offset = 9_000): void => {

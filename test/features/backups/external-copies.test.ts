@@ -11,7 +11,7 @@ import { backupIn, GENESIS } from './fixtures.ts'
 
 const CLUSTER = { id: GENESIS, self: { name: 'rack-1' }, servers: [{ name: 'rack-1', alive: true }] }
 
-/** The destination folder does not exist yet. */
+/** Creates local backups with these names, and an off-site destination whose folder does not exist yet. */
 async function setUp(names: readonly string[], keep = 8) {
   const directory = join(testDirectory(), 'usb')
   const place = new BackupFolder('usb', directory, false)
@@ -22,7 +22,7 @@ async function setUp(names: readonly string[], keep = 8) {
     await local.put(backup, path)
     backups.push(backup)
   }
-  const outside = new ExternalCopies(
+  const externalCopies = new ExternalCopies(
     [place],
     local,
     { put: async () => undefined, prune: async () => undefined },
@@ -33,44 +33,44 @@ async function setUp(names: readonly string[], keep = 8) {
       count: () => undefined,
     },
   )
-  const told = () => backupProblems(null, null, outside.lacking)
-  const there = async () => (await place.list()).map(({ about }) => about.name).sort()
-  return { directory, place, backups, outside, told, there }
+  const problems = () => backupProblems(null, null, externalCopies.lacking)
+  const copiedNames = async () => (await place.list()).map(({ about }) => about.name).sort()
+  return { directory, place, backups, externalCopies, problems, copiedNames }
 }
 
 it('if an off-site backup destination is unavailable, muster warns, and copies all missed datastore backups once the destination is available again', async () => {
-  const { directory, backups, outside, told, there } = await setUp(['a', 'b', 'c'])
-  for (const backup of backups) await outside.put(CLUSTER, backup)
-  expect(told()).toMatchObject([
+  const { directory, backups, externalCopies, problems, copiedNames } = await setUp(['a', 'b', 'c'])
+  for (const backup of backups) await externalCopies.put(CLUSTER, backup)
+  expect(problems()).toMatchObject([
     {
       code: 'backup.not-copied.usb',
       message: expect.stringMatching(/usb, which is missing 3 of them: .*usb/),
     },
   ])
   mkdirSync(directory)
-  await outside.put(CLUSTER, backups[2] ?? expect.fail())
-  expect(told()).toMatchObject([{ message: expect.stringContaining('is missing 2 of them') }])
-  await outside.retryMissing(CLUSTER)
-  expect([await there(), told()]).toEqual([['a', 'b', 'c'], []])
+  await externalCopies.put(CLUSTER, backups[2] ?? expect.fail())
+  expect(problems()).toMatchObject([{ message: expect.stringContaining('is missing 2 of them') }])
+  await externalCopies.retryMissing(CLUSTER)
+  expect([await copiedNames(), problems()]).toEqual([['a', 'b', 'c'], []])
 })
 
 it('if an off-site destination lacks three datastore backups and retention keeps two, muster copies only the newest two', async () => {
-  const { directory, backups, outside, told, there } = await setUp(['a', 'b', 'c'], 2)
+  const { directory, backups, externalCopies, problems, copiedNames } = await setUp(['a', 'b', 'c'], 2)
   mkdirSync(directory)
-  await outside.retryMissing(CLUSTER)
-  await outside.put(CLUSTER, backups[0] ?? expect.fail())
-  expect([await there(), told()]).toEqual([['b', 'c'], []])
+  await externalCopies.retryMissing(CLUSTER)
+  await externalCopies.put(CLUSTER, backups[0] ?? expect.fail())
+  expect([await copiedNames(), problems()]).toEqual([['b', 'c'], []])
 })
 
 it('if an off-site destination already has a different backup with the same name, muster does not overwrite that backup and still copies the other backups', async () => {
-  const { directory, place, outside, told, there } = await setUp(['a', 'b'])
+  const { directory, place, externalCopies, problems, copiedNames } = await setUp(['a', 'b'])
   mkdirSync(directory)
   const theirs = await backupIn(testDirectory(), 'b')
   await place.put(theirs, theirs.path)
-  await outside.retryMissing(CLUSTER)
-  expect(await there()).toEqual(['a', 'b'])
+  await externalCopies.retryMissing(CLUSTER)
+  expect(await copiedNames()).toEqual(['a', 'b'])
   expect((await place.list()).map(({ id }) => id)).toContain(theirs.id)
-  expect(told()).toMatchObject([
+  expect(problems()).toMatchObject([
     { message: expect.stringContaining('there is already another backup called b') },
   ])
   rmSync(directory, { recursive: true })

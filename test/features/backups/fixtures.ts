@@ -1,4 +1,4 @@
-/** Directories and snapshots for the tests of backups. */
+/** Tokens, snapshots and backup files for the backup tests. */
 import { createHash, randomBytes } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'

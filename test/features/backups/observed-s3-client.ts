@@ -1,7 +1,7 @@
 /**
- * `node observed-s3-client.ts ADDRESS KEYS BACKUP`: stores a backup in a bucket, and prints which files and
- * AWS variables were read, and where it connected to. It blocks all other connections. It is a process of its
- * own, because the client captures Node's functions when it is loaded.
+ * `node observed-s3-client.ts URL KEYS BACKUP` stores a backup in a bucket. It prints the files and AWS variables that
+ * the S3 client read, and the addresses that the client connected to. Only connections to 127.0.0.1 are allowed. This
+ * runs as a separate process, because Node's functions must be wrapped before the client is loaded.
  */
 import fs from 'node:fs'
 import promises from 'node:fs/promises'

@@ -17,7 +17,7 @@ let server: BackupPeer
 /** The nodes that are allowed to access backups. */
 let servers: Set<NodeId>
 /** Called when the server searches for backups that it lacks. */
-let found: () => Promise<void>
+let onCatchUp: () => Promise<void>
 let isDaily = false
 
 beforeEach(async () => {
@@ -29,14 +29,14 @@ beforeEach(async () => {
   const other = await peers.start({ peers: [one.address] })
   await expect.poll(() => other.network.connected(), { timeout: 60_000 }).toContain(one.id)
   servers = new Set([other.id])
-  found = async () => undefined
+  onCatchUp = async () => undefined
   asking = other.network.streams
   server = new BackupPeer(one.id, 'rack-1', asking, SYSTEM_CLOCK)
   await serveBackups(one.network.streams, {
     local: new BackupFolder('here', directory, true),
     pace: new ByteRateLimit(null),
     mayHave: (peer) => servers.has(peer),
-    catchUp: () => found(),
+    catchUp: () => onCatchUp(),
     isDaily: () => isDaily,
   })
 })
@@ -60,7 +60,7 @@ describe('over peer RPC, a server', { timeout: 60_000 }, () => {
   it('acknowledges another server’s request to replicate a datastore backup only after the copy succeeds', async () => {
     const made = await backupIn(testDirectory(), 'first')
     await expect(server.offer('first')).rejects.toThrow(/could not copy/)
-    found = async () => copyFileSync(made.path, join(directory, 'first.backup'))
+    onCatchUp = async () => copyFileSync(made.path, join(directory, 'first.backup'))
     await server.offer('first')
   })
 

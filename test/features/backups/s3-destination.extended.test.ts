@@ -10,7 +10,7 @@ import { backupIn } from './fixtures.ts'
 import { bucketAt } from './served-bucket.ts'
 
 /** Resolves every host name to loopback, like a provider's wildcard DNS record. */
-function namesLeadHere(): void {
+function resolveAllToLoopback(): void {
   const here = vi.spyOn(dns, 'lookup')
   here.mockImplementation(((_name: string, options: { all?: boolean }, tell: (...args: unknown[]) => void) =>
     options.all
@@ -134,7 +134,7 @@ describe('the S3 backup destination', () => {
   it.each(['/backups/shop-12', '/shop-12'])(
     'accepts a URL with the path %s, and stores backups under shop-12/, if the bucket "backups" requires virtual-hosted-style requests',
     async (path) => {
-      namesLeadHere()
+      resolveAllToLoopback()
       const host = path === '/shop-12' ? 'backups.s3.example' : 's3.example'
       const { bucket, s3 } = await bucketAt(path, host)
       bucket.isByHost = true

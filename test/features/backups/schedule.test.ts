@@ -41,7 +41,7 @@ describe('a scheduled datastore backup', () => {
       expect(dueSince(NIGHTLY, seen, now)).toBe(at('20T03:00'))
   })
 
-  it('is attempted by one server at a time, each in its own time window, and a different server goes first each day', () => {
+  it('may start on only one server at first, and on the other servers after staggered delays; the first server changes daily', () => {
     const servers = ['c', 'a', 'b'].map(nodeId)
     const windowsOn = (due: number, since: number, afterMs: number): string[] =>
       servers.filter((self) =>

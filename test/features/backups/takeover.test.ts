@@ -13,9 +13,19 @@ function cluster(...args: string[]): RestoringCluster {
 describe('restoring a datastore backup in another cluster', () => {
   it.each([
     ['the backup sets --cluster-cidr', ['--cluster-cidr', '10.52.0.0/16'], [], '--cluster-cidr=10.52.0.0/16'],
-    ['that cluster sets --service-cidr', [], ['--service-cidr=10.53.0.0/16'], '--service-cidr=10.43.0.0/16'],
+    [
+      'the target cluster sets --service-cidr',
+      [],
+      ['--service-cidr=10.53.0.0/16'],
+      '--service-cidr=10.43.0.0/16',
+    ],
     ['the backup uses --secrets-encryption', ['--secrets-encryption'], [], '--secrets-encryption=true'],
-    ['that cluster uses --secrets-encryption', [], ['--secrets-encryption'], '--secrets-encryption=false'],
+    [
+      'the target cluster uses --secrets-encryption',
+      [],
+      ['--secrets-encryption'],
+      '--secrets-encryption=false',
+    ],
   ])('is refused if only %s', (_, then, now, fix) => {
     expect(() => takeoverOf(saved(...then), cluster(...now), 'last')).toThrow(
       expect.objectContaining({ hint: expect.stringContaining(`again with ${fix} in distribution.args`) }),

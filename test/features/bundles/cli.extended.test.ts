@@ -215,7 +215,7 @@ describe('muster bundle make', () => {
     expect(stdout).toMatch(/muster itself +muster_7.8.9_amd64.deb/)
     const { files: others, muster } = listOf(bundlePath())
     expect(muster?.map(({ path }) => path)).toEqual([`muster/${tarball}`, `muster/${debian}`])
-    // Older releases reject unknown file kinds in this list, and ignore all other lists.
+    // The packages are listed under `muster`, because older releases reject unknown kinds of files under `files`.
     expect(others.map(({ what }) => what)).toEqual(['program', 'images'])
     expect(execFileSync('tar', ['-xOf', bundlePath(), `muster/${debian}`], { encoding: 'utf8' })).toBe(debian)
     expect(await run(['bundle', 'check', bundlePath()])).toMatchObject({ code: 0 })
@@ -291,7 +291,7 @@ describe('muster bundle load', () => {
     const { code, stdout, stderr } = await load()
     expect(code, stderr).toBe(0)
     expect(stdout).toContain('download these files from this machine')
-    // No other component refers to these files.
+    // Declare that no other component needs any cached file, so that only the bundle keeps these files in the cache.
     await content?.keep([], 'os')
     await content?.keep([], 'distribution')
     await content?.keep([], 'apps')

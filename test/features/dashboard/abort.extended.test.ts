@@ -42,7 +42,7 @@ async function started(
 it.each(['SIGINT', 'SIGTERM', 'SIGHUP'] as const)(
   'a CLI command finishes its cleanup and exits with 0 if it receives %s twice in quick succession',
   async (signal) => {
-    // The child's clock stands still, and its cleanup lasts until the test closes its input.
+    // The child's clock is frozen, so both signals seem simultaneous. Its cleanup lasts until the test closes stdin.
     const { child, untilPrinted } = await started(`performance.now = () => 0
       for await (const _ of process.stdin);`)
     const ended = once(child, 'exit')
@@ -55,7 +55,7 @@ it.each(['SIGINT', 'SIGTERM', 'SIGHUP'] as const)(
   },
 )
 
-it('a CLI command aborts its cleanup after a SIGINT if further SIGINTs keep arriving', async () => {
+it('a CLI command that is cleaning up after a SIGINT is terminated by repeated SIGINTs', async () => {
   const { child, untilPrinted } = await started(
     'await new Promise((resolve) => setTimeout(resolve, 600_000))',
   )

@@ -18,7 +18,7 @@ afterEach(async () => {
 })
 
 /** Returns the dashboard's DOM in Chromium after this much virtual time. */
-async function lookAt(port: number, afterMs: number): Promise<string> {
+async function domAfter(port: number, afterMs: number): Promise<string> {
   const profile = mkdtempSync(join(tmpdir(), 'muster-browser-'))
   closing.push(() => rmSync(profile, { recursive: true, force: true }))
   const { stdout } = await execa('chromium', [
@@ -41,7 +41,7 @@ async function serve(daemon: FakeDaemon): Promise<number> {
 describe('in a real browser, the dashboard', () => {
   it('shows the cluster’s name and state in the page title, and displays user-supplied HTML as plain text', async () => {
     const port = await serve(new FakeDaemon(busyStatus()))
-    const shown = await lookAt(port, 500)
+    const shown = await domAfter(port, 500)
     expect(shown).toContain('<title>shop-12 (degraded)</title>')
     expect(shown).toContain('&lt;img src=x')
   })
@@ -55,7 +55,7 @@ describe('in a real browser, the dashboard', () => {
       asked += 1
       return asked === 1 ? status.call(daemon) : readyStatus()
     }
-    const shown = await lookAt(await serve(daemon), 5_000)
+    const shown = await domAfter(await serve(daemon), 5_000)
     expect(shown).toContain('<title>shop-12 (formed)</title>')
     expect(shown).toMatch(/id="problems".*?<p>None\.<\/p>/s)
     expect(shown).toMatch(/id="offline"[^>]*hidden/)

@@ -151,18 +151,18 @@ describe('muster dashboard', () => {
   it('cancels the running conversion of a container image into an OS image if the user stops the dashboard with Ctrl-C', async () => {
     const { home, send } = await open()
     const asked = Promise.withResolvers<void>()
-    const givenUp = Promise.withResolvers<void>()
+    const aborted = Promise.withResolvers<void>()
     const image = async (_: unknown, signal: AbortSignal): Promise<ImageAnswer> => {
       asked.resolve()
       await once(signal, 'abort')
-      givenUp.resolve()
+      aborted.resolve()
       return lab().daemon.imageAnswer
     }
     Object.assign(lab().daemon, { image })
     const sent = send(`${home}do/upgrade?image=docker://registry.example/os:v2`).catch(() => null)
     await asked.promise
     expect(await served[0]?.stop()).toMatchObject({ code: 0 })
-    await givenUp.promise
+    await aborted.promise
     await sent
     expect(lab().daemon.orders.map(({ command }) => command)).toMatchObject([
       { verb: 'upgrade', dryRun: true },
@@ -204,7 +204,7 @@ describe('muster dashboard', () => {
       const words = ['context', 'add', `shop-${at}`, address, '--key', key.file, '--member', id]
       expect(await here.type(words)).toMatchObject({ code: 0 })
     }
-    // Otherwise this machine's daemon is asked first.
+    // Select a context, because the dashboard would otherwise try the local daemon first.
     expect(await here.type(['context', 'use', 'shop-0'])).toMatchObject({ code: 0 })
     const page = await serveDashboard([], here.type)
     served.push(page)
@@ -297,7 +297,7 @@ it('`muster dashboard` exits with code 3 and prints no URL if no daemon responds
   expect(await run(['page', '--socket', lab().socket])).toMatchObject({ code: 3, stdout: '' })
 })
 
-it('the dashboard asks for a new confirmation before it removes a machine if the name on the submitted form now belongs to a different machine', async () => {
+it('the dashboard asks again before removing a machine if another machine has taken over the name since the form was opened', async () => {
   const { home, fill } = await open()
   const submit = await fill(`${home}do/node-remove?node=rack-4`)
   lab().daemon.current = { ...readyStatus(), nodes: [node(0), node(3, { id: 'successor', role: 'agent' })] }

@@ -14,7 +14,11 @@ const MARK = '0badcafe'
 const CLUSTER = 'c'.repeat(64)
 const newToken = (): Token => makeToken(randomBytes(32), 1, 'shop', null)
 const [CONFIGURED, ROTATED] = [newToken(), newToken()]
-const OWN = ['run/cos/active_mode', 'etc/initramfs-tools/scripts/reset', 'dev/disk/by-partlabel/persistent']
+const MUSTER_IMAGE = [
+  'run/cos/active_mode',
+  'etc/initramfs-tools/scripts/reset',
+  'dev/disk/by-partlabel/persistent',
+]
 const KAIROS = ['run/cos/active_mode', 'etc/kairos-release']
 
 let root: string
@@ -61,7 +65,7 @@ async function start(files: readonly string[], bootId = 'first boot'): Promise<F
   return part
 }
 
-async function ordered(files: readonly string[]): Promise<void> {
+async function runReset(files: readonly string[]): Promise<void> {
   const reset = await start(files)
   await reset.prepare(MARK)
   removedWith = MARK
@@ -80,7 +84,7 @@ describe('a machine with a pending factory reset', () => {
     ['no longer includes the reason', MARK_FORGOTTEN],
     ['refers to a different factory reset', '12345678'],
   ] as const)('erases nothing if the cluster’s record of the machine’s removal %s', async (_, why) => {
-    const reset = await start(OWN)
+    const reset = await start(MUSTER_IMAGE)
     await reset.prepare(MARK)
     removedWith = why
     await reset.reconcileOnce()
@@ -88,7 +92,7 @@ describe('a machine with a pending factory reset', () => {
   })
 
   it('reports reset.failed if the machine has been removed but the cluster no longer records why', async () => {
-    const reset = await start(OWN)
+    const reset = await start(MUSTER_IMAGE)
     await reset.prepare(MARK)
     removedWith = MARK_FORGOTTEN
     await reset.reconcileOnce()
@@ -96,14 +100,14 @@ describe('a machine with a pending factory reset', () => {
   })
 
   it('schedules its erasure and reboots once it is removed from the cluster, even after a daemon restart', async () => {
-    await (await start(OWN)).prepare(MARK)
+    await (await start(MUSTER_IMAGE)).prepare(MARK)
     removedWith = MARK
     await (await start([], 'second boot')).reconcileOnce()
     expect([done, inOem()]).toEqual([['reboot'], ['factory-reset', 'muster-cluster', 'muster-rejoin']])
   })
 
   it('reports reset.failed, and does not reboot again, if its data is still there after the reboot for the reset', async () => {
-    await ordered(OWN)
+    await runReset(MUSTER_IMAGE)
     const reset = await start([], 'second boot')
     await reset.reconcileOnce()
     expect([done, inOem()]).toEqual([['reboot'], ['muster-cluster']])
@@ -111,7 +115,7 @@ describe('a machine with a pending factory reset', () => {
   })
 
   it('reboots into the `statereset` boot entry if its OS is Kairos', async () => {
-    await ordered(KAIROS)
+    await runReset(KAIROS)
     expect(done).toEqual(['kairos-agent bootentry --select statereset', 'reboot'])
     expect(inOem()).toEqual(['95_muster_reset.yaml', 'muster-cluster', 'muster-rejoin'])
     rmSync(join(stateDirectory(), 'factory-reset'))
@@ -121,7 +125,7 @@ describe('a machine with a pending factory reset', () => {
   })
 
   it('saves the current network token as a pinned token, so that the machine can rejoin the same cluster', async () => {
-    await ordered(OWN)
+    await runReset(MUSTER_IMAGE)
     expect(await rejoinToken(CONFIGURED, { root, stateDirectory: stateDirectory(), isNew: false })).toBeNull()
     for (const _ of ['first start', 'second start'])
       expect(await tokenOfNewMachine()).toBe(encodeToken(pinToken(ROTATED, CLUSTER)))
@@ -132,7 +136,7 @@ describe('a machine with a pending factory reset', () => {
 it.each([
   ['a package-based Linux distribution', [], /no factory reset.*deletes nothing/],
   ['an OS image from muster 0.1', ['run/cos/active_mode'], /upgrade the machine/],
-  ['the recovery system', [...OWN, 'run/cos/recovery_mode'], /boot menu/],
+  ['the recovery system', [...MUSTER_IMAGE, 'run/cos/recovery_mode'], /boot menu/],
   [
     'Kairos on a disk built by muster 0.1',
     [...KAIROS, 'run/initramfs/cos-state/grub.cfg'],

@@ -1,4 +1,4 @@
-/** The real CLI and remote API with fake sites. test/k3s/fleet.test.ts has real daemons. */
+/** Runs the real CLI and remote API against fake sites. test/k3s/fleet.test.ts uses real daemons. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
@@ -24,7 +24,7 @@ apps:
   till: {source: till.yaml}
 `
 
-/** Starts the sites a and b, which match the folder, and the spare site c. */
+/** Starts the sites a and b, which already match the fleet folder, and the site c, which fleet.yaml does not list. */
 async function setUp() {
   const folder = testDirectory()
   const write = (name: string, text: string | Buffer): void =>
@@ -201,7 +201,7 @@ it('`sites apply` requires --delete-volumes to delete a volume, --remove-own-key
   expect(a.settings.operators).toEqual([b.id])
 })
 
-it('if one site fails its pre-checks, `sites apply` updates the rest of that wave but no later wave, and does not spread an OS image that has already failed', async () => {
+it('if one site fails its pre-checks, `sites apply` updates the apps at the other sites of that wave, but starts no later wave', async () => {
   const { a, b, c, write, apply } = await setUp()
   const fleet = FLEET.replace('[a]', '[a, c]')
   write('fleet.yaml', fleet)
@@ -222,7 +222,7 @@ it('if one site fails its pre-checks, `sites apply` updates the rest of that wav
   expect([await apply(), commandsOf(c)]).toEqual([exits(1, 'add --retry'), 'manifest'])
 })
 
-it('an image that failed in an earlier rollout at one site reaches no other site of the wave', async () => {
+it('`sites apply` does not send an OS image to the other sites of a wave if the image has already failed at one site', async () => {
   const { a, c, write, apply } = await setUp()
   a.failedImages.push({ digest: V2, reason: 'till: no boot' })
   write('fleet.yaml', FLEET.replace('[a]', '[a, c]').replace(V1, V2))

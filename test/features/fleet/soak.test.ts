@@ -47,7 +47,7 @@ it.for<[string, Observation[], string, boolean?]>([
   ],
   ['the site fails if repeated polls return no readiness data', Array(6).fill(UNKNOWN), 'failed'],
   [
-    'the site still passes after a new wait if an app is unready once',
+    'the wait starts again if an app is unready once, and the site can still pass',
     [READY, UNREADY, READY, READY, READY, READY],
     'passed',
   ],

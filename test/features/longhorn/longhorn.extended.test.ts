@@ -1,4 +1,4 @@
-/** The objects have the fields of Longhorn 1.12. */
+/** The fake Kubernetes objects in these tests follow the schema of Longhorn 1.12. */
 
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

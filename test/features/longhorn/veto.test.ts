@@ -1,4 +1,4 @@
-/** Tests the protection of Longhorn's last replica through the real API server, vetoes and feature. */
+/** Tests through muster's real local API that a machine with a volume's last Longhorn replica cannot be removed. */
 
 import { Readable } from 'node:stream'
 import { beforeEach, expect, it } from 'vitest'
@@ -79,7 +79,7 @@ it.each([
 )
 
 it.each(['remove rack-2', 'replace rack-2 rack-4', 'reset rack-2'])(
-  '`muster %s` requires --allow-unchecked if Longhorn replicas cannot be checked because Kubernetes does not answer',
+  '`muster node %s` requires --allow-unchecked if Longhorn replicas cannot be checked because Kubernetes does not answer',
   async (line) => {
     answers.longhorn = [true]
     const words = ['node', ...line.split(' '), '--yes', '--socket', lab().socket]

@@ -53,7 +53,7 @@ describe('when it configures k3s’ bundled Traefik, muster', () => {
     expect(api.objects.get(CONFIG)).toMatchObject({ spec: { valuesContent: '' } })
   })
 
-  it('postpones adding a readiness probe delay to Helm values from an older muster release until the replica count changes', async () => {
+  it('does not update the Helm values that an older muster release wrote until the replica count changes', async () => {
     const api = withChart()
     const values = () => (api.objects.get(CONFIG) as { spec: { valuesContent: string } }).spec.valuesContent
     await spreadIngress(api, nodes(3))

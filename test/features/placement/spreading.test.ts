@@ -69,7 +69,7 @@ it('if a PodDisruptionBudget blocks an eviction that would spread an app’s rep
   expect(await new Leader().sees(140, { pods })).toEqual(['evict shop-2', 'evict till-2', 'evict shop-2'])
 })
 
-it('when it spreads replicas, muster pauses an app’s evictions until another Node becomes Ready if a replacement pod lands on the same machine', async () => {
+it('if an evicted replica is rescheduled onto the same machine, muster stops spreading that app until another Node becomes Ready', async () => {
   const leader = new Leader()
   await leader.sees(70)
   expect(await leader.sees(10, { pods: [replica('shop', 1), replica('shop', 3)] })).toEqual([

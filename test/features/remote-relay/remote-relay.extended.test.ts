@@ -1,4 +1,4 @@
-/** The real CLI, relay and remote API on loopback. test/e2e/remote-site.slow.test.ts adds real daemons and NAT. */
+/** Runs the real CLI, relay and remote API on loopback. test/e2e/remote-site.slow.test.ts adds daemons and NAT. */
 
 import { generateKeyPairSync, randomBytes, randomUUID } from 'node:crypto'
 import { once } from 'node:events'
@@ -48,7 +48,7 @@ async function newIdentity() {
   return { id: peerIdOf(privateKey) as NodeId, credentials: await credentialsOf(privateKey) }
 }
 
-/** Starts a rendezvous, and gives the office the context that `muster image build` saves. */
+/** Starts a rendezvous, and creates the CLI context that `muster image build` would save. */
 async function setUp(limits: Partial<Limits> = {}) {
   const directory = mkdtempSync(join(tmpdir(), 'muster-relay-'))
   onTestFinished(() => rmSync(directory, { recursive: true, maxRetries: 3 }))
@@ -79,7 +79,7 @@ async function setUp(limits: Partial<Limits> = {}) {
   const credentials = await readOperatorKey(me.file).credentials()
   return {
     ...{ at, address, warnings, type, me, token, contexts, startRendezvous, operators, person, access },
-    /** Registers an attacker's server, which claims to accept the office's key. */
+    /** Registers an attacker's server, which claims to accept the operator's key. */
     async registerFrom(localAddress: string) {
       const { credentials } = await newIdentity()
       const socket = connectTls({
@@ -127,7 +127,7 @@ async function setUp(limits: Partial<Limits> = {}) {
 const failure = (code: number, text: RegExp) => ({ code, stderr: expect.stringMatching(text) })
 const SUCCESS = { code: 0, stderr: '' }
 
-it('a CLI context created by `image build` stops trusting non-members that have the network token once the CLI has connected to the cluster', async () => {
+it('after its first connection, a CLI context from `image build` trusts only cluster members, not every machine with the network token', async () => {
   const { startServer, status, context, token } = await setUp()
   expect(await status()).toMatchObject(
     failure(3, /shop is offline or was reinstalled: its known servers are not connected/),
@@ -347,7 +347,7 @@ it('a server reports the problem remote.rendezvous for as long as the rendezvous
   await eventually(() => expect(registration.problems()).toEqual([]))
 })
 
-it('a rendezvous at its --max-machines limit still registers a server that authorizes the key given in the rendezvous’s --operator option', async () => {
+it('a rendezvous that has reached --max-machines still registers a server of the operator named in its --operator option', async () => {
   const { startServer, status, registerFrom, operators, me } = await setUp({ maxMachines: 3 })
   for (const host of [1, 2, 3]) expect(await registerFrom(`127.0.0.${host}`)).toEqual({ kind: 'ok' })
   const server = await startServer()
@@ -367,9 +367,9 @@ it('a rendezvous at its --max-machines limit still registers a server that autho
 it('a rendezvous at its --max-connections limit disconnects other clients to admit a user whose key is listed in its --operator option', async () => {
   const { startServer, connect, at, operators, me } = await setUp({ maxConnections: 5 })
   operators.push(me.id)
-  const stranger = await newIdentity()
-  const [theirs, ours] = [await startServer([stranger.id]), await startServer()]
-  for (let i = 0; i < 5; i++) await connectRelayed(at, stranger.credentials, theirs.id, NEVER)
+  const otherUser = await newIdentity()
+  const [theirs, ours] = [await startServer([otherUser.id]), await startServer()]
+  for (let i = 0; i < 5; i++) await connectRelayed(at, otherUser.credentials, theirs.id, NEVER)
   for (let i = 0; i < 5; i++) await connect(ours.id)
   await expect(connect(ours.id)).rejects.toMatchObject({ answer: { limit: '--max-connections 5' } })
 })

@@ -1,4 +1,4 @@
-/** The fakes' Kubernetes API over real TLS, with a datastore in memory. */
+/** Serves the lab's fake Kubernetes API over real TLS, with an in-memory datastore. */
 import './as-fake.ts'
 import { once } from 'node:events'
 import { createServer, type Server } from 'node:https'

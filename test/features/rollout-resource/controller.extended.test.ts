@@ -233,7 +233,7 @@ describe('the tests’ fake Kubernetes API server', () => {
     expect(mistyped).toMatchObject({ status: 400, text: expect.stringContaining('canaries') })
     const stale = { metadata: { resourceVersion: '1' }, spec: { canary: 2 } }
     expect((await api.ask('PATCH', path, stale)).status).toBe(409)
-    // Nobody may write status through the main resource.
+    // A patch of the main resource must not change the status subresource.
     const both = await api.ask('PATCH', path, { spec: { canary: 2 }, status: { phase: 'Done' } })
     const changed = resourceSchema.parse(JSON.parse(both.text))
     expect(changed.metadata.generation).toBe(2)

@@ -81,7 +81,7 @@ class Fixture {
 }
 
 /** Returns a resource whose first rollout, number 4, is running. */
-function begun(spec: object = {}): Fixture {
+function runningRollout(spec: object = {}): Fixture {
   const world = new Fixture(spec)
   world.settle()
   world.applied(rolloutOf(4))
@@ -89,7 +89,7 @@ function begun(spec: object = {}): Fixture {
   return world
 }
 
-const lineOf = (world: Fixture, index: number): HistoryEntry => ({
+const historyEntryOf = (world: Fixture, index: number): HistoryEntry => ({
   index,
   term: 1,
   at: null,
@@ -123,7 +123,7 @@ describe('the Rollout controller, given a new Rollout resource,', () => {
   it('does not request the upgrade again if a previous leader has already started it', () => {
     const world = new Fixture()
     world.step()
-    world.see(rolloutOf(4), lineOf(world, 41))
+    world.see(rolloutOf(4), historyEntryOf(world, 41))
     expect(world.settle()).toMatchObject({
       status: { observedGeneration: 1, rollout: 4, phase: 'Running' },
       next: null,
@@ -132,7 +132,7 @@ describe('the Rollout controller, given a new Rollout resource,', () => {
 
   it('starts the upgrade even if the cluster history records an upgrade by an earlier resource of the same name', () => {
     const world = new Fixture()
-    world.see(null, lineOf(world, 12))
+    world.see(null, historyEntryOf(world, 12))
     expect(world.settle().next?.kind).toBe('order')
   })
 
@@ -230,7 +230,7 @@ describe('the Rollout controller, given a new Rollout resource,', () => {
 
 describe('the Rollout controller, after starting an upgrade,', () => {
   it('writes the number of upgraded machines to the resource’s status, and lists unfinished machines first', () => {
-    const { status } = begun()
+    const { status } = runningRollout()
     expect(status).toMatchObject({ phase: 'Running', done: '1/2', rollout: 4, target: 'the image v2' })
     expect(status.nodes).toEqual([
       { name: 'rack-2', role: 'server', state: 'waiting', detail: 'has the image: it is next' },
@@ -239,7 +239,7 @@ describe('the Rollout controller, after starting an upgrade,', () => {
   })
 
   it('sets the Ready condition once every machine has been upgraded or skipped', () => {
-    const world = begun()
+    const world = runningRollout()
     const nodes = [node('rack-1', 'done'), node('rack-2', 'skipped', 'has no A/B slots')]
     world.see(rolloutOf(4, { state: 'done', nodes }))
     const { status } = world.settle()
@@ -249,7 +249,7 @@ describe('the Rollout controller, after starting an upgrade,', () => {
   })
 
   it('updates a status condition’s lastTransitionTime only when that condition changes', () => {
-    const world = begun()
+    const world = runningRollout()
     const since = (): (string | undefined)[] =>
       world.status.conditions?.map(({ lastTransitionTime }) => lastTransitionTime) ?? []
     const first = since()
@@ -267,7 +267,7 @@ describe('the Rollout controller, after starting an upgrade,', () => {
     ['Aborted', 'abort'],
     ['RolledBack', 'rollback'],
   ])('reacts to `spec.state: %s` by running `rollout %s` exactly once', (state, to) => {
-    const world = begun()
+    const world = runningRollout()
     world.change({ state })
     expect(world.settle().next).toMatchObject({ command: { verb: 'rollout', to }, once: { name: 'u-1 2' } })
     world.applied(rolloutOf(to === 'rollback' ? 5 : 4, { state: to === 'pause' ? 'paused' : 'running' }))
@@ -281,7 +281,7 @@ describe('the Rollout controller, after starting an upgrade,', () => {
   ])(
     'reacts to `spec.state: %s` by running `rollout %s` only after a concurrent rollout of Kubernetes settings has ended',
     (state, to) => {
-      const world = begun()
+      const world = runningRollout()
       world.see(rolloutOf(3, { kind: 'distribution' }))
       world.change({ state })
       expect(world.settle()).toMatchObject({
@@ -294,7 +294,7 @@ describe('the Rollout controller, after starting an upgrade,', () => {
   )
 
   it('writes the reason for a halt to the resource’s status, and resumes the rollout when spec.resume is incremented', () => {
-    const world = begun()
+    const world = runningRollout()
     world.see(rolloutOf(4, { state: 'halted', reason: 'rack-2: died' }))
     expect(world.settle().status).toMatchObject({
       phase: 'Halted',
@@ -306,7 +306,7 @@ describe('the Rollout controller, after starting an upgrade,', () => {
   })
 
   it('applies a change of spec.maxUnavailable and spec.window to the running rollout, but starts a new rollout if spec.images changes', () => {
-    const world = begun()
+    const world = runningRollout()
     world.change({ maxUnavailable: 3, window: '02:00-05:00' })
     const limits = {
       maxUnavailable: 3,
@@ -322,7 +322,7 @@ describe('the Rollout controller, after starting an upgrade,', () => {
   })
 
   it('marks the resource as Superseded and ignores changes to its spec.state if a different rollout starts', () => {
-    const world = begun()
+    const world = runningRollout()
     world.see(rolloutOf(5))
     expect(world.settle().status).toMatchObject({ phase: 'Superseded', nodes: [] })
     for (const spec of [
@@ -339,7 +339,7 @@ describe('the Rollout controller, after starting an upgrade,', () => {
   })
 
   it('sets the phase Refused but lets the running rollout continue if spec.images is changed to an invalid value', () => {
-    const world = begun()
+    const world = runningRollout()
     world.change({ images: ['nonsense'] })
     expect(world.settle().status).toMatchObject({ phase: 'Refused', rollout: 4, done: '1/2' })
     world.change({ images: [IMAGE] })
@@ -363,7 +363,7 @@ describe('the Rollout controller', () => {
   it.each([HALTED, CANARY])(
     'resumes a rollout in the state "$state" when spec.resume is incremented, but not when other fields change',
     (held) => {
-      const world = begun()
+      const world = runningRollout()
       world.see(rolloutOf(4, held))
       expect(orderedBy(world, { why: 'a better text' })).toBeNull()
       expect(orderedBy(world, { window: '02:00-05:00' })).toBe('limit')
@@ -379,7 +379,7 @@ describe('the Rollout controller', () => {
   )
 
   it('suggests `muster lock break` in the resource’s status if a requested rollback is waiting for a machine that is down', () => {
-    const world = begun()
+    const world = runningRollout()
     const nodes = [node('rack-2', 'changing', 'is down: it is rebooting, or does not come up')]
     world.see(rolloutOf(4, { ...HALTED, nodes }))
     expect(orderedBy(world, { state: 'RolledBack' })).toBeNull()
@@ -387,7 +387,7 @@ describe('the Rollout controller', () => {
   })
 
   it('resumes a paused rollout when spec.state changes from Paused to Running', () => {
-    const world = begun()
+    const world = runningRollout()
     expect(orderedBy(world, { state: 'Paused' })).toBe('pause')
     world.applied(rolloutOf(4, { state: 'paused' }))
     expect(world.settle().status.message).toContain('set `state: Running`')
@@ -395,7 +395,7 @@ describe('the Rollout controller', () => {
   })
 
   it('does not resume a halted rollout if the user sets spec.state to Paused and back to Running without incrementing spec.resume', () => {
-    const world = begun()
+    const world = runningRollout()
     world.see(rolloutOf(4, HALTED))
     expect(orderedBy(world, { state: 'Paused' })).toBeNull()
     expect(orderedBy(world, { state: 'Running' })).toBeNull()
@@ -404,7 +404,7 @@ describe('the Rollout controller', () => {
   })
 
   it('restarts an upgrade that was aborted with the CLI only after the user sets spec.state to Aborted and back to Running', () => {
-    const world = begun()
+    const world = runningRollout()
     world.see(rolloutOf(4, { state: 'aborted' }))
     expect(orderedBy(world, { why: 'a better text' })).toBeNull()
     expect(orderedBy(world, { state: 'Aborted' })).toBeNull()
@@ -412,7 +412,7 @@ describe('the Rollout controller', () => {
   })
 
   it('resumes a halted rollback when spec.resume is incremented', () => {
-    const world = begun()
+    const world = runningRollout()
     expect(orderedBy(world, { state: 'RolledBack' })).toBe('rollback')
     world.applied(rolloutOf(5, { ...HALTED, isBack: true }))
     expect(orderedBy(world, { why: 'a better text' })).toBeNull()

@@ -23,9 +23,9 @@ test('the server that announces a cluster shutdown converts the deadline to each
   const { callee, againMs } = afterCall(UNCALLED, REPORT, 2_000)
   expect([callee.answer, againMs]).toEqual(['awaited', 0])
   expect(orderFor(callee, GOING)).toEqual({ ...ORDER, boot: 'theirs', until: TIMEOUT_MS + 5_000 })
-  const told = afterCall(callee, REPORT, 2_000).callee
-  expect(told).toMatchObject({ answer: 'given', reported: REPORT })
-  expect(afterCall(told, null, 9_000).callee).toEqual({ ...told, answer: 'none' })
+  const notified = afterCall(callee, REPORT, 2_000).callee
+  expect(notified).toMatchObject({ answer: 'given', reported: REPORT })
+  expect(afterCall(notified, null, 9_000).callee).toEqual({ ...notified, answer: 'none' })
 })
 
 test('a member that refuses a cluster shutdown request or cannot power off gives the reason in its reply', () => {

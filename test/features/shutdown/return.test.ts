@@ -14,8 +14,8 @@ const world = await formed({ count: 1 })
 const status = statusIn(world, world.actor(0))
 const BACK: ShutdownRecord = { ...GOING, phase: 'returning' }
 
-/** The shutdown powered off machine a. The other machine was already off. */
-const seeing = (a: Partial<StatusNode> = {}): StatusDocument => ({
+/** Returns a status with machine `a`, which the shutdown powered off, and machine `b`, which was already off. */
+const statusWith = (a: Partial<StatusNode> = {}): StatusDocument => ({
   ...status,
   nodes: status.nodes.flatMap((node) => [
     { ...node, id: 'a', name: 'a', alive: true, stage: 'ready', ...a },
@@ -24,8 +24,8 @@ const seeing = (a: Partial<StatusNode> = {}): StatusDocument => ({
 })
 
 test('a cluster counts as fully restarted after a shutdown once it has a leader and all previously running machines are ready', () => {
-  expect([areAllBack(BACK, seeing()), mayStartApps(['a'], seeing(), 0)]).toEqual([true, true])
-  expect(areAllBack(BACK, { ...seeing(), cluster: { ...status.cluster, leader: null } })).toBe(false)
+  expect([areAllBack(BACK, statusWith()), mayStartApps(['a'], statusWith(), 0)]).toEqual([true, true])
+  expect(areAllBack(BACK, { ...statusWith(), cluster: { ...status.cluster, leader: null } })).toBe(false)
 })
 
 test.each([
@@ -34,8 +34,8 @@ test.each([
 ] as const)(
   'after a cluster shutdown, restarting the apps is delayed by up to two minutes if a machine is %s',
   (_, a) => {
-    expect(areAllBack(BACK, seeing(a))).toBe(false)
-    expect([APPS_WAIT_MS - 1, APPS_WAIT_MS].map((ms) => mayStartApps(['a'], seeing(a), ms))).toEqual([
+    expect(areAllBack(BACK, statusWith(a))).toBe(false)
+    expect([APPS_WAIT_MS - 1, APPS_WAIT_MS].map((ms) => mayStartApps(['a'], statusWith(a), ms))).toEqual([
       false,
       true,
     ])
@@ -58,7 +58,7 @@ test.each<[string, string, ShutdownRecord | null, StatusDocument | null]>([
     'names a machine that is still off while the cluster restarts',
     'the cluster is starting after a shutdown, and waits for a',
     BACK,
-    seeing({ alive: false }),
+    statusWith({ alive: false }),
   ],
 ])('the status message about a cluster shutdown %s', (_, text, record, seen) => {
   expect(
@@ -70,8 +70,12 @@ test.each<[string, string, ShutdownRecord | null, StatusDocument | null]>([
 
 test.each([
   ['to power on the other machines if their state is unknown', null, 'power on the other machines;'],
-  ['which machine to power on if one is still off', seeing({ alive: false }), 'power on a;'],
-  ['that all machines are on if one is still joining', seeing({ stage: 'joining' }), 'all machines are on'],
+  ['which machine to power on if one is still off', statusWith({ alive: false }), 'power on a;'],
+  [
+    'that all machines are on if one is still joining',
+    statusWith({ stage: 'joining' }),
+    'all machines are on',
+  ],
 ])('while a cluster restarts after a shutdown, the status hint tells the user %s', (_, seen, hint) => {
   expect(shutdownProblems(BACK, seen)[0]?.hint).toContain(hint)
 })

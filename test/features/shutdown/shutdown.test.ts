@@ -1,4 +1,7 @@
-/** Rule 15, on machines that call each other in memory. Their clocks move only when a test says so. */
+/**
+ * Tests the cluster shutdown (rule 15 in docs/protocol.md) with machines that call each other in memory. Their uptime
+ * clocks advance only through `pass`.
+ */
 
 import { afterEach, describe, expect, it } from 'vitest'
 import type { NodeId } from '../../../src/core/base/ids.ts'
@@ -27,7 +30,7 @@ let machines: Machine[] = []
 let happened: string[] = []
 let kind: 'etcd' | 'k3s' = 'etcd'
 afterEach(() => {
-  for (const each of machines) cut(each)
+  for (const each of machines) stopDaemon(each)
 })
 
 const at = (index: number): Machine => machines[index] ?? expect.fail('there are four')
@@ -39,7 +42,7 @@ const pass = (ms: number): void => {
   for (const each of machines) each.uptimeMs += ms
 }
 
-function cut(machine: Machine): void {
+function stopDaemon(machine: Machine): void {
   machine.daemon?.stop()
   machine.daemon = null
 }
@@ -87,7 +90,7 @@ function startDaemon(machine: Machine): void {
         async off() {
           if (machine.fault !== null) return machine.fault === 'ignored' ? null : machine.fault
           happened.push(nameOf(machine))
-          setImmediate(() => cut(machine))
+          setImmediate(() => stopDaemon(machine))
           return null
         },
         undo: async () => undefined,
@@ -101,7 +104,7 @@ function startDaemon(machine: Machine): void {
 
 function boot(...those: Machine[]): void {
   for (const each of those) {
-    cut(each)
+    stopDaemon(each)
     each.boots += 1
     each.uptimeMs = 1_000 * each.index
     startDaemon(each)
@@ -171,7 +174,7 @@ describe('a cluster shutdown', () => {
 
   it('powers off the machines even if the cluster has no quorum', async () => {
     cluster()
-    for (const index of [1, 2]) cut(at(index))
+    for (const index of [1, 2]) stopDaemon(at(index))
     const last = await shutDown(at(0))
     expect(last?.machines.map(({ state }) => state)).toEqual(['going', 'silent', 'silent', 'off'])
     expect(happened).toEqual(['rack-4', 'rack-1'])
@@ -198,7 +201,7 @@ describe('a cluster shutdown', () => {
     cluster()
     await untilBackupHangs()
     for (const each of machines) each.backUp = async () => 'the-second'
-    for (const index of [0, 1]) cut(at(index))
+    for (const index of [0, 1]) stopDaemon(at(index))
     startDaemon(at(1))
     await expect.poll(isAllOff).toBe(true)
     expect(at(2).disk?.remarks.backup).toBe('the backup is the-second')

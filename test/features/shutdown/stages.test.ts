@@ -1,4 +1,4 @@
-/** The shutdown has a timeout of 100 s, and the deciding server is m. */
+/** In these tests, the shutdown has a timeout of 100 s, and the machine under test has the ID `m`. */
 import { describe, expect, test } from 'vitest'
 import type { ShutdownStage } from '../../../src/core/shutdown/order.ts'
 import {
@@ -20,7 +20,7 @@ const server = (changes: Partial<ShutdownPeer> = {}): ShutdownPeer => ({
   ...changes,
 })
 const agent = (changes: Partial<ShutdownPeer> = {}) => server({ role: 'agent', ...changes })
-const UNTOLD = { answer: 'awaited', reported: null } as const
+const NOT_ACKNOWLEDGED = { answer: 'awaited', reported: null } as const
 const GONE = { answer: 'none', alive: false } as const
 const STAYS = reported(null, { stays: 'Access denied' })
 
@@ -35,7 +35,7 @@ const from = (stage: ShutdownStage, seconds: number, ...view: Parameters<typeof 
   advance({ ...GOING, stage }, viewOf(...view), 1_000 * seconds)
 
 test.each<[string, string, Partial<ShutdownPeer>]>([
-  ['has not yet acknowledged the shutdown request', 'on', UNTOLD],
+  ['has not yet acknowledged the shutdown request', 'on', NOT_ACKNOWLEDGED],
   ['has stopped replying but still sends heartbeats', 'going', { answer: 'none' }],
   ['still replies to requests but sends no heartbeats', 'going', { alive: false }],
   ['has stopped both its replies and its heartbeats', 'off', GONE],
@@ -47,12 +47,12 @@ test.each<[string, string, Partial<ShutdownPeer>]>([
 
 describe('during a cluster shutdown, a server', () => {
   test.each<[string, ShutdownStage, number, ShutdownPeer]>([
-    ['an agent to acknowledge the shutdown', 'announce', 10, agent(UNTOLD)],
+    ['an agent to acknowledge the shutdown', 'announce', 10, agent(NOT_ACKNOWLEDGED)],
     ['the apps to stop', 'apps', 40, server()],
     ['the agents to power off', 'agents', 55, agent()],
     ['the datastore backup', 'backup', 70, server()],
     ['a slower server to become ready to power off', 'servers', 75, server()],
-    ['another server to acknowledge the shutdown', 'servers', 75, server(UNTOLD)],
+    ['another server to acknowledge the shutdown', 'servers', 75, server(NOT_ACKNOWLEDGED)],
   ])('stops waiting for %s once $2 s of a 100 s shutdown timeout have passed', (_, stage, seconds, peer) => {
     expect(from(stage, seconds - 0.01, [peer]).stage).toBe(stage)
     expect(from(stage, seconds + 0.01, [peer]).stage).not.toBe(stage)
@@ -112,7 +112,7 @@ describe('in a cluster shutdown,', () => {
 
   test('the apps keep running until all machines have acknowledged the shutdown request or a tenth of the shutdown timeout has passed', () => {
     const may = (peer: ShutdownPeer, now: number): boolean => mayStopApps(GOING, viewOf([peer]), now)
-    expect([may(agent(), 0), may(agent(UNTOLD), 10_000)]).toEqual([true, true])
-    expect([may(server(), 0), may(agent(UNTOLD), 9_999)]).toEqual([false, false])
+    expect([may(agent(), 0), may(agent(NOT_ACKNOWLEDGED), 10_000)]).toEqual([true, true])
+    expect([may(server(), 0), may(agent(NOT_ACKNOWLEDGED), 9_999)]).toEqual([false, false])
   })
 })

@@ -151,7 +151,7 @@ it.each([
     kind: 'restore',
     step,
     by: 'b',
-    // The owner's clock is wrong, which must not matter.
+    // The assigned server's clock is wrong, which must not affect the decision.
     at: 0,
     cluster: 'ours',
     to: 'd',
@@ -294,7 +294,7 @@ describe('if a volume has several backups,', () => {
   })
 })
 
-it('each volume backup problem is reported in the status with its own problem code, and disappears once its cause is fixed', () => {
+it('the status has a separate problem code for each kind of volume backup problem, such as a late, failed or damaged backup', () => {
   const codes = (volume: LocalVolume, more: Partial<ClusterView> = {}) =>
     volumeProblems([volume], view('a', '', more)).map(({ code }) => code)
   expect([codes(on('d', savedAgo(1.6))), codes(on('d', savedAgo(1.4)))]).toEqual([
@@ -367,7 +367,7 @@ it('the status reports volume.same-machine if a volume’s only backup is on the
   expect(['', 'b'].map((off) => otherServerOf(storedOn('b', 1), view('a', off)))).toEqual(['b', null])
 })
 
-describe('a running volume job', () => {
+describe('running volume jobs:', () => {
   const running = (kind: Order['kind'], step: Order['step']): LocalVolume => {
     const backup = { id: '', at: 0, kind: 'live', bytes: 1, machine: 'd', volume: '', cluster: '' } as const
     const snapshot =
@@ -377,31 +377,31 @@ describe('a running volume job', () => {
   }
 
   it.each([
-    ['that moves a volume blocks the removal of its source and target machines', 'move', 'stop', '', 'cd'],
-    ['that moves a volume blocks the removal of an unreachable source machine', 'move', 'stop', 'd', 'cd'],
+    ['a volume move blocks the removal of its source and target machines', 'move', 'stop', '', 'cd'],
+    ['a volume move blocks the removal of an unreachable source machine', 'move', 'stop', 'd', 'cd'],
     [
-      'that is putting a moved volume’s data in place allows the removal of an unreachable target machine',
+      'a volume move in its data swap step allows the removal of an unreachable target machine',
       'move',
       'swap',
       'c',
       'd',
     ],
-    ['that restores a volume blocks the removal of the machines involved', 'restore', 'prepare', '', 'bcd'],
+    ['a volume restore blocks the removal of the machines involved', 'restore', 'prepare', '', 'bcd'],
     [
-      'that restores a volume allows the removal of the volume’s old machine if that machine is unreachable',
+      'a volume restore allows the removal of the volume’s old machine if that machine is unreachable',
       'restore',
       'prepare',
       'd',
       'bc',
     ],
-    ['that only backs up a volume does not block the removal of any machine', 'save', 'prepare', '', ''],
+    ['a volume backup does not block the removal of any machine', 'save', 'prepare', '', ''],
   ] as const)('%s', (_, kind, step, off, blocked) => {
     const isBlocked = (node: string) =>
       jobsNeedingDisk(node, [running(kind, step)], view('a', off)).length > 0
     expect([...'abcd'].filter(isBlocked).join('')).toBe(blocked)
   })
 
-  it('is reported as stalled after 2 minutes without progress while stopping the app, or 30 minutes without progress while copying data', () => {
+  it('a volume move is reported as stalled after 2 minutes without progress while stopping the app, or after 30 minutes while copying data', () => {
     const problemsAfter = (minutes: number, step: Order['step']) =>
       stalledJobProblems(running('move', step), view('a'), minutes * 60_000)
     expect([...problemsAfter(1, 'stop'), ...problemsAfter(29, 'prepare')]).toEqual([])

@@ -6,7 +6,7 @@ import { FAULTS, Scenario } from '../../../sim/volumes/scenario.ts'
 it.each([
   [2, ['skew', 'full', 'bucket']],
   [4, FAULTS],
-  // After a clock jump, muster 0.3.0 drops the sequence number from the volume's record, and a restore follows.
+  // Seed 104 covers a restore after a clock jump, where muster 0.3.0 has dropped the backup's sequence number.
   [104, undefined],
 ] as const)(
   'simulated volume backups, restores and disaster recovery violate no data safety invariant under injected faults (random seed %d)',

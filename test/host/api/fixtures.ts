@@ -376,7 +376,7 @@ export class FakeDaemon implements DaemonView {
 
   departureWarnings: DaemonView['departureWarnings'] = () => ({ warnings: [] })
 
-  /** Like a daemon of 0.3.0, which lacks the route. */
+  /** Responds with HTTP 404 by default, like a muster 0.3.0 daemon, which lacks this route. */
   checkDeparture: DaemonView['checkDeparture'] = () =>
     errorResponse(404, { code: 'MUSTER_E_API_NOT_FOUND', message: 'no such endpoint', hint: '' })
 

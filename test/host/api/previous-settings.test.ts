@@ -26,7 +26,7 @@ function planned(k3s: KubernetesSettings | undefined, before: KubernetesSettings
   plan = { index: (plan?.index ?? 0) + 1, settings, before }
 }
 
-function remember(): () => KubernetesSettings | null | undefined {
+function startTracking(): () => KubernetesSettings | null | undefined {
   const { known, stop } = trackPreviousSettings(
     directory,
     () => plan,
@@ -39,17 +39,17 @@ function remember(): () => KubernetesSettings | null | undefined {
 }
 
 it('the cluster settings from before the last change, which a rollback needs, survive a daemon restart', async () => {
-  const before = remember()
+  const before = startTracking()
   planned(first)
   expect(before()).toBeNull()
   planned(second)
   expect(before()).toEqual(first)
   await stops[0]?.()
-  expect(remember()()).toEqual(first)
+  expect(startTracking()()).toEqual(first)
 })
 
 it('a rollback of the cluster settings returns to the last settings that were fully rolled out, and skips those of a halted rollout', () => {
-  const before = remember()
+  const before = startTracking()
   planned(first)
   before()
   planned(second, first)
@@ -61,7 +61,7 @@ it('a rollback of the cluster settings returns to the last settings that were fu
 })
 
 it('the previous cluster settings stay available for a rollback after a plan update that changes no setting', () => {
-  const before = remember()
+  const before = startTracking()
   planned(first)
   before()
   planned(second)
@@ -71,7 +71,7 @@ it('the previous cluster settings stay available for a rollback after a plan upd
 })
 
 it('a rollback of the cluster settings restores the previous settings but keeps the current app manifests', () => {
-  const before = remember()
+  const before = startTracking()
   const shop = (digit: string) => [{ name: 'shop', url: null, sha256: digit.repeat(64) }]
   for (const [settings, digit] of [
     [first, '1'],

@@ -6,7 +6,7 @@ import { node as readyNode } from './fixtures.ts'
 const node = (path: StatusNode['path'], relay?: StatusRelay, alive = true): StatusNode =>
   readyNode(1, { alive, path, relay })
 
-/** Daemons report the latency in both places. */
+/** Builds a relayed peer. A daemon reports the latency both in `rttMs` and in `relay.rttMs`. */
 const relayed = (relay: StatusRelay): StatusNode => ({
   ...node('relayed', relay),
   rttMs: relay.rttMs ?? undefined,
@@ -39,7 +39,6 @@ it.for<[string, string, StatusNode]>([
     'via rack-3, over TCP, 34 ms',
     relayed({ via: 'rack-3', udp: false, rttMs: 34, obstacle: null }),
   ],
-  // A daemon that reports no details about the relay.
   ['shows only "relayed" if the daemon does not name the relay', 'relayed', node('relayed')],
 ])('the network path that `muster status` prints for a machine %s', ([_, words, shown]) => {
   expect(pathText(shown)).toBe(words)

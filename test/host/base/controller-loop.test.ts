@@ -12,7 +12,7 @@ describe.each([
   const loops: ControllerLoop[] = []
   afterEach(() => Promise.allSettled(loops.splice(0).map((loop) => loop.stop())))
 
-  /** Each pass lasts until the test ends it. */
+  /** Starts a loop in which each reconciliation runs until the test resolves or rejects its promise. */
   function start(more: Partial<Controller> = {}, ready: Promise<void> = Promise.resolve()) {
     const passes: (PromiseWithResolvers<number> & { readonly woken: AbortSignal })[] = []
     const reconcile = (woken: AbortSignal): Promise<number> => {

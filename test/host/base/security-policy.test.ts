@@ -11,7 +11,7 @@ const [EACCES, EPERM] = ['fopen: Permission denied', 'Cannot mknod: Operation no
 it.each<[string, string, string, string, Record<string, string>]>([
   ['AppArmor', 'EACCES under an enforced AppArmor profile', '/usr/bin/wg', EACCES, UBUNTU],
   ['AppArmor', 'EPERM under an enforced AppArmor profile', 'tar', EPERM, UBUNTU],
-  ['AppArmor', 'EACCES and that program is `wg` in a container', 'wg', EACCES, CONTAINER],
+  ['AppArmor', 'EACCES in a container, and the program is `wg`', 'wg', EACCES, CONTAINER],
   [
     'AppArmor',
     'EACCES while muster itself runs under an enforced profile',

@@ -1,4 +1,4 @@
-/** test/k3s/import.test.ts covers the import of an existing k3s. */
+/** Tests the errors of `muster snapshot import`. test/k3s/import.test.ts covers a successful import. */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
@@ -9,7 +9,7 @@ import { run } from '../../../cli/run.ts'
 const TOKEN = encodeToken(makeToken(new Uint8Array(32).fill(7), 3, 'shop-12', null))
 const lab = useDaemon()
 
-async function imported(...files: readonly string[]): Promise<string> {
+async function importError(...files: readonly string[]): Promise<string> {
   const { directory } = lab()
   for (const file of files) {
     mkdirSync(join(directory, 'k3s', file, '..'), { recursive: true })
@@ -23,11 +23,11 @@ async function imported(...files: readonly string[]): Promise<string> {
 }
 
 it('the import of an existing k3s cluster suggests --data-dir if the data directory contains no k3s server data', async () => {
-  expect(await imported()).toMatch(/there is no k3s server in .*k3s\/server\n.*--data-dir/)
+  expect(await importError()).toMatch(/there is no k3s server in .*k3s\/server\n.*--data-dir/)
 })
 
 it('importing from k3s refuses an external database, and suggests an alternative', async () => {
-  const output = await imported('server/tls/server-ca.key')
+  const output = await importError('server/tls/server-ca.key')
   expect(output).toContain('an external database')
   expect(output).toContain('as manifests')
 })

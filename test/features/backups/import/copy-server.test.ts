@@ -41,7 +41,7 @@ describe('copying an existing k3s server’s data for an import into muster', ()
     expect(files.map((path) => readFileSync(at(path), 'utf8'))).toEqual(files)
   })
 
-  it('also copies the write-ahead log from the target directory if the SQLite database is a symlink', async () => {
+  it('includes the SQLite write-ahead log even if the database file is a symlink to another directory', async () => {
     const at = disk([...KEYS, 'ssd/k3s.db', 'ssd/k3s.db-wal', 'ssd/other'], {
       'server/db/state.db': 'ssd/k3s.db',
     })

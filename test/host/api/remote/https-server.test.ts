@@ -77,7 +77,7 @@ describe('the remote API server', () => {
     member.lets({ operators: [me.id] })
     // Advance the client's timers by exactly six seconds after it sends its first bytes.
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
-    const line = createServer((near) =>
+    const slowProxy = createServer((near) =>
       near.once('data', (hello) => {
         vi.advanceTimersByTime(6_000)
         const far = connectPlainly(portOf(member), '127.0.0.1')
@@ -88,26 +88,26 @@ describe('the remote API server', () => {
     ).listen(0, '127.0.0.1')
     onTestFinished(() => {
       vi.useRealTimers()
-      line.close()
+      slowProxy.close()
     })
-    await once(line, 'listening')
-    const way = overHttps({
+    await once(slowProxy, 'listening')
+    const transport = overHttps({
       name: 'far-away',
-      addresses: () => [{ host: '127.0.0.1', port: (line.address() as AddressInfo).port }],
+      addresses: () => [{ host: '127.0.0.1', port: (slowProxy.address() as AddressInfo).port }],
       credentials: Promise.resolve(me.credentials),
       isMember: (id) => id === member.id,
       isServer: () => true,
       reached: () => undefined,
     })
-    // Unlike `status`, this route has a timeout of minutes.
-    expect(await clientOver(way).routes(APP_ROUTES).apps({})).toEqual([])
+    // Use the apps route, because its request timeout is minutes long, unlike that of `status`.
+    expect(await clientOver(transport).routes(APP_ROUTES).apps({})).toEqual([])
   })
 
   it('sends HTTP 401 with a reason right after the TLS handshake if the client’s key is not authorized', async () => {
     const member = await startMember()
-    const stranger = await newKey()
+    const unauthorized = await newKey()
     // The client gets a response although it sends nothing.
-    const text = await readAll(await secured(member, stranger.credentials))
+    const text = await readAll(await secured(member, unauthorized.credentials))
     expect(text).toMatch(/^HTTP\/1\.1 401 /)
     expect(text).toContain('is not authorized for the cluster')
   })
@@ -198,7 +198,7 @@ describe('the remote API server', () => {
     expect(opened.filter(({ closed }) => closed)).toEqual([])
   })
 
-  it('accepts connections to the cluster’s shared address if that address is on a network interface on which the API listens', async () => {
+  it('also listens on the cluster’s shared address if the address is on the same network interface as a configured listen address', async () => {
     const { daemon: view } = await startMember()
     const planned = defined(view.planSettings)
     const [{ credentials }, port] = [await newKey(), await freePort()]

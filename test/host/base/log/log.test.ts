@@ -131,7 +131,7 @@ const MIB = 1024 * 1024
 const LINE = `${'x'.repeat(64 * 1024 - 1)}\n`
 
 /** Returns the size of the log file after writing 20 MiB. */
-function sizeAfterYears(flags: 'a' | 'w'): { readonly now: number; readonly before: string | null } {
+function sizeAfterWrites(flags: 'a' | 'w'): { readonly now: number; readonly before: string | null } {
   const directory = testDirectory()
   const path = join(directory, 'muster.log')
   const file = openSync(path, flags)
@@ -144,13 +144,13 @@ function sizeAfterYears(flags: 'a' | 'w'): { readonly now: number; readonly befo
 
 describe('a log file', () => {
   it('is rotated when the file reaches the size limit, and the older lines are kept in a second file', () => {
-    const { now, before } = sizeAfterYears('a')
+    const { now, before } = sizeAfterWrites('a')
     expect(now).toBeLessThan(9 * MIB)
     expect(before?.endsWith(LINE)).toBe(true)
   })
 
   it('is never rotated if it was not opened in append mode, even above the size limit', () => {
-    expect(sizeAfterYears('w')).toEqual({ now: 20 * MIB, before: null })
+    expect(sizeAfterWrites('w')).toEqual({ now: 20 * MIB, before: null })
   })
 
   it('does not make log lines pile up in memory without limit while the disk is full', () => {

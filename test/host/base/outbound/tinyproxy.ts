@@ -8,7 +8,7 @@ import { expect, onTestFinished } from 'vitest'
 import { freePort, listenOnLoopback } from '../../../../lab/machines/free-port.ts'
 import { testDirectory } from '../../../directories.ts'
 
-/** The source address of the proxy's connections, by which a server tells them from direct ones. */
+/** The source address of the proxy's connections. Test servers use it to detect that a request was proxied. */
 export const PROXY_SOURCE = '127.0.0.2'
 
 /** Returns the proxy's URL, which contains a user name and a password. */
@@ -35,7 +35,7 @@ export async function listen(server: Server): Promise<number> {
   return port
 }
 
-/** Returns a port that leads to `port` for the proxy, and that never responds to a direct connection. */
+/** Returns a port that forwards the proxy's connections to `port`, and never responds to a direct connection. */
 export const behindFirewall = (port: number): Promise<number> =>
   listen(
     createServer((client) => {

@@ -49,13 +49,13 @@ async function listening(made: Server): Promise<string> {
   return `https://127.0.0.1:${port}`
 }
 
-/** Clients need a certificate of the datastore's CA. */
+/** Creates a TLS server that requires a client certificate from the datastore's CA. */
 const withTls = (then: (socket: TLSSocket) => void): Server =>
   createTlsServer({ ...server, requestCert: true, ALPNProtocols: ['h2'] }, (socket) =>
     then(socket.on('error', () => undefined)),
   )
 
-/** Answers each call with this message or gRPC error. */
+/** Creates a fake etcd. `answer` returns the bytes of a gRPC response, or a string for a gRPC error. */
 const etcd = (answer: () => Uint8Array | string): Server =>
   createSecureServer({ ...server, requestCert: true }).on('stream', (stream: ServerHttp2Stream) => {
     const expected = answer()

@@ -91,17 +91,17 @@ export function formationContract(): void {
     const other = new Uint8Array(32).fill(8)
     const keys = await issueCredentials(join(lab.root, 'stranger'), other, stranger)
     const trusted = await issueCredentials(join(lab.root, 'friend'), SECRET, stranger)
-    const asStranger = connectEtcd({ ...keys, ca: trusted.ca })
+    const untrustedClient = connectEtcd({ ...keys, ca: trusted.ca })
     const wrongCa = connectEtcd({ ...trusted, ca: keys.ca })
-    const friend = connectEtcd(trusted)
+    const trustedClient = connectEtcd(trusted)
     try {
       const unreachable = { code: 'MUSTER_E_ETCD_UNREACHABLE' }
-      await expect(asStranger.members(a.clientUrl)).rejects.toMatchObject(unreachable)
-      await expect(asStranger.members(a.peerUrl)).rejects.toMatchObject(unreachable)
+      await expect(untrustedClient.members(a.clientUrl)).rejects.toMatchObject(unreachable)
+      await expect(untrustedClient.members(a.peerUrl)).rejects.toMatchObject(unreachable)
       await expect(wrongCa.members(a.clientUrl)).rejects.toMatchObject(unreachable)
-      expect((await friend.members(a.clientUrl)).members).toHaveLength(3)
+      expect((await trustedClient.members(a.clientUrl)).members).toHaveLength(3)
     } finally {
-      for (const api of [asStranger, wrongCa, friend]) api.close()
+      for (const api of [untrustedClient, wrongCa, trustedClient]) api.close()
     }
     await expect(fetch(`${a.clientUrl}/health`)).rejects.toThrow()
   })
@@ -278,7 +278,7 @@ export function formationContract(): void {
   resetContract(a, b, c, run)
 }
 
-/** @param machine returns a fresh machine in a lab that is closed after the test */
+/** Defines the single-machine tests. `machine` returns a fresh machine in a lab that is closed after the test. */
 export function machineContract(
   machine: () => { readonly lab: EtcdLab; readonly node: EtcdLabMember },
 ): void {
@@ -313,7 +313,7 @@ export function machineContract(
       expect(node.etcdPid).toBeNull()
     })
 
-    it('that is missing on an existing member causes the problem datastore.no-data, and muster does not start an empty etcd', async () => {
+    it('must exist on a member: if it is missing, muster reports datastore.no-data instead of starting an empty etcd', async () => {
       const { node } = machine()
       node.start().apply('run')
       expect(await node.untilProblem('datastore.no-data')).toContain(node.directory)
@@ -321,7 +321,7 @@ export function machineContract(
       expect(node.events).toEqual([])
     })
 
-    it('from before the datastore was re-created is renamed instead of deleted', async () => {
+    it('is renamed, not deleted, when the datastore is re-created', async () => {
       const { node } = machine()
       const first = put(node, { genesis: GENESIS, epoch: 1 })
       node.start().apply('initialise', { epoch: 2 })
@@ -339,7 +339,7 @@ export function machineContract(
       expect(node.etcdPid).toBeNull()
     })
 
-    it('whose cluster ID differs from the expected ID causes the problem datastore.wrong-cluster, and the member is reported as unhealthy', async () => {
+    it('with an unexpected cluster ID causes the problem datastore.wrong-cluster, and makes the member unhealthy', async () => {
       const { node } = machine()
       node.start().apply('initialise')
       await node.untilHealthy()
