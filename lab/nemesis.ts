@@ -1,7 +1,7 @@
 /**
- * `npm run lab -- nemesis`: real daemons with real etcd and WireGuard, each on its own lab machine. Clients write to
- * the datastore during faults from a seeded schedule. After all has healed, no write may be lost and no rule
- * broken. The seed does not fix the timing, so a bug may show in one run only.
+ * `npm run lab -- nemesis` injects faults from a seeded schedule into lab machines with real daemons, etcd and
+ * WireGuard, while clients write to the datastore. Afterwards it checks that no acknowledged write was lost and no
+ * protocol rule was violated. The seed does not determine the timing, so a failure may not reproduce.
  */
 import { randomInt } from 'node:crypto'
 import { mkdirSync, writeFileSync } from 'node:fs'
@@ -55,11 +55,11 @@ interface Report {
 }
 
 /**
- * Far more than forming and healing take. A daemon started while its clock is an hour ahead learns the age of
- * its paths only from WireGuard's next handshake, up to 145 s later.
+ * The timeout for bootstrap and recovery. It is long, because a daemon that starts with its clock an hour ahead cannot
+ * tell whether its mesh paths are alive until the next WireGuard handshake, up to 145 s later.
  */
 const TIMEOUT_MS = 180_000
-/** Slightly longer than it takes to detect an unreachable node. */
+/** How long the cluster must stay healthy. This slightly exceeds the time to detect an unreachable node. */
 const LASTING_MS = UNREACHABLE_AFTER_MS + 1_000
 /** A generous timeout for a server to return. */
 const RECOVERY_MS = 15_000
@@ -114,7 +114,7 @@ class Nemesis {
   readonly #checks: Check[] = []
   readonly #tails: readonly { readonly host: LabHost; readonly tail: LogTail }[]
   #baseline: Baseline = new Map()
-  #looking: Promise<void> = Promise.resolve()
+  #polling: Promise<void> = Promise.resolve()
   #isOver = false
 
   constructor(lab: Lab, options: NemesisOptions, narrator: Narrator) {
@@ -134,14 +134,14 @@ class Nemesis {
 
   async run(): Promise<Report> {
     this.#watch.start()
-    this.#looking = this.#poll()
+    this.#polling = this.#poll()
     try {
       await this.#check('a cluster is formed', () => this.#form())
-      if (this.#isFine()) await this.#disturb()
+      if (this.#isFine()) await this.#injectFaults()
     } finally {
       this.#isOver = true
       this.#watch.stop()
-      await this.#looking
+      await this.#polling
     }
     const counts = countsOf(
       { faults: this.#injected, leftOut: this.#leftOut },
@@ -182,7 +182,7 @@ class Nemesis {
     return since ?? now
   }
 
-  async #disturb(): Promise<void> {
+  async #injectFaults(): Promise<void> {
     const servers = this.#servers()
     const [first] = servers
     if (first === undefined) throw new Error('nobody is a server')
@@ -354,7 +354,7 @@ async function keepLogs(lab: Lab, directory: string): Promise<void> {
   }
 }
 
-/** After a timeout the run continues. */
+/** Ignores a timeout, so that the run continues, and rethrows any other error. */
 function notInTime(error: unknown): null {
   if (error instanceof NotInTime) return null
   throw error

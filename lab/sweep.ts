@@ -1,4 +1,4 @@
-/** `npm run lab -- sweep`: cuts the power at seeded moments in the lifecycle of k3s clusters, which must recover by themselves. */
+/** `npm run lab -- sweep` cuts the power of k3s clusters at seeded moments, and checks that they recover unaided. */
 import { randomInt } from 'node:crypto'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -16,7 +16,7 @@ import { parseOptions, USAGE } from './sweep/options.ts'
 import { type Cut, drawCuts, type Phase } from './sweep/plan.ts'
 import { Site } from './sweep/site.ts'
 
-/** About how long one stage of a start takes. */
+/** The approximate duration of one stage of the k3s startup. */
 const STAGE_MS = { fake: 1_000, real: 5_000 } as const
 
 const say = (line: string): void => console.log(`${process.uptime().toFixed(0).padStart(5)} s  ${line}`)

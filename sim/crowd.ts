@@ -18,7 +18,7 @@ exit codes: 0 all were ready and nothing grew too large, 1 a rule broke or a bou
 
 const FOUNDERS = 3
 const APART_MS = 20
-/** After one message per machine has been measured, only one in this many is. */
+/** The sampling rate for message sizes, once a message kind has been sent as often as there are machines. */
 const SAMPLED_ONE_IN = 16
 /** This limit is about ten times the measured value. */
 const SENT_BYTES_MAX = 100 * 1024 * 1024
@@ -33,7 +33,7 @@ interface Weight {
   largest: number
 }
 
-function createScale(machines: number) {
+function createTrafficMeter(machines: number) {
   const kinds = new Map<Message['kind'], Weight>()
   const sent = new Map<number, Map<Message['kind'], number>>()
   /** The bytes sent between each pair of machines. */
@@ -132,18 +132,18 @@ process.exitCode = await runCommand(USAGE, async (args) => {
     json: { type: 'boolean', default: false },
   })
   const machines = wholeNumber('machines', values.machines, FOUNDERS)
-  const scale = createScale(machines)
+  const meter = createTrafficMeter(machines)
   const before = process.cpuUsage()
   let diskBytes = 0
-  const result = await runSchedule(crowdOf(machines), scale.trace, (ending) => {
+  const result = await runSchedule(crowdOf(machines), meter.trace, (ending) => {
     diskBytes = spread(ending.machines.map(({ disk }) => encode(disk.durable).length)).most
   })
   const { user, system } = process.cpuUsage(before)
-  const kinds = [...scale.kinds].sort(([, a], [, b]) => b.bytes / b.weighed - a.bytes / a.weighed)
+  const kinds = [...meter.kinds].sort(([, a], [, b]) => b.bytes / b.weighed - a.bytes / a.weighed)
   const largest = Math.max(...kinds.map(([, weight]) => weight.largest))
-  const sentBytes = scale.sentBytes()
-  const sentToOne = scale.sentToOne()
-  const connections = scale.connections()
+  const sentBytes = meter.sentBytes()
+  const sentToOne = meter.sentToOne()
+  const connections = meter.connections()
   const faults = [
     ...(result.violation === null ? [] : [`rule ${result.violation.rule}: ${result.violation.message}`]),
     ...(result.readyAt === null ? ['not all were ready'] : []),
@@ -159,7 +159,7 @@ process.exitCode = await runCommand(USAGE, async (args) => {
     cpuSeconds: Math.round((user + system) / 100_000) / 10,
     steps: result.steps,
     memoryMiB: Math.round(process.resourceUsage().maxRSS / 1_024),
-    sentMessages: scale.sentMessages(),
+    sentMessages: meter.sentMessages(),
     sentBytes,
     sentToOne,
     connections,
@@ -183,9 +183,10 @@ interface Report {
 }
 
 function print({ kinds, faults, ...figures }: Report): void {
-  const said = (value: unknown): string => (typeof value === 'object' ? JSON.stringify(value) : String(value))
-  for (const [name, value] of Object.entries(figures)) console.log(`${name.padEnd(14)} ${said(value)}`)
-  for (const [kind, weight] of Object.entries(kinds)) console.log(`  ${kind.padEnd(18)} ${said(weight)}`)
+  const format = (value: unknown): string =>
+    typeof value === 'object' ? JSON.stringify(value) : String(value)
+  for (const [name, value] of Object.entries(figures)) console.log(`${name.padEnd(14)} ${format(value)}`)
+  for (const [kind, weight] of Object.entries(kinds)) console.log(`  ${kind.padEnd(18)} ${format(weight)}`)
   for (const fault of faults) console.log(fault)
   console.log(faults.length === 0 ? 'no violation' : `${faults.length} violations`)
 }

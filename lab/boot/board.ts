@@ -33,7 +33,7 @@ const ARCHITECTURES = {
 } as const
 
 /** OVMF protects the Secure Boot keys with System Management Mode, which requires the q35 chipset. */
-const GUARDED = ['-machine', 'q35,smm=on', '-global', 'driver=cfi.pflash01,property=secure,value=on']
+const SMM_ARGUMENTS = ['-machine', 'q35,smm=on', '-global', 'driver=cfi.pflash01,property=secure,value=on']
 
 export const qemuFor = ({ arch = 'x64' }: Board): string => ARCHITECTURES[arch].program
 
@@ -58,7 +58,7 @@ function firmwareArguments({ arch = 'x64', firmware }: Board, directory: string)
   const variables = join(directory, 'variables.fd')
   if (!existsSync(variables)) copyFileSync(flash('VARS', keys), variables)
   return [
-    ...(arch === 'x64' && firmware === 'Secure Boot' ? GUARDED : []),
+    ...(arch === 'x64' && firmware === 'Secure Boot' ? SMM_ARGUMENTS : []),
     ...['-drive', `if=pflash,format=raw,readonly=on,file=${flash('CODE', keys)}`],
     ...['-drive', `if=pflash,format=raw,file=${variables}`],
   ]

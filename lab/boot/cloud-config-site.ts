@@ -113,13 +113,13 @@ export async function makeSite(
     ...capture(`bare${index}`),
   ]
 
-  let door = 0
+  let lanOctet = 0
   const ssh = async (script: string, user = 'root'): Promise<string> => {
     const options = [
       ...['BatchMode=yes', 'ConnectTimeout=120', 'HostKeyAlias=machine'],
       ...['StrictHostKeyChecking=accept-new', `UserKnownHostsFile=${at('known')}`],
     ]
-    const port = lan.forwards[door - 1]?.split(':')[1] ?? ''
+    const port = lan.forwards[lanOctet - 1]?.split(':')[1] ?? ''
     const how = ['-F', 'none', '-i', at('key'), '-p', port, ...options.flatMap((each) => ['-o', each])]
     return (await execa('ssh', [...how, `${user}@127.0.0.1`, script])).stdout
   }
@@ -128,9 +128,13 @@ export async function makeSite(
     token,
     ssh,
     async bootWith(nics) {
-      door = NICS[nics].lan
+      lanOctet = NICS[nics].lan
       await machine.cutPower()
-      await machine.powerOn([...lan.card(door), ...capture('lan'), ...NICS[nics].bare.flatMap(bareInterface)])
+      await machine.powerOn([
+        ...lan.card(lanOctet),
+        ...capture('lan'),
+        ...NICS[nics].bare.flatMap(bareInterface),
+      ])
     },
     async waitFor(script) {
       const describe = () => machine.console.slice(-3_000)

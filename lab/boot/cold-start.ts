@@ -28,7 +28,7 @@ async function start(box: Box): Promise<string> {
 async function measure(site: EncryptedSite, image: string, names: string[], isSetUp: string): Promise<void> {
   const boxes: Box[] = []
   for (const name of names) boxes.push(await site.install(name, image, { time }))
-  const all = <T>(act: (box: Box) => Promise<T>): Promise<T[]> => Promise.all(boxes.map(act))
+  const all = <T>(action: (box: Box) => Promise<T>): Promise<T[]> => Promise.all(boxes.map(action))
   await all(start)
   await all((box) => box.until(`sleep 2; ${isSetUp} && sync`))
   for (let count = 0; count < STARTS; count++)

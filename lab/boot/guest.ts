@@ -11,17 +11,17 @@ import { installedSlots } from '../../src/host/os/engines/kairos/installed.ts'
 import type { SlotDisk } from '../../src/host/os/engines/kairos/slot-disk.ts'
 import { type GuestMessage, type GuestOrder, orderSchema } from './serial.ts'
 
-const LINE = '/dev/ttyS1'
-const output = openSync(LINE, 'w')
-const say = (word: GuestMessage): void => {
-  writeSync(output, `${JSON.stringify(word)}\n`)
+const SERIAL_PORT = '/dev/ttyS1'
+const output = openSync(SERIAL_PORT, 'w')
+const send = (message: GuestMessage): void => {
+  writeSync(output, `${JSON.stringify(message)}\n`)
 }
 
 const installed = await installedSlots('/')
 const { layout } = installed
-const lines = createInterface({ input: createReadStream(LINE) })[Symbol.asyncIterator]()
+const lines = createInterface({ input: createReadStream(SERIAL_PORT) })[Symbol.asyncIterator]()
 
-async function nextOrder(): Promise<GuestOrder> {
+async function nextCommand(): Promise<GuestOrder> {
   const { value, done } = await lines.next()
   if (done === true) throw new Error('the serial line has ended')
   return orderSchema.parse(JSON.parse(value))
@@ -31,13 +31,13 @@ let isStepwise = false
 
 /** Makes every operation wait for "go", if the test asked for that. */
 function stepwise(disk: SlotDisk): SlotDisk {
-  const step = async <T>(name: string, act: () => Promise<T>): Promise<T> => {
+  const step = async <T>(name: string, operation: () => Promise<T>): Promise<T> => {
     if (isStepwise) {
-      say({ kind: 'step', name })
-      const order = await nextOrder()
+      send({ kind: 'step', name })
+      const order = await nextCommand()
       if (order.verb !== 'go') throw new Error(`at a step only "go" is known, not ${order.verb}`)
     }
-    return act()
+    return operation()
   }
   return {
     ...disk,
@@ -51,7 +51,7 @@ function stepwise(disk: SlotDisk): SlotDisk {
 
 const engine = new KairosEngine({ ...installed, disk: stepwise(installed.disk) })
 
-async function carryOut(order: GuestOrder): Promise<void> {
+async function execute(order: GuestOrder): Promise<void> {
   switch (order.verb) {
     case 'status':
       return
@@ -95,15 +95,15 @@ function reboot(): void {
 // On a real machine, muster-boot.service does this before the daemon starts.
 if (await engine.cameUp()) reboot()
 await engine.begin()
-say({ kind: 'up', version: readFileSync('/version', 'utf8').trim(), status: await engine.status() })
+send({ kind: 'up', version: readFileSync('/version', 'utf8').trim(), status: await engine.status() })
 for (;;) {
-  const order = await nextOrder()
+  const order = await nextCommand()
   try {
-    await carryOut(order)
+    await execute(order)
     isStepwise = false
-    say({ kind: 'done', status: await engine.status() })
+    send({ kind: 'done', status: await engine.status() })
   } catch (error) {
     isStepwise = false
-    say({ kind: 'failed', message: error instanceof Error ? (error.stack ?? error.message) : String(error) })
+    send({ kind: 'failed', message: error instanceof Error ? (error.stack ?? error.message) : String(error) })
   }
 }

@@ -35,8 +35,8 @@ export async function startLan(
 ): Promise<Lan> {
   const hub = await startSwitch()
   const ports = await Promise.all(Array.from({ length: machines }, freePort))
-  const visitors = ports.map((each, i) => `hostfwd=tcp:127.0.0.1:${each}-192.0.2.${i + 1}:${port}`)
-  const ways =
+  const hostForwards = ports.map((each, i) => `hostfwd=tcp:127.0.0.1:${each}-192.0.2.${i + 1}:${port}`)
+  const guestForwards =
     registryPort === null ? [] : [`guestfwd=tcp:${REGISTRY}:443-cmd:busybox nc 127.0.0.1 ${registryPort}`]
   const router = spawn(
     'qemu-system-x86_64',
@@ -44,7 +44,7 @@ export async function startLan(
       ...['-machine', 'none', '-nodefaults', '-display', 'none'],
       ...['-netdev', `socket,id=cable,connect=127.0.0.1:${hub.port}`],
       ...['-netdev', 'hubport,id=down,hubid=0,netdev=cable'],
-      ...['-netdev', `user,id=outside,restrict=on,${[NETWORK, ...visitors, ...ways].join(',')}`],
+      ...['-netdev', `user,id=outside,restrict=on,${[NETWORK, ...hostForwards, ...guestForwards].join(',')}`],
       ...['-netdev', 'hubport,id=up,hubid=0,netdev=outside'],
     ],
     { stdio: 'ignore' },

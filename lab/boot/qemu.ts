@@ -18,7 +18,7 @@ import type { SlowTime } from './slow-time.ts'
 const MEMORY_MIB = 512
 /** A fallback takes three boots of 8 s each on an idle core. A busy host can be tens of times slower. */
 const BOOT_MS = 800_000
-const REMEMBERED = 'booted'
+const SNAPSHOT_NAME = 'booted'
 
 export interface Hardware extends Board {
   readonly memoryMiB: number
@@ -63,8 +63,8 @@ export class QemuMachine implements AsyncDisposable {
   readonly #disk: string
   readonly #hardware: Hardware
   #process: ChildProcess | null = null
-  #line: Socket | null = null
-  #words: AsyncIterator<string> | null = null
+  #serial: Socket | null = null
+  #messages: AsyncIterator<string> | null = null
   boots = 0
 
   private constructor(directory: string, disk: string, hardware: Hardware) {
@@ -128,7 +128,7 @@ export class QemuMachine implements AsyncDisposable {
 
   /** Resumes the saved machine. */
   async goOn(): Promise<void> {
-    await this.powerOn(['-loadvm', REMEMBERED])
+    await this.powerOn(['-loadvm', SNAPSHOT_NAME])
   }
 
   /** Powers on, and cuts the power as soon as the kernel starts init. */
@@ -141,31 +141,31 @@ export class QemuMachine implements AsyncDisposable {
 
   /** Waits until the machine is up, possibly after several boots. */
   async up(): Promise<Extract<GuestMessage, { kind: 'up' }>> {
-    const word = await this.#hear()
-    if (word.kind !== 'up') throw new Error(`instead of coming up it says ${JSON.stringify(word)}`)
-    return word
+    const message = await this.#receive()
+    if (message.kind !== 'up') throw new Error(`instead of coming up it says ${JSON.stringify(message)}`)
+    return message
   }
 
   async ask(order: GuestOrder): Promise<GuestMessage> {
-    this.#say(order)
-    return this.#hear()
+    this.#send(order)
+    return this.#receive()
   }
 
   /** Sends a command to the guest program, and throws if it fails. */
   async order(order: GuestOrder): Promise<Extract<GuestMessage, { kind: 'done' }>['status']> {
-    const word = await this.ask(order)
-    if (word.kind !== 'done') throw new Error(`${order.verb}: ${JSON.stringify(word)}`)
-    return word.status
+    const message = await this.ask(order)
+    if (message.kind !== 'done') throw new Error(`${order.verb}: ${JSON.stringify(message)}`)
+    return message.status
   }
 
   async reboot(): Promise<Extract<GuestMessage, { kind: 'up' }>> {
-    this.#say({ verb: 'reboot' })
+    this.#send({ verb: 'reboot' })
     return this.up()
   }
 
   /** Saves memory and disk, then powers off. */
   async remember(): Promise<void> {
-    await this.#monitor(`savevm ${REMEMBERED}`)
+    await this.#monitor(`savevm ${SNAPSHOT_NAME}`)
     await this.cutPower()
   }
 
@@ -222,8 +222,8 @@ export class QemuMachine implements AsyncDisposable {
   async cutPower(): Promise<void> {
     const process = this.#process
     this.#process = null
-    this.#line?.destroy()
-    this.#line = null
+    this.#serial?.destroy()
+    this.#serial = null
     if (process === null) return
     if (process.exitCode !== null || process.signalCode !== null) return
     const ended = once(process, 'exit')
@@ -271,11 +271,11 @@ export class QemuMachine implements AsyncDisposable {
       if (isReboot && this.#process === process) void this.powerOn()
     })
     const socket = await this.#connect(at('line'), process)
-    this.#line = socket
+    this.#serial = socket
     const lines = createInterface({ input: socket })
     // A destroyed socket emits no `end`, so a reader would wait forever after a power cut.
     socket.once('close', () => lines.close())
-    this.#words = lines[Symbol.asyncIterator]()
+    this.#messages = lines[Symbol.asyncIterator]()
   }
 
   async #connect(path: string, process: ChildProcess): Promise<Socket> {
@@ -291,17 +291,17 @@ export class QemuMachine implements AsyncDisposable {
     }
   }
 
-  #say(order: GuestOrder): void {
-    this.#line?.write(`${JSON.stringify(order)}\n`)
+  #send(order: GuestOrder): void {
+    this.#serial?.write(`${JSON.stringify(order)}\n`)
   }
 
   /** The guest's next message. Other lines, such as the kernel's, are skipped. */
-  async #hear(): Promise<GuestMessage> {
-    const words = this.#words
-    if (words === null) throw new Error('the machine is off')
+  async #receive(): Promise<GuestMessage> {
+    const incoming = this.#messages
+    if (incoming === null) throw new Error('the machine is off')
     const late = setTimeout(BOOT_MS, null, { ref: false })
     for (;;) {
-      const next = await Promise.race([words.next(), late])
+      const next = await Promise.race([incoming.next(), late])
       if (next === null) throw new Error(`no word in ${BOOT_MS} ms; console:\n${this.console.slice(-3_000)}`)
       const { value, done } = next
       if (done === true) throw new Error(`the machine went off; console:\n${this.console.slice(-3_000)}`)

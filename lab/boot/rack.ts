@@ -20,7 +20,7 @@ export class Rack implements AsyncDisposable {
   readonly #lan: Lan
   readonly #machines: readonly QemuMachine[]
   readonly #operator: RemoteOperator
-  #isMet = false
+  #hasContext = false
 
   private constructor(lan: Lan, machines: readonly QemuMachine[], operator: RemoteOperator) {
     this.#lan = lan
@@ -52,8 +52,8 @@ export class Rack implements AsyncDisposable {
 
   /** Waits until all machines form one ready cluster. */
   async ready(): Promise<StatusDocument> {
-    if (!this.#isMet) await this.#operator.meet(this.#lan.forwards)
-    this.#isMet = true
+    if (!this.#hasContext) await this.#operator.meet(this.#lan.forwards)
+    this.#hasContext = true
     return this.#operator.until(
       'one cluster of all machines',
       ({ nodes }) =>

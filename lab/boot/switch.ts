@@ -13,7 +13,7 @@ interface Switch extends AsyncDisposable {
 const LENGTH_BYTES = 4
 const ADDRESS_BYTES = 6
 /** Bytes buffered for a slow machine. Further frames are dropped, as by any switch. */
-const BEHIND_MAX = 4 * 1024 * 1024
+const BUFFERED_BYTES_MAX = 4 * 1024 * 1024
 
 export async function startSwitch(): Promise<Switch> {
   const cables = new Set<Socket>()
@@ -23,9 +23,10 @@ export async function startSwitch(): Promise<Switch> {
     const addressAt = (start: number): string => frame.toString('hex', start, start + ADDRESS_BYTES)
     const to = LENGTH_BYTES
     known.set(addressAt(to + ADDRESS_BYTES), from)
-    const isForAll = ((frame[to] ?? 0) & 1) === 1
-    for (const cable of isForAll ? cables : [known.get(addressAt(to))])
-      if (cable !== undefined && cable !== from && cable.writableLength < BEHIND_MAX) cable.write(frame)
+    const isMulticast = ((frame[to] ?? 0) & 1) === 1
+    for (const cable of isMulticast ? cables : [known.get(addressAt(to))])
+      if (cable !== undefined && cable !== from && cable.writableLength < BUFFERED_BYTES_MAX)
+        cable.write(frame)
   }
   const server = createServer({ noDelay: true }, (cable) => {
     cables.add(cable)

@@ -26,7 +26,7 @@ const ROOT = join(import.meta.dirname, '../..')
 /** Must be on disk, because muster refuses a state directory on tmpfs. */
 const PARENT = '/var/tmp'
 /** The UID of the first regular user on most systems. */
-const SOMEONE = 1_000
+const USER_UID = 1_000
 
 async function main(options: ComposeOptions): Promise<boolean> {
   const checks = new Checks()
@@ -81,7 +81,7 @@ async function runLab(checks: Checks, { env }: Engine, directory: string, wanted
     const token = await project.newToken()
     writeFileSync(tokenFile, `${token}\n`)
     // A real token file is typically readable only by a non-root user.
-    chownSync(tokenFile, SOMEONE, SOMEONE)
+    chownSync(tokenFile, USER_UID, USER_UID)
     return { project, token }
   }
   // A real k3s agent needs a kubelet, which these unprivileged containers cannot run. walkthrough.ts covers agents.

@@ -33,7 +33,7 @@ export class Narrator {
   /** The printed problems that are still active, by code, with the affected hosts. */
   readonly #problems = new Map<string, Set<number>>()
   /** The last printed wait reason. Usually all hosts wait for the same thing. */
-  #waits = ''
+  #waitReason = ''
 
   constructor(stream: NodeJS.WritableStream) {
     this.#stream = stream
@@ -122,8 +122,8 @@ export class Narrator {
   /** Prints the first thing that a host is waiting for, once the wait has lasted for `LASTING_MS`. */
   #printWaiting(host: LabHost, { waitingFor: [waits], nodes }: StatusDocument, atMs: number): void {
     const text = this.#withHosts(waits?.replace(/ \(since [^)]*\)$/, '') ?? '', nodes)
-    if (!this.#lasts(`${host.index} waits`, text, atMs) || text === '' || text === this.#waits) return
-    this.#waits = text
+    if (!this.#lasts(`${host.index} waits`, text, atMs) || text === '' || text === this.#waitReason) return
+    this.#waitReason = text
     this.event(atMs, null, `waits for ${text}`)
   }
 

@@ -82,9 +82,9 @@ const network: Network = await startNetwork({
 const forgeries = createForgeries(keys, random, known)
 let turn = 0
 setInterval(() => {
-  const lie = forgeries[turn++ % forgeries.length]
+  const forge = forgeries[turn++ % forgeries.length]
   for (const peer of network.connected()) {
-    if (lie !== undefined) send(peer, lie(peer))
+    if (forge !== undefined) send(peer, forge(peer))
     // Also send bytes that are not a valid message.
     if (turn % forgeries.length === 0) network.send(peer, Buffer.from(`${random.word()} is no message`))
   }

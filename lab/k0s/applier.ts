@@ -44,10 +44,10 @@ export class Applier {
       this.#stacks.delete(name)
       await this.#apply(name, [])
     }
-    for (const name of names) await this.#tend(name)
+    for (const name of names) await this.#reconcile(name)
   }
 
-  async #tend(name: string): Promise<void> {
+  async #reconcile(name: string): Promise<void> {
     const files = readdirSync(join(this.#directory, name))
       .filter((file) => file.endsWith('.yaml'))
       .map((file) => join(this.#directory, name, file))

@@ -25,7 +25,7 @@ export async function runAgent(settings: K3sNodeSettings): Promise<void> {
   const token = parseToken(settings.token)
   const { password } = token
 
-  const ca = await again(
+  const ca = await retry(
     2_000,
     (error) => `Failed to validate connection to cluster at ${settings.server}: ${error}`,
     () => authorityAt(url, token),
@@ -33,7 +33,7 @@ export async function runAgent(settings: K3sNodeSettings): Promise<void> {
   await stages.pass('connected')
   const waiting = (error: string): string =>
     `Waiting to retrieve agent configuration; server is not ready: ${error}`
-  const config = await again(5_000, waiting, async () =>
+  const config = await retry(5_000, waiting, async () =>
     Config.parse(JSON.parse((await askAs('node', url, '/v1-k3s/config', ca, password)).text)),
   )
   checkFlannel(settings, config.FlannelBackend)
@@ -60,9 +60,9 @@ export async function runAgent(settings: K3sNodeSettings): Promise<void> {
 
 const Config = z.object({ FlannelBackend: z.string(), DisableNPC: z.string() })
 
-async function again<T>(
+async function retry<T>(
   everyMs: number,
-  words: (error: string) => string,
+  formatError: (error: string) => string,
   attempt: () => Promise<T>,
 ): Promise<T> {
   for (;;) {
@@ -70,7 +70,7 @@ async function again<T>(
       return await attempt()
     } catch (error) {
       if (error instanceof Fatal) throw error
-      log('error', words(goErrorText(error)))
+      log('error', formatError(goErrorText(error)))
       await sleep(scaled(everyMs))
     }
   }

@@ -56,19 +56,21 @@ export async function settleBootstrap(state: K3sServerState): Promise<void> {
 }
 
 /** The path of a copy of the CAs in etcd's bootstrap data. The real k3s can read them while etcd is stopped. */
-const noted = (directory: string): string => join(directory, 'db/etcd/fake-bootstrap')
+const bootstrapCopyPath = (directory: string): string => join(directory, 'db/etcd/fake-bootstrap')
 
 export function noteBootstrap({ settings: { directory } }: K3sServerState): void {
   if (existsSync(join(directory, 'db/etcd')))
-    writeSynced(noted(directory), JSON.stringify(savedAuthorities(directory)))
+    writeSynced(bootstrapCopyPath(directory), JSON.stringify(savedAuthorities(directory)))
 }
 
 export const storedAuthorities = ({ directory }: ServerSettings): Authorities | null =>
-  existsSync(noted(directory)) ? Authorities.parse(JSON.parse(readFileSync(noted(directory), 'utf8'))) : null
+  existsSync(bootstrapCopyPath(directory))
+    ? Authorities.parse(JSON.parse(readFileSync(bootstrapCopyPath(directory), 'utf8')))
+    : null
 
 /** Since v1.35, k3s refuses to start if its first start was interrupted before it stored the bootstrap data. */
 export function checkBootstrap({ directory, server }: ServerSettings): void {
-  if (isBefore(35) || server !== '' || existsSync(noted(directory))) return
+  if (isBefore(35) || server !== '' || existsSync(bootstrapCopyPath(directory))) return
   throw new Error(
     'failed to reconcile with local datastore: no bootstrap data found in datastore - check server token value and verify datastore integrity',
   )

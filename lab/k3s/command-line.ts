@@ -47,14 +47,14 @@ export function readFlags(command: K3sCommand, args: readonly string[], env: Nod
   const lenient = command === 'server' || command === 'etcd-snapshot'
   const configured =
     command === 'token' ? [] : flagsOfConfig(path).filter((flag) => !lenient || isKnown(command, flag))
-  const flags = new K3sFlags([command, ...[...configured, ...args].flatMap(noted)])
-  take(command, flags, [...flagsOfEnvironment(command, env), ...configured, ...args])
+  const flags = new K3sFlags([command, ...[...configured, ...args].flatMap(splitAndRedact)])
+  parseInto(command, flags, [...flagsOfEnvironment(command, env), ...configured, ...args])
   return flags
 }
 
 const SECRET = /^--(?:token|agent-token|datastore-endpoint)$/
 
-function noted(argument: string): string[] {
+function splitAndRedact(argument: string): string[] {
   const [, name, value] = /^(-[^=]*)=([\s\S]*)$/.exec(argument) ?? []
   if (name === undefined || value === undefined) return [argument]
   return [name, SECRET.test(name) ? '********' : value]
@@ -67,7 +67,7 @@ function isKnown(command: K3sCommand, flag: string): boolean {
   return false
 }
 
-function take(command: K3sCommand, flags: K3sFlags, args: readonly string[]): void {
+function parseInto(command: K3sCommand, flags: K3sFlags, args: readonly string[]): void {
   const left = [...args]
   for (let argument = left.shift(); argument !== undefined; argument = left.shift()) {
     if (!argument.startsWith('-')) {
@@ -80,11 +80,11 @@ function take(command: K3sCommand, flags: K3sFlags, args: readonly string[]): vo
     const value = inline ?? (flag.kind === 'boolean' ? 'true' : left.shift())
     if (value === undefined) throw new Fatal(`flag needs an argument: -${given}`)
     if (flag.kind !== 'boolean') flags.add(flag.name, value, flag.kind === 'list')
-    else flags.add(flag.name, String(truth(given, value)), false)
+    else flags.add(flag.name, String(parseBoolean(given, value)), false)
   }
 }
 
-function truth(name: string, value: string): boolean {
+function parseBoolean(name: string, value: string): boolean {
   if (/^(1|t|true)$/i.test(value)) return true
   if (/^(0|f|false)$/i.test(value)) return false
   throw new Fatal(`invalid boolean value "${value}" for -${name}: parse error`)

@@ -39,8 +39,8 @@ export class K3sControllers {
     const { settings, member } = this.#state
     this.#every(2_000, () => this.#renew())
     this.#every(5_000, () => this.#announce())
-    if (member !== null) this.#every(15_000, () => this.#tendMembers())
-    this.#every(5_000, () => this.#tendNodes())
+    if (member !== null) this.#every(15_000, () => this.#reconcileMembers())
+    this.#every(5_000, () => this.#reconcileNodes())
     this.#every(15_000, () => makeCoreDns(this.#state.objects, 'k3s'))
     const deploy = new DeployController(
       this.#state.objects,
@@ -51,15 +51,15 @@ export class K3sControllers {
     if (!settings.disableAgent) this.#every(2_000, () => this.#label())
     if (settings.critical.DisableCCM !== '') return
     // Wait until the previous leader's lease has expired, which takes 15 s.
-    setTimeout(() => this.#every(300_000, () => this.#locate()), scaled(20_000))
+    setTimeout(() => this.#every(300_000, () => this.#syncNodeAddresses()), scaled(20_000))
   }
 
-  async #locate(): Promise<void> {
+  async #syncNodeAddresses(): Promise<void> {
     if (await this.#leads()) await keepAddresses(this.#state.objects)
   }
 
-  #every(ms: number, duty: () => Promise<void>): void {
-    every(ms, duty, (error) => log('error', goErrorText(error)))
+  #every(ms: number, task: () => Promise<void>): void {
+    every(ms, task, (error) => log('error', goErrorText(error)))
   }
 
   /** Renews the lease, and exits if the datastore fails, for example without a quorum. */
@@ -88,12 +88,12 @@ export class K3sControllers {
     return header.member_id === leader
   }
 
-  async #tendMembers(): Promise<void> {
+  async #reconcileMembers(): Promise<void> {
     const { etcd } = this.#state
     if (!(await this.#leads())) return
     const members = await etcd.members()
     const learner = members.find(({ isLearner }) => isLearner)
-    if (learner !== undefined) await this.#tendLearner(learner)
+    if (learner !== undefined) await this.#reconcileLearner(learner)
     if (!this.#state.isApiUp) return
     for (const node of await this.#state.objects.list(NODES, '')) {
       if (node.metadata.labels?.[ETCD_ROLE] === undefined) continue
@@ -101,7 +101,7 @@ export class K3sControllers {
     }
   }
 
-  async #tendLearner({ ID, name }: GatewayMember): Promise<void> {
+  async #reconcileLearner({ ID, name }: GatewayMember): Promise<void> {
     const { etcd, stages } = this.#state
     if (!stages.orders.promotes) return
     try {
@@ -135,7 +135,7 @@ export class K3sControllers {
     })
   }
 
-  async #tendNodes(): Promise<void> {
+  async #reconcileNodes(): Promise<void> {
     const { objects, isApiUp, stages } = this.#state
     if (!isApiUp || !(await this.#leads())) return
     for (const node of await objects.list(NODES, '')) {

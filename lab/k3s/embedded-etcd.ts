@@ -174,24 +174,24 @@ export class EmbeddedEtcd {
   async #join(introduction: Introduction): Promise<string[]> {
     for (;;) {
       try {
-        return await this.#enter(introduction)
+        return await this.#addAsLearner(introduction)
       } catch (error) {
-        const words = goErrorText(error)
+        const message = goErrorText(error)
         // k3s retries after these errors. Releases before May 2023 exit instead.
-        const passes =
+        const isRetryable =
           !isBefore(24) &&
           error instanceof EtcdRefusal &&
-          /too many learner members|unhealthy cluster/.test(words)
-        if (passes) log('info', `Waiting for other members to finish joining etcd cluster: ${words}`)
+          /too many learner members|unhealthy cluster/.test(message)
+        if (isRetryable) log('info', `Waiting for other members to finish joining etcd cluster: ${message}`)
         else if (error instanceof ListFailed)
-          log('info', `Waiting to retrieve etcd cluster member list: ${words}`)
-        else throw failed(`etcd cluster join failed: ${words}`)
+          log('info', `Waiting to retrieve etcd cluster member list: ${message}`)
+        else throw failed(`etcd cluster join failed: ${message}`)
         await sleep(scaled(1_000))
       }
     }
   }
 
-  async #enter({ url, ca, password }: Introduction): Promise<string[]> {
+  async #addAsLearner({ url, ca, password }: Introduction): Promise<string[]> {
     const { address, name: nodeName } = this.#settings
     const reply = await call(`${url}/db/info`, { ca, basic: { user: 'server', password } })
     if (reply.status !== 200) throw new ListFailed(`failed to get MemberList from server: ${reply.text}`)

@@ -46,9 +46,9 @@ async function main([command, ...args]: readonly string[]): Promise<void> {
       return
     case 'etcd-snapshot':
     case 'token': {
-      const [verb = '', ...rest] = args
+      const [subcommand = '', ...rest] = args
       const flags = readFlags(command, rest, process.env)
-      return command === 'token' ? runToken(verb, flags) : runSnapshot(verb, flags)
+      return command === 'token' ? runToken(subcommand, flags) : runSnapshot(subcommand, flags)
     }
     default:
       throw new Fatal(`No help topic for '${command ?? ''}'`)

@@ -13,7 +13,7 @@ import type { K3sNodeSettings } from './settings.ts'
 const NAME = 'flannel.1'
 
 /** flannel recreates its device since version 0.27.4. */
-const makesItAgain = isSince({ 31: 14, 32: 10, 33: 6, 34: 2 })
+const recreatesDevice = isSince({ 31: 14, 32: 10, 33: 6, 34: 2 })
 
 export function makePodsNetwork(
   { address, dataDirectory, flannelInterface }: K3sNodeSettings,
@@ -25,7 +25,7 @@ export function makePodsNetwork(
   const configuration = { Network: '10.42.0.0/16', EnableIPv4: true, Backend: { Type: backend } }
   writeFileSync(join(directory, 'net-conf.json'), JSON.stringify(configuration))
   if (backend !== 'vxlan') return
-  if (makesItAgain) watch(flannelInterface)
+  if (recreatesDevice) watch(flannelInterface)
   if (networkInterfaces()[NAME] !== undefined) return
   // k3s allocates pod subnets in sequence. The fake uses the last octet of the node's address.
   const own = `10.42.${address.split('.').at(-1)}.0`

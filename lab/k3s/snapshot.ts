@@ -30,10 +30,10 @@ export async function saveSnapshot(state: K3sServerState, body: string): Promise
   return { created: [file] }
 }
 
-export async function runSnapshot(verb: string, flags: K3sFlags): Promise<void> {
+export async function runSnapshot(subcommand: string, flags: K3sFlags): Promise<void> {
   const server = join(flags.text('data-dir') || DATA_DIRECTORY, 'server')
   const directory = flags.text('dir') || flags.text('etcd-snapshot-dir') || null
-  switch (verb) {
+  switch (subcommand) {
     case 'save':
       return save(server, flags.text('name') || 'on-demand', directory)
     case 'ls':
@@ -42,7 +42,7 @@ export async function runSnapshot(verb: string, flags: K3sFlags): Promise<void> 
       list(directory ?? join(server, 'db/snapshots'), flags.text('output'))
       return
     default:
-      throw new Fatal(`No help topic for '${verb}'`)
+      throw new Fatal(`No help topic for '${subcommand}'`)
   }
 }
 

@@ -83,8 +83,8 @@ async function databaseInfo(state: K3sServerState): Promise<HttpAnswer> {
   try {
     return json({ members: await state.etcd.members() })
   } catch (error) {
-    const words = errorText(error)
-    return failed(500, 'InternalError', `failed to get etcd MemberList: ${words}`)
+    const message = errorText(error)
+    return failed(500, 'InternalError', `failed to get etcd MemberList: ${message}`)
   }
 }
 

@@ -8,15 +8,15 @@ import type { K3sFlags } from './command-line.ts'
 import { DATA_DIRECTORY } from './settings.ts'
 import { parseToken } from './token.ts'
 
-export async function runToken(verb: string, flags: K3sFlags): Promise<void> {
-  switch (verb) {
+export async function runToken(subcommand: string, flags: K3sFlags): Promise<void> {
+  switch (subcommand) {
     case 'generate':
       process.stdout.write(`${randomBytes(3).toString('hex')}.${randomBytes(8).toString('hex')}\n`)
       return
     case 'rotate':
       return rotate(flags)
     default:
-      throw new Fatal(`No help topic for '${verb}'`)
+      throw new Fatal(`No help topic for '${subcommand}'`)
   }
 }
 

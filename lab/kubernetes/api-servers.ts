@@ -15,9 +15,9 @@ export async function announce(etcd: EtcdGatewayClient, address: string, port: n
 }
 
 /** Runs the task periodically, and continues after errors. */
-export function every(ms: number, duty: () => Promise<void>, failed: (error: unknown) => void): void {
+export function every(ms: number, task: () => Promise<void>, failed: (error: unknown) => void): void {
   const round = (): void => {
-    duty()
+    task()
       .catch(failed)
       .finally(() => setTimeout(round, scaled(ms)))
   }

@@ -54,8 +54,8 @@ export async function evict(
 ): Promise<object> {
   const { apiVersion, deleteOptions } = Eviction.parse(JSON.parse(body))
   if (apiVersion === 'policy/v1' && isBefore(22)) {
-    const words = `no kind "Eviction" is registered for version "policy/v1" in scheme "pkg/api/legacyscheme"`
-    throw new KubeError(400, 'BadRequest', words)
+    const message = `no kind "Eviction" is registered for version "policy/v1" in scheme "pkg/api/legacyscheme"`
+    throw new KubeError(400, 'BadRequest', message)
   }
   const pod = Pod.parse(await objects.get(PODS, namespace, name))
   if (isOneOf(caller, [NODE]) && caller.user !== `system:node:${pod.spec.nodeName}`) {
@@ -64,8 +64,8 @@ export async function evict(
   }
   const wanted = deleteOptions?.preconditions?.uid
   if (wanted !== undefined && wanted !== pod.metadata.uid) {
-    const words = `Precondition failed: UID in precondition: ${wanted}, UID in object meta: ${pod.metadata.uid}`
-    throw new KubeError(409, 'Conflict', `Operation cannot be fulfilled on pods "${name}": ${words}`)
+    const message = `Precondition failed: UID in precondition: ${wanted}, UID in object meta: ${pod.metadata.uid}`
+    throw new KubeError(409, 'Conflict', `Operation cannot be fulfilled on pods "${name}": ${message}`)
   }
   const counts = !['Succeeded', 'Failed', 'Pending'].includes(pod.status.phase)
   if (counts && pod.metadata.deletionTimestamp === undefined) await checkBudget(objects, pod)
@@ -82,9 +82,9 @@ async function checkBudget(objects: Objects, { metadata: { namespace, name, labe
   const [budget, ...others] = budgets
   if (budget === undefined) return
   if (others.length > 0) {
-    const words =
+    const message =
       'This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.'
-    throw new KubeError(500, 'InternalError', words)
+    throw new KubeError(500, 'InternalError', message)
   }
   const pods = (await objects.list(PODS, namespace)).map((found) => Pod.parse(found))
   const healthy = pods.filter((pod) => matches(budget, pod.metadata.labels) && isReady(pod)).length

@@ -59,13 +59,13 @@ export async function serveKubernetes(
 }
 
 async function readiness(state: ApiState, path: string): Promise<HttpAnswer> {
-  const isTold = state.stages.orders.api.refuse.includes(path)
+  const isFailureInjected = state.stages.orders.api.refuse.includes(path)
   const isEtcdHealthy = await state.etcd.get('/registry/health').then(
     () => true,
     () => false,
   )
-  if (isEtcdHealthy && !isTold) return { status: 200, body: 'ok', type: 'text/plain' }
-  const line = `[-]${isTold ? 'poststarthook/told' : 'etcd'} failed: reason withheld`
+  if (isEtcdHealthy && !isFailureInjected) return { status: 200, body: 'ok', type: 'text/plain' }
+  const line = `[-]${isFailureInjected ? 'poststarthook/told' : 'etcd'} failed: reason withheld`
   return { status: 500, body: `[+]ping ok\n${line}\n${path.slice(1)} check failed\n`, type: 'text/plain' }
 }
 

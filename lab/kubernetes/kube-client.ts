@@ -35,7 +35,7 @@ function ask(
 
 /** The timeout after which the writer tries another server. */
 const NEXT_MS = 5_000
-/** A single call has no other server to try. */
+/** The timeout of `call` is longer, because it does not fall back to another server. */
 const TIMEOUT_MS = 60_000
 
 async function write(prefix: string): Promise<void> {
@@ -47,13 +47,13 @@ async function write(prefix: string): Promise<void> {
       (reply) => reply.status,
       () => 0,
     )
-    // 409: an earlier attempt was written, but its answer lost.
+    // Status 409 means that an earlier attempt succeeded, but its response was lost.
     if (status === 201 || status === 409) process.stdout.write(`${number++}\n`)
     else at += 1
     await sleep(20)
   }
 }
 
-const [, , verb = '', first = '', second = '', third] = process.argv
-if (verb === 'write') await write(first)
+const [, , subcommand = '', first = '', second = '', third] = process.argv
+if (subcommand === 'write') await write(first)
 else process.stdout.write(JSON.stringify(await ask(servers[0] ?? '', first, second, third, TIMEOUT_MS)))

@@ -1,4 +1,4 @@
-/** `kubectl get --raw PATH` and `get nodes`, with the kubeconfig of --kubeconfig, KUBECONFIG or the server. */
+/** A fake kubectl that supports only `get --raw PATH` and `get nodes`. */
 import { readFileSync } from 'node:fs'
 import { parse } from 'yaml'
 import * as z from 'zod'
@@ -44,7 +44,7 @@ const Nodes = z.object({
   ),
 })
 
-/** @param own the server's kubeconfig. @returns the exit code */
+/** Runs kubectl and returns its exit code. `own` is the kubeconfig to use without --kubeconfig and KUBECONFIG. */
 export async function runKubectl(
   args: readonly string[],
   env: NodeJS.ProcessEnv,

@@ -41,10 +41,10 @@ export class KubeError extends Error {
 const KEPT = ['uid', 'creationTimestamp', 'deletionTimestamp'] as const
 
 export interface ResourceKind {
-  /** Such as `/api/v1` or `/apis/apps/v1`. */
+  /** The API path prefix, such as `/api/v1` or `/apis/apps/v1`. */
   readonly group: string
   readonly plural: string
-  /** Path below /registry/. */
+  /** The etcd key prefix below /registry/. */
   readonly place: string
   readonly isNamespaced: boolean
   readonly kind: string
@@ -145,7 +145,7 @@ export class Objects {
     return (await this.listed(kind, namespace)).items
   }
 
-  /** A watch continues from the list's revision. */
+  /** Lists the objects, together with the revision from which a watch can continue. */
   async listed(kind: ResourceKind, namespace: string): Promise<{ items: Kube[]; revision: string }> {
     const { entries, revision } = await this.#etcd.listed(keyOf(kind, namespace, ''))
     return { items: entries.map((entry) => withRevision(entry.value, entry.revision)), revision }
@@ -184,7 +184,7 @@ export class Objects {
     return withRevision(stored(made), revision)
   }
 
-  /** @param object has a resourceVersion only if a concurrent change must fail the write */
+  /** Replaces an object. If `object` has a resourceVersion, a concurrent change causes a conflict error. */
   async replace(kind: ResourceKind, namespace: string, object: Kube): Promise<Kube> {
     return this.change(kind, namespace, object.metadata.name, (old) => {
       const wanted = object.metadata.resourceVersion ?? ''
@@ -202,7 +202,7 @@ export class Objects {
     }))
   }
 
-  /** Retries after a concurrent change. */
+  /** Updates an object with read-modify-write, and retries after a concurrent change. */
   async change(kind: ResourceKind, namespace: string, name: string, to: (old: Kube) => Kube): Promise<Kube> {
     const key = keyOf(kind, namespace, name)
     for (let tries = 0; tries < 20; tries++) {

@@ -33,7 +33,7 @@ export class Pods {
     })
   }
 
-  /** Runs the app `name` behind this address. */
+  /** Creates a Service with this cluster IP for the pods that are labelled `app=name`. */
   serve(name: string, address: string, port: number, protocol: 'TCP' | 'UDP'): Promise<unknown> {
     return this.#make('services', {
       metadata: { name },

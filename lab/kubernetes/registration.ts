@@ -18,16 +18,16 @@ export interface NodeIdentity {
   /** The Kubernetes version that the Node reports. */
   readonly version: string
   readonly annotations: Readonly<Record<string, string>>
-  /** A cloud provider sets Nodes' addresses, not the kubelet. */
+  /** Whether a cloud provider, instead of the kubelet, sets the Node's addresses. */
   readonly isInCloud: boolean
   /** Directories of image archives and static pods. */
   readonly images: string
   readonly manifests: string
-  /** A pod of this image keeps running. */
+  /** The pause image. The fake reports pods with this image as Running. */
   readonly pauseImage?: string | null
-  /** Why no pod can start. */
+  /** If set, every pod fails to start with this sandbox error. */
   readonly sandboxError?: string | null
-  /** The phase in which a pod of this image ends; null without the image. */
+  /** Returns the final phase of a pod with this image, or null if the image is missing. */
   run?(image: string): string | null
 }
 
@@ -68,11 +68,11 @@ const Pods = z.object({
 
 export class Registration {
   readonly #node: NodeIdentity
-  readonly #reach: KubeletConnection
+  readonly #connection: KubeletConnection
 
-  constructor(node: NodeIdentity, reach: KubeletConnection) {
+  constructor(node: NodeIdentity, connection: KubeletConnection) {
     this.#node = node
-    this.#reach = reach
+    this.#connection = connection
   }
 
   async register(): Promise<void> {
@@ -96,7 +96,7 @@ export class Registration {
     }
   }
 
-  /** A deleted Node is registered again only at the next start. */
+  /** Starts the heartbeats and the pod sync loop. A deleted Node is not registered again until the next start. */
   beat(): void {
     const round = (): void => {
       this.#report({ status: { conditions: [ready()] } })
@@ -169,7 +169,7 @@ export class Registration {
     again()
   }
 
-  /** Static pods appear in the API as soon as their files exist. */
+  /** Creates a mirror pod in the API for each static pod manifest. */
   async #mirror(): Promise<void> {
     const { name: nodeName, manifests: directory } = this.#node
     for (const { metadata, spec, ...pod } of manifestsIn(directory)) {
@@ -239,7 +239,7 @@ export class Registration {
   }
 
   async #api(method: string, path: string, body?: object): Promise<HttpsReply> {
-    const { url, ca, cert, onSilence, onAnswer } = this.#reach
+    const { url, ca, cert, onSilence, onAnswer } = this.#connection
     const options: Call = {
       method,
       ca,
@@ -305,7 +305,7 @@ function taintOf(text: string): object {
 
 const ALLOWED = /^(kubelet\.kubernetes\.io|node\.kubernetes\.io)\//
 
-/** A kubelet may not set a role for itself. */
+/** Rejects reserved labels that a kubelet may not set on its own Node, such as node roles. */
 export function checkLabels(labels: readonly string[]): void {
   const forbidden = labels
     .map((label) => label.split('=')[0] ?? '')

@@ -22,9 +22,9 @@ const Fault = z.object({
 })
 
 const Orders = z.object({
-  /** Controllers promote learners. */
+  /** Whether the controllers promote etcd learners. */
   promotes: z.boolean().default(true),
-  /** The leader's controllers clean up after deleted nodes. */
+  /** Whether the leader's controllers clean up after deleted Nodes. */
   finishes: z.boolean().default(true),
   stages: z.record(z.string(), Fault).default({}),
   api: z

@@ -1,7 +1,7 @@
-/** GET from the daemon's API over its Unix socket, without muster's code. */
+/** Sends GET requests to the daemon's API over its Unix socket, without using muster's client code. */
 import { request } from 'node:http'
 
-/** @throws unless the answer is 200, and in time */
+/** Returns the parsed JSON response. Throws on a timeout, or on any status other than 200. */
 export async function ask(socketPath: string, path: string, timeoutMs = 2_000): Promise<unknown> {
   return JSON.parse(await askText(socketPath, path, timeoutMs))
 }

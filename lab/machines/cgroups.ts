@@ -1,6 +1,6 @@
 /**
- * Each machine's own cgroups, for its kubelet, container runtime and pods. On hosts that allow no new groups,
- * machines have none, and no kubelet starts there.
+ * Gives each machine its own cgroups for its kubelet, container runtime and pods. If the host does not allow new
+ * cgroups, the machines run without them and cannot start a kubelet.
  */
 import { randomUUID } from 'node:crypto'
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
@@ -14,9 +14,9 @@ interface Hierarchy {
 }
 
 /**
- * From /proc/self/mountinfo and /proc/self/cgroup. A host with both versions has its controllers in v1; there
- * the machines' groups are below ours and share its limits. In v2 they are at the top: a group with processes
- * cannot have children with controllers.
+ * Finds the cgroup hierarchies in /proc/self/mountinfo and /proc/self/cgroup. On a hybrid host, v1 has the controllers.
+ * In v1, the machines' cgroups are children of this process's cgroup and share its limits. In v2, they are children of
+ * the root, because a cgroup with processes cannot delegate controllers.
  */
 export function hierarchiesIn(mounts: string, groups: string): readonly Hierarchy[] {
   const own = groups.split('\n').flatMap((line) => {
@@ -62,7 +62,7 @@ export function newGroups(): Groups {
   const all = usable()
   const name = `lab-${randomUUID()}`
   const groups = all.map(({ parent }) => join(parent, name))
-  // In v2 a group with children has no processes.
+  // In cgroup v2, only leaf cgroups can contain processes, so commands enter the `init` child.
   const entered = all.map(({ parent, options }) => join(parent, name, options === null ? 'init' : ''))
   return {
     mounts: mountsOf(all),
@@ -107,7 +107,7 @@ const SHARES = [
   ['cpu.weight', '10000'],
 ] as const
 
-/** Hierarchies in which we can create groups; none if one refuses. */
+/** Returns all cgroup hierarchies, or an empty list if any hierarchy does not allow a new cgroup. */
 function usable(): readonly Hierarchy[] {
   const all = hierarchiesIn(
     readFileSync('/proc/self/mountinfo', 'utf8'),
@@ -125,7 +125,7 @@ function usable(): readonly Hierarchy[] {
   }
 }
 
-/** A new v1 group has no CPUs until they are set. */
+/** Runs a command in new cgroups, and then removes them. It copies the parent's cpuset, which starts empty in v1. */
 const IN_NEW_GROUPS = `
 groups=()
 while [ "$1" != -- ]; do groups+=("$1"); shift; done

@@ -7,6 +7,6 @@ export const CHROMIUM_FLAGS = [
   '--disable-background-networking',
   '--disable-component-update',
   '--disable-sync',
-  // Required as root. The pages are the tests' own.
+  // Chromium requires this flag as root. It is safe, because only the tests' own pages are loaded.
   ...(process.getuid?.() === 0 ? ['--no-sandbox'] : []),
 ]

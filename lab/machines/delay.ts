@@ -31,8 +31,8 @@ while (1) {
 `
 
 /**
- * What enters one of the interfaces in that network namespace leaves the other after the delay. @returns the
- * program, to be killed
+ * Creates two TAP interfaces in the network namespace of `pid`, and forwards frames between them with a delay. Returns
+ * the forwarding process, which the caller must kill.
  */
 export async function delayBetween(
   pid: number,

@@ -1,7 +1,7 @@
 /**
- * A machine's own file system: ext4 on a loop device. Killing processes is no power cut, because this computer's
- * cache keeps all that they wrote. A file system of its own can be stopped without a flush, and then lacks what
- * was not synced. It stays mounted while the machine is off, so that tests can read and change it.
+ * A machine's disk, which is an ext4 file system on a loop device. Killing processes does not simulate a power cut,
+ * because their writes survive in the host's page cache. Shutting down this file system without a flush does lose
+ * unsynced writes. It stays mounted while the machine is off, so that tests can read and change it.
  */
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
@@ -25,7 +25,7 @@ const FORMAT = [
   ...['-q', '-m', '0', '-i', '65536', '-J', 'size=64', '-O', 'sparse_super2,^resize_inode'],
   ...['-E', 'lazy_itable_init,lazy_journal_init,nodiscard,num_backup_sb=0'],
 ]
-/** This computer keeps its power, so a write that has reached the image needs no barrier. */
+/** Write barriers are unnecessary, because the host itself never loses power. */
 const MOUNT_OPTIONS = 'loop,noinit_itable,nobarrier'
 /** EXT4_IOC_SHUTDOWN with EXT4_GOING_FLAGS_NOLOGFLUSH. Node has no ioctl, and every Debian has Perl. */
 const STOP = `perl -e 'my $flags = pack("L", 2); ioctl(STDIN, 0x8004587d, $flags) or die "$!\\n"'`
@@ -56,7 +56,7 @@ export class Disk {
     await execa('sync', ['--file-system', this.#directory])
   }
 
-  /** Nothing more is written from now on, and every access fails until {@link recover}. */
+  /** Shuts the file system down without flushing it. Every access then fails until {@link recover} is called. */
   stop(): Promise<void> {
     return this.#runOnOwn(STOP)
   }
@@ -65,7 +65,7 @@ export class Disk {
   async recover(): Promise<void> {
     const { dev } = statSync(this.#directory)
     await execa('umount', ['--lazy', this.#directory])
-    // Each mount namespace made since has a copy of the mount. Removing the mount point detaches them all.
+    // Newer mount namespaces have copies of this mount. Removing the mount point detaches all copies.
     rmdirSync(this.#directory)
     await until(`nothing uses ${this.#image}`, () => imageOf(dev) !== this.#image, { everyMs: 10 })
     mkdirSync(this.#directory)
@@ -74,7 +74,7 @@ export class Disk {
 
   /** Blocks all writes for a while, like a busy SD card. Resolves when writes resume. */
   stall(seconds: number): Promise<void> {
-    // The shell thaws the disk even if the lab is killed: nothing could end a process that waits for it.
+    // The shell thaws the disk even if the lab is killed, because processes blocked on a frozen disk are unkillable.
     return this.#runOnOwn(`fsfreeze --freeze /dev/stdin && sleep ${seconds}; fsfreeze --unfreeze /dev/stdin`)
   }
 
@@ -110,7 +110,7 @@ function imageOf(device: number): string | null {
   }
 }
 
-/** The kernel frees each loop device when its last user is gone. */
+/** Lazily unmounts all disks below the directory. The kernel frees each loop device once it is unused. */
 export function unmountDisksIn(directory: string): void {
   const mountPoints = readFileSync('/proc/self/mounts', 'utf8')
     .split('\n')

@@ -9,13 +9,13 @@ export const DISTRIBUTION_USAGE = `  --distribution KIND   etcd (default), or k3
   --k3s-bin PATH        the k3s binary, for --distribution k3s; without it a fake takes its place`
 
 export interface K3s {
-  /** Null for the fake. */
+  /** The path of the real k3s binary, or null to use the fake k3s. */
   readonly binary: string | null
-  /** For a real k3s. Few computers can run containers in these namespaces. */
+  /** Whether the real k3s runs kubelets. This is opt-in, because few hosts can run containers inside lab machines. */
   readonly hasKubelets: boolean
 }
 
-/** Null for etcd. @throws UsageError */
+/** Returns the k3s that the flags select, or null for etcd. Throws a UsageError for invalid flags. */
 export function k3sOf(given: { readonly distribution?: string; readonly 'k3s-bin'?: string }): K3s | null {
   const { distribution = 'etcd', 'k3s-bin': binary } = given
   if (distribution !== 'etcd' && distribution !== 'k3s')

@@ -15,21 +15,21 @@ export interface HostAccess {
   readonly index: number
   /** The host's current address on the lab's network. */
   address(): string
-  /** Daemon's stdout and stderr, on the real host. */
+  /** The file on the test host that receives the daemon's stdout and stderr. */
   readonly logFile: string
   /** The path of the state directory on the test host. */
   readonly stateDirectory: string
   readonly upArguments: readonly string[]
   /** Wraps a command line to run on the host. */
   inside(argv: readonly string[]): readonly [string, ...string[]]
-  /** Whether `inside` adds a process between us and the command. */
+  /** Whether `inside` runs the command as the child of a wrapper process. */
   readonly wrapped: boolean
   beforeDaemon?(): Promise<void>
   /** The path of the daemon's API socket on the test host. */
   socket(): string
   /** Translates PIDs in the machine's namespace to PIDs on the test host. */
   outer(inside: ReadonlySet<number>): number[]
-  /** Null for a host without an interface of its own. */
+  /** Returns the traffic counters, or null if the host has no network interface of its own. */
   bytes(): InterfaceBytes | null
 }
 
@@ -79,7 +79,7 @@ interface RunningDaemon {
 const ENVIRONMENT: Readonly<Record<string, string>> = {
   PATH: '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin',
   HOME: '/root',
-  // A host on loopback would power off this computer.
+  // Without this override, a daemon in a loopback lab could power off the test host.
   MUSTER_POWEROFF: '/bin/false',
   // Earlier releases and the sources have no packaged code cache.
   ...(process.env.NODE_COMPILE_CACHE === undefined
@@ -105,9 +105,9 @@ export class LabHost {
     return this.place.address()
   }
 
-  /** A non-zero exit code is a result, not an error. */
+  /** Runs a command on the host. A non-zero exit code is returned instead of thrown. */
   async exec(argv: readonly string[], options: ExecOptions = {}): Promise<ExecResult> {
-    // Runs on the host: killing `nsenter` would leave the command running.
+    // Enforce the timeout inside the machine, because killing `nsenter` would leave the command running.
     const limit = ['timeout', '--kill-after=2', String((options.timeoutMs ?? 120_000) / 1_000)]
     const [file, ...args] = this.place.inside([...limit, ...argv])
     const result = await execa(file, args, {
@@ -138,7 +138,7 @@ export class LabHost {
     return spawn(file, args, { stdio: 'ignore', detached: true, env: ENVIRONMENT })
   }
 
-  /** Returns when the process exists, whether or not it works. */
+  /** Starts `muster up`, and returns as soon as the process exists, without waiting for readiness. */
   async startDaemon(options: StartOptions = {}): Promise<void> {
     await this.place.beforeDaemon?.()
     if (this.#daemon !== null) throw new Error(`the daemon of ${this.name} runs already`)
@@ -210,7 +210,7 @@ export class LabHost {
     if (this.#daemon !== null) signal(this.#daemon.pid, 'SIGCONT')
   }
 
-  /** Null if no daemon answers. */
+  /** Returns the daemon's status, or null if the daemon does not respond. */
   async status(): Promise<StatusDocument | null> {
     if (this.#daemon === null) return null
     return (await ask(this.place.socket(), '/v1/status').catch(() => null)) as StatusDocument | null
@@ -251,7 +251,7 @@ export class LabHost {
     return this.place.bytes()
   }
 
-  /** PIDs on the real host, by process name. */
+  /** Finds the machine's processes with this name, and returns their PIDs on the test host. */
   async processes(name: string): Promise<number[]> {
     const { stdout } = await this.exec(['pgrep', '--exact', name])
     const inside = new Set(stdout.split('\n').filter(Boolean).map(Number))
@@ -269,7 +269,7 @@ export class LabHost {
   }
 }
 
-/** A path of a running machine, as this computer sees it. */
+/** Translates a path on a running machine to a path on the test host. */
 export const pathOn = (host: LabHost, path: string): string =>
   host.place.socket().replace('/run/muster.sock', path)
 

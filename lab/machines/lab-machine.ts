@@ -12,24 +12,24 @@ import { until } from './until.ts'
 
 export interface MachineOptions {
   readonly hostName: string
-  /** The machine's disk, on the real host; survives power-off. */
+  /** The directory on the test host that holds the machine's persistent files. */
   readonly directory: string
   /** A directory on the test host that all machines see read-only as {@link SHARED_PATH}. */
   readonly shared: string
   /**
-   * Kept on the machine's disk, for programs with fixed paths: k3s keeps a password in /etc/rancher. /etc is
-   * an overlay over the real host's. The others start empty, because containerd cannot put an overlay on an
-   * overlay.
+   * Directories that are private to the machine and stored on its disk, for programs with fixed paths such as
+   * /etc/rancher. /etc is an overlay on the test host's /etc. Other directories start empty, because containerd cannot
+   * put an overlay on an overlay.
    */
   readonly ownDirectories?: readonly string[]
 }
 
-/** Kernels before 5.6 have one uptime for all machines. */
+/** Whether the kernel has time namespaces (Linux 5.6). Without them, all machines share the host's uptime. */
 const HAS_TIME = existsSync('/proc/self/ns/time')
 
-/** Configuration and programs for all machines. */
+/** The read-only directory with the configuration and programs that all machines share. */
 export const SHARED_PATH = '/run/lab/shared'
-/** The machine's own disk. */
+/** The mount point of the machine's persistent disk. */
 export const DISK_PATH = '/run/lab/disk'
 
 export interface LabMachine {
@@ -39,7 +39,7 @@ export interface LabMachine {
   inside(argv: readonly string[]): [string, ...string[]]
   boostCpu(): void
   limit(limits: Limits): void
-  /** The path on the real host. */
+  /** Translates a path on the machine to a path on the test host. */
   outside(path: string): string
   /** Keeps the machine running after the lab's process exits. */
   keep(): void
@@ -51,8 +51,8 @@ export interface LabMachine {
 }
 
 /**
- * End of every init script. Disables the host's packet filter for bridged frames, which dockerd enables. Then
- * waits until its stdin closes, or for ever after the word `keep`.
+ * The last part of every init script. It disables netfilter for bridged frames, which dockerd enables. It then waits
+ * until its stdin closes, or forever once it reads `keep`.
  */
 export const INIT_SCRIPT = `
 for knob in iptables ip6tables arptables; do
@@ -72,7 +72,7 @@ done
  * its own interfaces. Each machine gets its own machine-id and boot ID. muster writes /etc/hosts, so that file is a
  * copy unless the machine has its own /etc.
  */
-const firstProcess = ({ mounts }: Groups): string => `
+const initScript = ({ mounts }: Groups): string => `
 set -e
 mount --make-rprivate /
 # The disks of other machines came with the mount namespace. One may be gone by now.
@@ -112,13 +112,13 @@ const OWN = ['--net', '--uts', '--ipc', '--mount', '--pid', '--cgroup']
 
 export const ENTERED = [...OWN, ...(HAS_TIME ? ['--time'] : [])]
 
-/** @throws if the kernel or our rights do not allow it */
+/** Creates the machine's namespaces and starts its init. Throws if kernel support or privileges are missing. */
 export async function bootMachine(options: MachineOptions): Promise<LabMachine> {
   writeIdentity(options)
   const namespaces = [...OWN, '--mount-proc', ...uptimeFromNow()]
   const { hostName, directory, shared, ownDirectories = [] } = options
   const groups = newGroups()
-  const script = ['bash', '-c', firstProcess(groups), 'lab', hostName, directory, shared, ...ownDirectories]
+  const script = ['bash', '-c', initScript(groups), 'lab', hostName, directory, shared, ...ownDirectories]
   const [file, ...args] = groups.run(['unshare', ...namespaces, '--fork', '--kill-child', ...script])
   const parent = spawn(file, args, {
     stdio: ['pipe', 'pipe', 'pipe'],
@@ -158,7 +158,7 @@ export async function bootMachine(options: MachineOptions): Promise<LabMachine> 
   }
 
   const killNow = (): void => {
-    // The kernel then kills everything in its PID namespace.
+    // When init dies, the kernel kills all other processes in its PID namespace.
     if (parent.exitCode === null && parent.signalCode === null) signal(pid, 'SIGKILL')
   }
   return {
@@ -177,10 +177,10 @@ export async function bootMachine(options: MachineOptions): Promise<LabMachine> 
       parent.stdin.write('keep\n')
     },
     freeze: () => {
-      // The groups also hold the processes by which we enter the machine.
-      const depth = numbersOf(process.pid).length
+      // Skip the wrapper processes that are in the machine's cgroups, but outside its PID namespace.
+      const depth = namespacePids(process.pid).length
       for (const each of groups.processes())
-        if (each !== pid && numbersOf(each).length > depth) signal(each, 'SIGSTOP')
+        if (each !== pid && namespacePids(each).length > depth) signal(each, 'SIGSTOP')
     },
     kill: async () => {
       // Keeps this process alive until the machine is gone.
@@ -192,7 +192,7 @@ export async function bootMachine(options: MachineOptions): Promise<LabMachine> 
   }
 }
 
-/** Uptime starts at the machine's own boot: trials are timed by it. */
+/** Returns unshare flags that start the machine's uptime at zero, because the trial boot timeout uses the uptime. */
 function uptimeFromNow(): string[] {
   if (!HAS_TIME) return []
   const upSeconds = Math.floor(Number(readFileSync('/proc/uptime', 'utf8').split(' ')[0]))
@@ -215,13 +215,13 @@ export function childrenOf(pid: number): number[] {
  */
 export function outerPids(machinePid: number, inside: ReadonlySet<number>): number[] {
   const network = readlinkSync(`/proc/${machinePid}/ns/net`)
-  const depth = numbersOf(machinePid).length - 1
+  const depth = namespacePids(machinePid).length - 1
   return readdirSync('/proc')
     .filter((entry) => /^[0-9]+$/.test(entry))
     .map(Number)
     .filter((pid) => {
       try {
-        const number = numbersOf(pid)[depth]
+        const number = namespacePids(pid)[depth]
         return number !== undefined && inside.has(number) && readlinkSync(`/proc/${pid}/ns/net`) === network
       } catch {
         return false
@@ -230,7 +230,7 @@ export function outerPids(machinePid: number, inside: ReadonlySet<number>): numb
 }
 
 /** Returns the process's PID in each nested namespace, outermost first, or an empty list if it has exited. */
-function numbersOf(pid: number): number[] {
+function namespacePids(pid: number): number[] {
   try {
     const numbers = /^NSpid:\s+(.*)$/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]
     return (numbers ?? '').split(/\s+/).map(Number)
@@ -239,7 +239,7 @@ function numbersOf(pid: number): number[] {
   }
 }
 
-/** Ignores processes that are gone. */
+/** Sends a signal, and ignores a process that has already exited. */
 export function signal(pid: number, name: NodeJS.Signals): void {
   try {
     process.kill(pid, name)
@@ -248,7 +248,7 @@ export function signal(pid: number, name: NodeJS.Signals): void {
   }
 }
 
-/** As on real machines, only the boot ID changes at power-on. */
+/** Writes the machine's host name and IDs. As on a real machine, only the boot ID changes between boots. */
 function writeIdentity({ directory, hostName }: MachineOptions): void {
   mkdirSync(join(directory, 'disk'), { recursive: true })
   const once = (name: string, text: string): void => {

@@ -1,6 +1,6 @@
 /**
- * Many machines on one computer, which differ only in name and address. Everything is cleaned up whatever
- * happens. Labs can run side by side.
+ * A lab runs several machines on one host, which differ only in name and address. It cleans up when the process exits,
+ * and several labs can run concurrently.
  */
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -20,7 +20,7 @@ export interface LabOptions {
   /** The configuration that all hosts share. */
   readonly config: string
   readonly program: MusterProgram
-  /** `node-<index>` by default. */
+  /** Returns a machine's host name. The default is `node-<index>`. */
   readonly hostName?: (index: number) => string
   readonly ownDirectories?: readonly string[]
   /** The size of each machine's disk, such as `8G`. */
@@ -39,10 +39,10 @@ export interface Lab {
   addHost(): Promise<LabHost>
   /** Shares a file with all hosts, and returns its path on them. */
   share(fileName: string, text: string): string
-  /** Hosts of different groups cannot reach each other. */
+  /** Partitions the network, so that hosts in different groups cannot reach each other. */
   cut(...groups: readonly (readonly LabHost[])[]): Promise<void>
   cutOneWay(from: LabHost, to: LabHost): Promise<void>
-  /** Limits links, each way, until these machines are switched off. */
+  /** Limits the bandwidth of these hosts in both directions until they are powered off. */
   slow(hosts: readonly LabHost[], megabits: number): Promise<void>
   heal(): Promise<void>
   /** Gives the host CPU priority until it is powered off. */
@@ -51,13 +51,13 @@ export interface Lab {
   limit(host: LabHost, limits: Limits): void
   /** Whether a power cut loses unsynced data. Without loop devices, it only kills the processes. */
   readonly losesUnsynced: boolean
-  /** Power cut: memory and /run are gone, and so is all that was not synced to the disk. */
+  /** Cuts the power. The host loses its memory, /run and all unsynced writes. */
   powerOff(host: LabHost): Promise<void>
-  /** The end of an orderly shutdown or reboot: what still runs is killed, and the disk keeps everything. */
+  /** Kills all remaining processes without losing unsynced writes, as at the end of a clean shutdown. */
   halt(host: LabHost): Promise<void>
   /**
-   * Makes what a test has put on the disk outlast a power cut. The lab does so itself at power-on, and before the
-   * first daemon of each boot.
+   * Flushes the disk, so that the files that a test has written survive a power cut. The lab also flushes at power-on,
+   * and before it starts the first daemon of each boot.
    */
   sync(host: LabHost): Promise<void>
   /** Blocks all disk writes for this long, and resolves when they resume. */
@@ -68,9 +68,9 @@ export interface Lab {
   wipe(host: LabHost): void
   /** Returns the command that opens a shell on the host. */
   enter(host: LabHost): string
-  /** The lab outlives this process, until {@link cleanStale} with `alsoKept`. */
+  /** Keeps the lab running after this process exits. {@link cleanStale} with `alsoKept` removes it. */
   keep(): void
-  /** Can be called twice. */
+  /** Removes the machines, the network and the lab's directory. Calling it again has no effect. */
   destroy(): Promise<void>
 }
 
@@ -252,7 +252,7 @@ export async function createLab(options: LabOptions): Promise<Lab> {
   }
 }
 
-/** From eth0's line in /proc/net/dev. */
+/** Reads the byte counters of eth0 in the network namespace of `pid`. */
 function interfaceBytes(pid: number): InterfaceBytes {
   const line = readFileSync(`/proc/${pid}/net/dev`, 'utf8')
     .split('\n')

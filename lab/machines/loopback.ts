@@ -21,7 +21,7 @@ export interface LoopbackLab {
   destroy(): Promise<void>
 }
 
-/** `index` is 1…254. */
+/** Returns a host's loopback address. `index` must be between 1 and 254. */
 export const loopbackAddress = (index: number): string => `127.77.0.${index}`
 
 export function createLoopbackLab(options: {
@@ -106,14 +106,14 @@ function killProcesses(path: string): number {
   return pids.length
 }
 
-/** For exit handlers. Repeats, because a killed process may have started another. */
+/** Kills matching processes synchronously, for exit handlers. It repeats, because a process may have just forked. */
 function killAllNow(path: string): void {
   for (let round = 0; round < 100; round++) {
     if (killProcesses(path) === 0) return
   }
 }
 
-/** The daemon and its children name the state directory in their command lines. */
+/** Kills the daemon and its children, which it finds by the state directory in their command lines. */
 async function killAll(host: LabHost): Promise<void> {
   const isOver = (): boolean => killProcesses(host.place.stateDirectory) === 0
   await until(`the end of ${host.name}'s processes`, isOver, { everyMs: 20 })

@@ -9,13 +9,13 @@ export interface Topology {
   /** Limits the bandwidth in both directions. */
   slow(machine: number, machinePid: number, megabits: number): Promise<void>
   unplug(machine: number): Promise<void>
-  /** Machines of different groups cannot reach each other. Those in no group reach all. */
+  /** Partitions the network between the groups. A machine that is in no group can still reach all machines. */
   cut(groups: readonly (readonly number[])[]): Promise<void>
   /** Drops traffic in one direction only. */
   cutOneWay(from: number, to: number): Promise<void>
   /** Heals all partitions. */
   heal(): Promise<void>
-  /** The network outlives this process. */
+  /** Keeps the network running after this process exits. */
   keep(): void
   /** Processes that hold the namespaces. */
   pids(): number[]
@@ -28,7 +28,7 @@ export interface Topology {
 const NETWORK = '10.77.0'
 const PREFIX = 16
 
-/** One switch without a router. */
+/** Creates a LAN with one switch and no router. */
 export async function createLan(): Promise<Topology> {
   const lan = await createSwitch()
   const addressOf = (machine: number): string => `${NETWORK}.${machine}`

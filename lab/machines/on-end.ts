@@ -25,8 +25,8 @@ function runAll(): void {
 function install(): void {
   installed = true
   process.once('exit', runAll)
-  // Exit codes as from a shell. The handlers stay: Ctrl-C arrives twice, from the terminal and from npm, and
-  // the second would kill the clean-up.
+  // Exit with 128 plus the signal number, as shells do. The handlers stay installed, because Ctrl-C arrives twice (from
+  // the terminal and from npm), and the second signal would interrupt the clean-up.
   const codes = { SIGINT: 130, SIGTERM: 143, SIGHUP: 129 } as const
   for (const [name, code] of Object.entries(codes)) process.on(name, () => process.exit(code))
 }

@@ -7,7 +7,7 @@ import { pipeline } from 'node:stream/promises'
 
 const [, , directory = '', port = '', address = '0.0.0.0'] = process.argv
 
-async function give(url: string, range: string, response: ServerResponse): Promise<void> {
+async function serveFile(url: string, range: string, response: ServerResponse): Promise<void> {
   const path = join(directory, normalize(decodeURIComponent(new URL(url, 'http://origin').pathname)))
   const { size } = await stat(path)
   const start = Number(/^bytes=(\d+)-$/.exec(range)?.[1] ?? '0')
@@ -20,7 +20,7 @@ async function give(url: string, range: string, response: ServerResponse): Promi
 }
 
 createServer((request, response) => {
-  give(request.url ?? '/', request.headers.range ?? '', response).catch(() => {
+  serveFile(request.url ?? '/', request.headers.range ?? '', response).catch(() => {
     if (!response.headersSent) response.writeHead(404)
     response.end()
   })

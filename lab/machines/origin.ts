@@ -1,4 +1,4 @@
-/** A lab machine without a daemon, which serves files and counts the bytes. */
+/** A lab machine that runs an HTTP file server instead of muster, and counts the bytes that it sends. */
 import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
 import { copyFile, mkdir, writeFile } from 'node:fs/promises'

@@ -9,7 +9,7 @@ export type Purpose = (typeof PURPOSES)[number]
 
 export interface DebianPackage {
   readonly name: string
-  /** Command, or the path of another file. */
+  /** A command name or absolute path whose presence shows that the package is installed. */
   readonly tool: string
 }
 
@@ -45,7 +45,7 @@ export function missingPackages(purpose: Purpose): DebianPackage[] {
   )
 }
 
-/** Debian starts these with their packages. */
+/** The services that Debian starts automatically on installation, by package name. */
 const SERVICES: Readonly<Record<string, string>> = {
   'etcd-server': 'etcd',
   prometheus: 'prometheus',
@@ -53,7 +53,7 @@ const SERVICES: Readonly<Record<string, string>> = {
   'docker-registry': 'docker-registry',
 }
 
-/** @throws with apt's last output. Turns off only the services that came with what it installed. */
+/** Installs missing packages, and disables the services that they start. Throws with apt's output on failure. */
 export async function installMissing(purpose: Purpose, say: (line: string) => void): Promise<void> {
   const missing = missingPackages(purpose)
   if (missing.length === 0) return
@@ -85,7 +85,7 @@ export async function installMissing(purpose: Purpose, say: (line: string) => vo
   }
 }
 
-// For .ci/run, with purposes as arguments.
+// .ci/run executes this file with a list of purposes as its arguments.
 if (import.meta.main)
   for (const purpose of z.array(z.enum(PURPOSES)).parse(process.argv.slice(2)))
     await installMissing(purpose, console.log)

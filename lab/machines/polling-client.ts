@@ -3,7 +3,7 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 
-/** Each line: when a request ended, and whether it was answered. */
+/** This script prints one line per request, with the time at which it ended and whether it succeeded. */
 const LOOP = `while :; do
   if curl --silent --insecure --fail --output /dev/null --max-time "$1" "$0"; then said=yes; else said=no; fi
   echo "$(date +%s%3N) $said" || exit
@@ -66,7 +66,7 @@ export class PollingClient implements AsyncDisposable {
     }
   }
 
-  /** A line for each failed request, its time first. */
+  /** One timestamped line for each failed request. */
   get failures(): readonly string[] {
     return this.#since
       .filter(({ isAnswered }) => !isAnswered)

@@ -22,21 +22,21 @@ export function powerButtons(lab: Lab): PowerButtons {
   chmodSync(join(lab.directory, 'shared/poweroff'), 0o755)
   const off: PowerButtons['off'] = []
   let isStopped = false
-  const obey = async (host: LabHost): Promise<void> => {
-    const order = join(lab.directory, `host-${host.index}/disk/poweroff`)
+  const watchForPowerOff = async (host: LabHost): Promise<void> => {
+    const requestFile = join(lab.directory, `host-${host.index}/disk/poweroff`)
     for (; !isStopped; await sleep(50)) {
-      if (!existsSync(order)) continue
+      if (!existsSync(requestFile)) continue
       const at = Date.now()
       // Like a real system, let the shutdown command finish first.
       const isCommandOver = async () =>
         (await host.exec(['pgrep', '--full', ' shutdow[n] --'])).exitCode !== 0
       await until('the command has ended', isCommandOver, { timeoutMs: STOPPING_MS, everyMs: 500 })
       await lab.halt(host)
-      rmSync(order)
+      rmSync(requestFile)
       off.push({ host, at })
     }
   }
-  const watches = lab.hosts.map(obey)
+  const watches = lab.hosts.map(watchForPowerOff)
   return {
     env: { MUSTER_POWEROFF: program },
     off,

@@ -1,7 +1,7 @@
 /** Whether this process may create the lab's machines. */
 import { closeSync, openSync } from 'node:fs'
 
-/** Null where namespaces are possible. */
+/** Returns the reason why this process cannot create lab machines, or null if it can. */
 export function whyNoNamespaces(): string | null {
   if (process.getuid?.() !== 0) return 'not root'
   try {

@@ -1,4 +1,4 @@
-/** The muster that a lab runs: the bundle, built now if esbuild is here, else the sources. */
+/** Selects the muster program that a lab runs: a fresh bundle if esbuild is installed, and otherwise the sources. */
 import { chmodSync, copyFileSync, existsSync, globSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { execa } from 'execa'
@@ -8,7 +8,7 @@ const ROOT = join(import.meta.dirname, '../..')
 export interface MusterProgram {
   /** The command line up to the subcommand. */
   readonly argv: readonly string[]
-  /** Its main file; null for the sources. */
+  /** The path of the bundle's main file, or null when running from source. */
   readonly bundle: string | null
 }
 
@@ -32,7 +32,7 @@ export function bundledProgram(bundle: string): MusterProgram {
   return { argv: [process.execPath, ...options, bundle], bundle }
 }
 
-/** Built once for all child processes, so that none finds it incomplete. */
+/** Builds the bundle once for all child processes, so that no child reads a bundle that another is still writing. */
 export async function findProgramForAll(): Promise<void> {
   const { bundle } = await findProgram()
   process.env.MUSTER_LAB_PROGRAM = bundle ?? 'source'
@@ -46,7 +46,7 @@ export function installProgram(program: MusterProgram, directory: string, seenAs
   let installed = program
   if (program.bundle !== null) {
     copyFileSync(program.bundle, join(directory, 'muster.mjs'))
-    // The files beside the main one differ between releases.
+    // Use a glob, because the bundle's additional files differ between releases.
     const beside = globSync('muster-*.{mjs,cjs,cache}', { cwd: dirname(program.bundle) })
     for (const file of beside) copyFileSync(join(dirname(program.bundle), file), join(directory, file))
     installed = { argv: program.argv.with(-1, `${seenAs}/muster.mjs`), bundle: `${seenAs}/muster.mjs` }

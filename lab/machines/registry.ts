@@ -1,17 +1,17 @@
 /**
- * The directories of labs, each with a note on its owner. A later run finds what a crashed or kept lab left,
- * and cleans up nothing else.
+ * Manages lab directories. Each has a lab.json that records its processes, so that a later run can clean up a crashed
+ * or kept lab without affecting running labs.
  */
 import { mkdtempSync, readdirSync, readFileSync, realpathSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { unmountDisksIn } from './disk.ts'
 import { signal } from './lab-machine.ts'
 
-/** Always on disk. /tmp may be a tmpfs, where muster refuses its state directory. */
+/** Labs use /var/tmp, because /tmp may be a tmpfs, on which muster refuses to store its state. */
 const PARENT = realpathSync('/var/tmp')
 const PREFIX = 'muster-lab-'
 
-/** Unique even if the PID is reused. */
+/** Identifies a process even if its PID is reused later. */
 export interface ProcessMark {
   readonly pid: number
   /** In clock ticks since boot (proc(5), field 22). */
@@ -21,7 +21,7 @@ export interface ProcessMark {
 export interface LabNote {
   readonly name: string
   readonly owner: ProcessMark
-  /** The machines' inits: killing them ends the lab. */
+  /** The init processes of the machines and switches. Killing them stops the lab. */
   readonly processes: readonly ProcessMark[]
   readonly kept: boolean
 }
@@ -34,11 +34,11 @@ export function writeNote(directory: string, note: LabNote): void {
   writeFileSync(join(directory, 'lab.json'), `${JSON.stringify(note, null, 2)}\n`)
 }
 
-/** Null if there is no such process. */
+/** Returns the PID and start time of a process, or null if it does not exist. */
 export function markOf(pid: number): ProcessMark | null {
   try {
     const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
-    // Field 22 is the 20th after the second, which is in parentheses and may contain spaces.
+    // Count from the end of field 2, the command name, because that name may contain spaces.
     const startTime = stat.slice(stat.lastIndexOf(')') + 2).split(' ')[19]
     return startTime === undefined ? null : { pid, startTime }
   } catch {
@@ -65,8 +65,8 @@ export function processesNaming(path: string): number[] {
 }
 
 /**
- * Removes labs whose names start with `name`: if their owner died or, with `alsoKept`, if they were kept on
- * purpose. @returns the removed directories
+ * Removes the labs with this name prefix whose owner process has exited, and returns their directories. Labs that were
+ * kept on purpose are removed only with `alsoKept`.
  */
 export function cleanStale(name = '', { alsoKept = false } = {}): string[] {
   const removed: string[] = []
@@ -85,7 +85,7 @@ export function cleanStale(name = '', { alsoKept = false } = {}): string[] {
   return removed
 }
 
-/** A dying process may still be writing. */
+/** Unmounts the lab's disks and deletes its directory. It retries, because a dying process may still be writing. */
 export function removeLabDirectory(directory: string): void {
   unmountDisksIn(directory)
   rmSync(directory, { recursive: true, force: true, maxRetries: 10, retryDelay: 50 })

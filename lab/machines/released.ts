@@ -9,7 +9,7 @@ import { bundledProgram, installProgram, type MusterProgram } from './program.ts
 
 const ROOT = join(import.meta.dirname, '../..')
 
-/** The latest release: a cluster must run on it and on this one together, machine by machine. */
+/** 0.4.0, the latest release. It must work in one cluster with this checkout during a rolling update. */
 export const RELEASE_BEFORE = '067b2902'
 /** 0.3.0, the first release with format level 16 and volume backups. */
 export const LEVEL_16_RELEASE = 'ff7c959e'
@@ -17,10 +17,10 @@ export const LEVEL_16_RELEASE = 'ff7c959e'
 export const LEVEL_15_RELEASE = '741021ba'
 /** 0.1.0, whose installed disks must remain upgradable. */
 export const DEBIAN_12_RELEASE = '3613af61'
-/** Its clusters must be updated all at once. Later releases open its state. */
+/** The first release. Later releases can read its state, but all machines must be updated at the same time. */
 export const FIRST_RELEASE = '0536c11'
 
-/** The caller deletes `directory`. */
+/** A built release. The caller must delete `directory`. */
 export interface Released {
   readonly program: MusterProgram
   readonly directory: string

@@ -11,7 +11,7 @@ import { inNetworkOf, type Lease, type Switch } from './switch.ts'
  */
 export type NatKind = 'full-cone' | 'port-restricted' | 'port-changing' | 'symmetric'
 
-/** `https` is TCP to port 443. */
+/** The outbound traffic that the router allows. `https` allows only TCP to port 443. */
 export type Egress = 'all' | 'tcp' | 'https'
 
 export interface RouterOptions {
@@ -48,7 +48,7 @@ const ALLOWED: Readonly<Record<Egress, string>> = {
   https: 'tcp dport 443 accept',
 }
 
-/** br0 is inside, eth0 outside. */
+/** Returns the router's IPv4 nftables rules. br0 is the LAN interface, and eth0 is the WAN interface. */
 function rulesOf({ nat, egress, lossPercent, forwards }: RouterOptions): string {
   const forward =
     forwards === null || forwards.ports.length === 0
@@ -85,7 +85,7 @@ table ip router {
 `
 }
 
-/** No NAT, but a firewall that only lets answers in, as on most home routers. */
+/** As on most home routers, IPv6 has no NAT, but a stateful firewall blocks inbound connections. */
 const ipv6Rules = ({ egress, lossPercent }: RouterOptions): string => `
 table ip6 router {
   chain through {

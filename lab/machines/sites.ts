@@ -39,7 +39,7 @@ export interface LabSites extends Topology {
   move(machine: number, site: number): Promise<void>
 }
 
-/** Public, because libp2p treats documentation ranges as private. Nothing leaves the lab. */
+/** The lab's isolated internet uses a public range, because libp2p treats documentation ranges as private. */
 const INTERNET = '44.0.0'
 const HOME = '192.168.1'
 const CARRIER = '100.64.0'
@@ -138,13 +138,13 @@ export async function createSites(options: readonly SiteOptions[]): Promise<LabS
     if (plugged === undefined) throw new Error(`machine ${machine} is at no site`)
     return plugged
   }
-  const sixPlace = (site: Site): number | null => (site.lan === internet ? null : site.number)
+  const ipv6SiteOf = (site: Site): number | null => (site.lan === internet ? null : site.number)
   const plug = async (machine: number, pid: number): Promise<void> => {
     const { site, address } = whereIs(machine)
     const gateway = site.lan === internet ? null : `${HOME}.1`
     await site.lan.plug(machine, pid, { address, prefix: 24, gateway })
     if (site.lan === internet && site.delayMs > 0) await internet.delay(machine, site.delayMs)
-    if (site.six !== undefined) await plugIpv6(pid, machine, sixPlace(site), withIpv6, site.six === 'alone')
+    if (site.six !== undefined) await plugIpv6(pid, machine, ipv6SiteOf(site), withIpv6, site.six === 'alone')
     machines.set(machine, { site, address, pid })
   }
 
@@ -191,7 +191,7 @@ export async function createSites(options: readonly SiteOptions[]): Promise<LabS
       for (const each of switches) each.unplugNow()
     },
     publicAddressOf: (site) => `${INTERNET}.${siteNumber(site).port}`,
-    ipv6Of: (machine) => ipv6Of(machine, sixPlace(whereIs(machine).site)),
+    ipv6Of: (machine) => ipv6Of(machine, ipv6SiteOf(whereIs(machine).site)),
     forget: async (site) => {
       for (const router of siteNumber(site).routers) await router.forget()
     },

@@ -1,7 +1,7 @@
 /**
- * The switch between the lab's machines: a bridge in its own network namespace, with one port per machine.
- * Partitions match frames, not connections, so they also affect open connections, ARP and multicast. Machines
- * get no reset and no "unreachable", only silence.
+ * The switch between the lab's machines is a bridge in its own network namespace, with one port per machine. A
+ * partition drops Ethernet frames, so it also affects open connections, ARP and multicast. The switch sends no TCP
+ * reset or ICMP error.
  */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { execa } from 'execa'
@@ -11,7 +11,7 @@ import { INIT_SCRIPT, signal } from './lab-machine.ts'
 export interface Lease {
   readonly address: string
   readonly prefix: number
-  /** Null if everything is on the switch. */
+  /** The default gateway, or null if all destinations are on-link. */
   readonly gateway: string | null
 }
 
@@ -22,7 +22,7 @@ export interface Switch {
   slow(port: number, machinePid: number, megabits: number): Promise<void>
   narrow(port: number, machinePid: number, mtu: number): Promise<void>
   delay(port: number, delayMs: number): Promise<void>
-  /** Pulls the cable: a dead machine's kernel may answer for a moment longer. */
+  /** Disconnects the port. Otherwise, a killed machine's network stack could briefly keep responding. */
   unplug(port: number): Promise<void>
   cut(groups: readonly (readonly number[])[]): Promise<void>
   cutOneWay(from: number, to: number): Promise<void>
@@ -48,7 +48,7 @@ export async function inNetworkOf(pid: number, argv: readonly string[], input = 
   await execa('nsenter', ['--target', String(pid), '--net', '--', ...argv], { input })
 }
 
-/** Ends with this process, or with {@link Switch.unplugAll}. */
+/** Creates a switch that lasts until this process exits or {@link Switch.unplugAll} is called. */
 export async function createSwitch(): Promise<Switch> {
   // Without --fork unshare execs the shell, so its PID is known.
   const owner = spawn('unshare', ['--net', 'bash', '-c', INIT_SCRIPT], {
@@ -84,7 +84,7 @@ export async function createSwitch(): Promise<Switch> {
       await inNetworkOf(machinePid, ['ip', '-batch', '-'], `${batch.join('\n')}\n`)
     },
     slow: async (port, machinePid, megabits) => {
-      // The bucket holds some milliseconds of traffic, and at most a tenth of a second queues.
+      // Allow bursts of about 30 ms of traffic, and queue packets for at most 100 ms.
       const shape = `root tbf rate ${megabits}mbit burst ${Math.max(16, megabits * 4)}kb latency 100ms`.split(
         ' ',
       )
@@ -99,7 +99,7 @@ export async function createSwitch(): Promise<Switch> {
       await inNetworkOf(machinePid, ['ip', 'link', 'set', 'eth0', 'mtu', String(mtu)])
     },
     delay: async (port, delayMs) => {
-      // Delayed frames then appear under the port's old name, which the rules use.
+      // Rename the veth, so that the delaying TAP interface can take the port name that the partition rules match.
       const batch = [`link set p${port} nomaster down`, `link set p${port} name q${port}`]
       await run(`${batch.join('\n')}\n`, 'ip', '-batch', '-')
       delays.set(port, await delayBetween(pid, [`p${port}`, `d${port}`], delayMs))

@@ -6,12 +6,12 @@ export interface UntilOptions {
   readonly everyMs?: number
   /** Lets the polling interval grow with the time waited, from `everyMs` up to this value. */
   readonly backOffToMs?: number
-  /** The last state, for the timeout's message. */
+  /** Describes the current state for the timeout error. */
   readonly describe?: () => string | Promise<string>
   readonly signal?: AbortSignal
 }
 
-/** Says what was waited for, and what was seen. */
+/** The timeout error of `until`. Its message names the condition and the last observed state. */
 export class NotInTime extends Error {
   override readonly name = 'NotInTime'
 }

@@ -33,7 +33,7 @@ export function isMeshed(view: LabView, hosts: number): boolean {
   })
 }
 
-/** Null unless all hosts agree. */
+/** Returns the ID of the leader that all hosts report, or null if they disagree or have no leader. */
 export function commonLeader(view: LabView): string | null {
   const leaders = new Set([...view.values()].map((status) => status.cluster.leader))
   const [leader] = leaders
@@ -50,7 +50,7 @@ export function isDistributed(view: LabView, hosts: number): boolean {
   })
 }
 
-/** A server is ready once its datastore runs, a moment before the plan records how it got there. */
+/** Whether a host still holds the disruption lock for starting its datastore, which briefly outlasts readiness. */
 function isUnrecorded(view: LabView, { act }: StatusDocument): boolean {
   if (act === null || !['initialise', 'join', 'reset'].includes(act.kind)) return false
   return [...view.values()].some(({ self }) => self.name === act.node)
@@ -72,7 +72,7 @@ export function nodeOf(status: StatusDocument, id: string): StatusNode | undefin
   return status.nodes.find((node) => node.id === id)
 }
 
-/** Machine `to` in the status of machine `from`. */
+/** Returns the entry for machine `to` in the status of machine `from`. */
 export function pathBetween(view: LabView, from: number, to: number): StatusNode | undefined {
   const [status, other] = [view.get(from), view.get(to)]
   return status === undefined || other === undefined ? undefined : nodeOf(status, other.self.id)

@@ -1,6 +1,6 @@
 /**
- * A client that constantly writes new keys to the datastore, through one server after another. Acknowledged
- * writes must be there in the end; unanswered ones may be.
+ * A client that continuously writes new keys to the datastore, through each server in turn. Every acknowledged write
+ * must persist. A write without a response may or may not persist.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { LabHost } from './host.ts'
@@ -18,7 +18,7 @@ export interface Written {
   readonly longestPauseMs: number
 }
 
-/** Each write starts a process, and two cores have other work. */
+/** The delay between writes. Each write starts etcdctl, so a faster pace would starve a two-core host. */
 const PACE_MS = 150
 
 export class DatastoreWriter {
@@ -36,7 +36,7 @@ export class DatastoreWriter {
     this.#servers = servers
     this.#keys = keys
     this.#prefix = prefix
-    this.#loop = this.#live()
+    this.#loop = this.#writeLoop()
   }
 
   get acknowledged(): number {
@@ -65,18 +65,18 @@ export class DatastoreWriter {
     return `${this.#prefix}/${number}`
   }
 
-  async #live(): Promise<void> {
+  async #writeLoop(): Promise<void> {
     const { signal } = this.#stop
     for (let number = 0; !signal.aborted; number++) {
       this.#tried = number + 1
       const server = this.#servers[number % this.#servers.length]
       if (server === undefined) throw new Error('a writer needs a server')
-      // Fails if that machine is off, or its member down.
+      // The write fails if that machine is off or its etcd member is down.
       const isWritten = await this.#write(server, number).then(
         () => true,
         () => false,
       )
-      if (isWritten) this.#took(number)
+      if (isWritten) this.#recordSuccess(number)
       await sleep(PACE_MS, undefined, { signal }).catch(() => undefined)
     }
   }
@@ -85,7 +85,7 @@ export class DatastoreWriter {
     await this.#keys.put(host, [address], this.#keyOf(number), String(number))
   }
 
-  #took(number: number): void {
+  #recordSuccess(number: number): void {
     const now = performance.now()
     this.#longestPauseMs = Math.max(this.#longestPauseMs, now - this.#lastAt)
     this.#lastAt = now

@@ -1,8 +1,8 @@
 #!/bin/bash
-# Boots Debian on a lab machine: this computer's own programs under a real systemd, with a root directory on the
-# machine's disk. It runs as the first process of new PID and mount namespaces, and becomes systemd.
-# Nothing here may change the computer: /usr, /etc and dpkg's records are overlays, and the kernel's knobs are read-only.
-# With an image (lab/cloud), /usr comes from that image, and the rest of it is already on the machine's disk.
+# Boots Debian with a real systemd on a lab machine, using the host's programs and a root directory on the machine's
+# disk. The script runs as PID 1 of new PID and mount namespaces, and finally executes systemd. It must not change the
+# host, so /usr, /etc and the dpkg database are overlays, and global sysctls are read-only. With an image (lab/cloud),
+# /usr comes from that image, and the image's other files are already on the machine's disk.
 set -eu
 disk=$1 shared=$2 person=$3 image=${4-}
 root=$disk/root
@@ -21,7 +21,7 @@ mount_disk() {
   mount --bind "$disk/local" "$root/usr/local"
   [ -z "$image" ] || return 0
   overlay /var/lib/dpkg
-  # The lab has made this overlay, with the machine's name and ID in it.
+  # The lab has already made /etc an overlay, which contains the machine's host name and machine ID.
   mount --rbind /etc "$root/etc"
 }
 
@@ -48,7 +48,7 @@ mount_kernel() {
   mount --bind "$root/proc/sys/net" "$root/proc/sys/net"
   read_only "$root/proc/sys"
   mount --bind "$boot_id" "$root/proc/sys/kernel/random/boot_id"
-  # A kubelet sets these for the whole kernel. It gets files in their place.
+  # The kubelet writes these sysctls, which would affect the host. Bind-mount plain files over them.
   for knob in vm/{overcommit_memory,panic_on_oom} kernel/{panic,panic_on_oops,keys/root_max{keys,bytes}}; do
     [ -e /proc/sys/$knob ] || continue
     cat /proc/sys/$knob >"/run/${knob##*/}"
@@ -56,7 +56,7 @@ mount_kernel() {
   done
 }
 
-# Of the computer's services only the journal, D-Bus and logind stay. Others would load modules or clear directories.
+# Masks the host's services except journald, D-Bus and logind, because others could load modules or clear directories.
 install_system() {
   [ -n "$image" ] || rm -rf /etc/systemd/system
   rm -rf /etc/apt/sources.list* /etc/apt/apt.conf.d /etc/sudoers.d /etc/{muster,rancher} /usr/sbin/policy-rc.d
@@ -69,7 +69,7 @@ install_system() {
   done
   for generator in /usr/lib/systemd/system-generators/*; do ln -s /dev/null "/etc/systemd/system-generators/${generator##*/}"; done
   printf '[Journal]\nReadKMsg=no\nAudit=no\nRateLimitBurst=0\n' >/etc/systemd/journald.conf.d/lab.conf
-  # containerd's shims ignore SIGTERM, so every reboot of a node waits this long. Debian has 90 s.
+  # containerd's shims ignore SIGTERM, so every reboot waits for this timeout. Debian's default is 90 s.
   printf '[Manager]\nDefaultTimeoutStopSec=30s\n' >/etc/systemd/system.conf.d/lab.conf
   echo 'Dpkg::Progress-Fancy false; Binary::apt::Dpkg::Progress-Fancy false;' >/etc/apt/apt.conf.d/lab
   : >/etc/fstab

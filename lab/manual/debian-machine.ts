@@ -1,6 +1,6 @@
 /**
- * A lab machine like a user's: Debian under a real systemd (boot.sh), a person with sudo at a terminal,
- * and a `reboot` that works.
+ * A lab machine that resembles a user's machine. It runs Debian with a real systemd (see boot.sh), has a user account
+ * with sudo and a terminal, and supports `reboot`.
  */
 import { chownSync, constants, copyFileSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -32,12 +32,12 @@ export interface Screen {
 }
 
 export class DebianMachine {
-  /** How often systemd has come up. */
+  /** The number of completed boots. */
   boots = 0
   readonly #lab: Lab
   readonly #host: LabHost
   readonly #image: string
-  /** Enters systemd's namespaces. Null while the machine boots. */
+  /** The command prefix that enters systemd's namespaces, or null while the machine boots. */
   #enter: readonly string[] | null = null
   #isOn = false
   #bootFailure: unknown = null
@@ -94,7 +94,7 @@ export class DebianMachine {
 
   /** Runs a program as root, without a terminal. */
   run(argv: readonly string[], input?: string): Promise<ExecResult> {
-    return this.#host.exec([...this.#entrance(), ...argv], input === undefined ? {} : { input })
+    return this.#host.exec([...this.#commandPrefix(), ...argv], input === undefined ? {} : { input })
   }
 
   /** Types a line into bash at a terminal, and answers each question with y. */
@@ -103,7 +103,7 @@ export class DebianMachine {
     // A terminal that `script` makes has no size.
     const session = `stty rows 100 columns 200\n${line}`
     const [file, ...args] = this.#host.place.inside([
-      ...this.#entrance(),
+      ...this.#commandPrefix(),
       ...['timeout', '--kill-after=2', String(timeoutMs / 1_000)],
       ...user,
       ...['env', '--chdir', HOME, `HOME=${isRoot ? '/root' : HOME}`, 'SHELL=/bin/bash', 'TERM=dumb'],
@@ -125,7 +125,7 @@ export class DebianMachine {
     return (await execa('journalctl', [directory, '--quiet', '--all', ...filter], { maxBuffer: 1e9 })).stdout
   }
 
-  #entrance(): readonly string[] {
+  #commandPrefix(): readonly string[] {
     if (this.#enter === null) throw new Error(`${this.name} has not booted`)
     return this.#enter
   }
@@ -165,7 +165,7 @@ export class DebianMachine {
       { everyMs: 500, timeoutMs: 300_000, describe: () => readFileSync(this.outside('../boot.log'), 'utf8') },
     )
     this.boots += 1
-    // In a PID namespace the kernel answers a reboot by ending the first process.
+    // In a PID namespace, reboot(2) only kills the init process, so the lab must restart the machine.
     init.once('exit', () => {
       this.#enter = null
       if (this.#isOn)

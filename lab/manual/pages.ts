@@ -37,7 +37,7 @@ export function commandsIn(page: string, markdown = read(page)): DocCommand[] {
     const isTable = /^ *\|/.test(outside.slice(outside.lastIndexOf('\n', index) + 1, index))
     if (isTable && !/^(sudo )?muster /.test(first)) return []
     const group = GROUP.exec(first)?.[0] ?? ''
-    const siblings = (others.match(/[a-z]+/g) ?? []).map((verb) => `${group}${verb}`)
+    const siblings = (others.match(/[a-z]+/g) ?? []).map((subcommand) => `${group}${subcommand}`)
     const place = isTable ? ('table' as const) : ('prose' as const)
     return [first, ...siblings].map((text) => ({ text, place, line: lineOf(index) }))
   })
@@ -52,7 +52,9 @@ function blocksIn(markdown: string): { language: string; text: string; offset: n
   }))
 }
 
-/** A block of `sh` or `cron` has only commands. In one that shows a terminal they follow a `$`. */
+/**
+ * Extracts the commands of a code block: all lines of `sh` and `cron` blocks, and otherwise lines with a `$` prompt.
+ */
 function typedIn(language: string, text: string): string[] {
   const lines = text.split('\n').map((line) => line.replace(/(^|\s+)#( .*)?$/, ''))
   if (!['sh', 'cron'].includes(language)) return lines.flatMap((line) => /^\$ (.+)/.exec(line)?.[1] ?? [])
@@ -80,7 +82,7 @@ export function block(page: string, beginning: string): DocCommand[] {
   return commandsIn(page).filter((each) => each.place === 'block' && each.line === line)
 }
 
-/** The first block of YAML with these words. @throws if there is none */
+/** Returns the page's first YAML block that contains the text. Throws if there is none. */
 export function shownFile(page: string, words: string): string {
   const found = blocksIn(read(page)).find(({ language, text }) => language === 'yaml' && text.includes(words))
   if (found === undefined) throw new Error(`${page} shows no file with "${words}", and a test wants one`)

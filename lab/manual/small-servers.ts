@@ -43,9 +43,9 @@ cp /opt/muster.service /etc/systemd/system`
 export interface SmallServers {
   readonly lab: Lab
   readonly servers: readonly DebianMachine[]
-  /** Also the servers' default gateway, which has no route out of the lab. */
+  /** The client machine. It is also the servers' default gateway, but has no route out of the lab. */
   readonly client: LabHost
-  /** Applies {@link LIMITS}. A cluster forms faster before that. */
+  /** Applies {@link LIMITS}. Call it after the cluster has formed, because the limits slow down bootstrap. */
   limit(): void
   destroy(): Promise<void>
 }

@@ -96,7 +96,7 @@ async function contents({ servers, ledger }: Evidence): Promise<string> {
   for (const server of servers) {
     const content = await contentOf(server)
     keys = Math.max(keys, content.size)
-    errors.push(...ledger.judge(content).map((fault) => `${server.host.name}: ${fault}`))
+    errors.push(...ledger.judge(content).map((error) => `${server.host.name}: ${error}`))
   }
   const { acknowledged } = ledger.counts
   return none(errors, `${acknowledged} acknowledged writes, ${keys} keys, ${servers.length} servers`)
@@ -104,7 +104,9 @@ async function contents({ servers, ledger }: Evidence): Promise<string> {
 
 async function contentOf({ host, address }: DatastoreServer): Promise<Map<string, string>> {
   const args = ['get', '--prefix', 'nemesis/', '--write-out=json']
-  const text = await asked(`the content on ${host.name}`, () => etcdctl(host, CREDENTIALS, [address], args))
+  const text = await withRetries(`the content on ${host.name}`, () =>
+    etcdctl(host, CREDENTIALS, [address], args),
+  )
   const plain = (base64: string): string => Buffer.from(base64, 'base64').toString('utf8')
   return new Map(
     contentSchema.parse(JSON.parse(text)).kvs.map(({ key, value }) => [plain(key), plain(value)]),
@@ -113,7 +115,9 @@ async function contentOf({ host, address }: DatastoreServer): Promise<Map<string
 
 export async function membersOf({ host, address }: DatastoreServer) {
   const args = ['member', 'list', '--write-out=json']
-  const text = await asked(`the members on ${host.name}`, () => etcdctl(host, CREDENTIALS, [address], args))
+  const text = await withRetries(`the members on ${host.name}`, () =>
+    etcdctl(host, CREDENTIALS, [address], args),
+  )
   return membersSchema.parse(bigNumbers(text))
 }
 
@@ -159,6 +163,6 @@ async function history({ servers }: Evidence): Promise<string> {
   return none(errors, `${lines} changes`)
 }
 
-function asked(what: string, ask: () => Promise<string>): Promise<string> {
+function withRetries(what: string, ask: () => Promise<string>): Promise<string> {
   return until(what, ask, { timeoutMs: TIMEOUT_MS, everyMs: 250 })
 }

@@ -17,7 +17,7 @@ export class Clients {
   readonly #all: Promise<unknown>
 
   constructor(servers: readonly DatastoreServer[], keys: KeyValueClient, ledger: Ledger, seed: number) {
-    this.#all = Promise.all(servers.map((server) => this.#live(server, servers, keys, ledger, seed)))
+    this.#all = Promise.all(servers.map((server) => this.#writeLoop(server, servers, keys, ledger, seed)))
   }
 
   async stop(): Promise<void> {
@@ -25,7 +25,7 @@ export class Clients {
     await this.#all
   }
 
-  async #live(
+  async #writeLoop(
     { host }: DatastoreServer,
     servers: readonly DatastoreServer[],
     keys: KeyValueClient,

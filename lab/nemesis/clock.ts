@@ -1,7 +1,7 @@
 /**
- * A wall clock that jumps, by libfaketime in one host's daemon, which reads the offset from a shared file.
- * The monotonic clock stays correct, as when somebody sets a clock. etcd is unaffected: the daemon gives it
- * no environment.
+ * Makes the wall clock of one host's daemon jump, using libfaketime with an offset in a shared file. The monotonic
+ * clock stays correct, as when an administrator sets the time. etcd is unaffected, because it does not inherit the
+ * daemon's environment.
  */
 import { existsSync, renameSync } from 'node:fs'
 import { request } from 'node:http'

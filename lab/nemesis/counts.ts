@@ -1,4 +1,4 @@
-/** Counts what happened: a run in which a fault was missing, or had no effect, proves nothing. */
+/** Counts the injected faults and their effects, so that a run fails if a fault was missing or had no effect. */
 
 import type { Ledger } from './ledger.ts'
 import type { RuleChecker } from './rule-checker.ts'
@@ -10,11 +10,11 @@ export interface InjectedFaults {
   readonly leftOut: ReadonlyMap<NemesisFault, string>
 }
 
-/** Events before the first fault. */
+/** The number of times that each log event occurred before the first fault. */
 export type Baseline = ReadonlyMap<string, number>
 
 /** Events that the faults must cause. */
-const ANSWERS: Readonly<Record<string, string>> = {
+const EXPECTED_EVENTS: Readonly<Record<string, string>> = {
   'node.started': 'daemons started again',
   'leader.elected': 'leaders elected',
   'datastore.started': 'etcd started again',
@@ -24,10 +24,10 @@ const ANSWERS: Readonly<Record<string, string>> = {
 }
 
 /** Only a wipe reliably causes these events. Other outages may be too short to detect. */
-const OF_WIPES: ReadonlySet<string> = new Set(['node.joining', 'problem.appeared node.silent'])
+const WIPE_EVENTS: ReadonlySet<string> = new Set(['node.joining', 'problem.appeared node.silent'])
 
 export const baselineOf = (checker: RuleChecker): Baseline =>
-  new Map(Object.keys(ANSWERS).map((event) => [event, checker.count(event)]))
+  new Map(Object.keys(EXPECTED_EVENTS).map((event) => [event, checker.count(event)]))
 
 /** Returns the counts in the order in which they are printed. */
 export function countsOf(
@@ -38,8 +38,8 @@ export function countsOf(
 ): Map<string, number> {
   const counts = new Map<string, number>()
   for (const kind of FAULTS) if (!leftOut.has(kind)) counts.set(kind, faults.get(kind) ?? 0)
-  for (const [event, name] of Object.entries(ANSWERS)) {
-    if (leftOut.has('wipe') && OF_WIPES.has(event)) continue
+  for (const [event, name] of Object.entries(EXPECTED_EVENTS)) {
+    if (leftOut.has('wipe') && WIPE_EVENTS.has(event)) continue
     counts.set(name, checker.count(event) - (baseline.get(event) ?? 0))
   }
   const { acknowledged, failed, reads } = ledger.counts

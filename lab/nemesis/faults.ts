@@ -16,7 +16,7 @@ export interface NemesisStage {
   /** Waits briefly for a leader, and returns it if it is one of this lane's hosts. */
   leader(): Promise<LabHost | null>
   say(host: LabHost | null, text: string): void
-  /** Sleeps, but returns early when the run ends. */
+  /** Sleeps for the given time. */
   pass(ms: number): Promise<void>
 }
 

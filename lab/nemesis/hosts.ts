@@ -9,7 +9,7 @@ import type { Clock } from './clock.ts'
 /** Just enough space for two preallocated segments of etcd's WAL and its database. */
 const SMALL_DISK_BYTES = 384 * 1024 * 1024
 const IMAGE = 'state.img'
-const NO_ROOM_TO_BEGIN = /cannot (create|use) the state directory [^:]*: ENOSPC/
+const DISK_FULL_AT_START = /cannot (create|use) the state directory [^:]*: ENOSPC/
 
 export interface NemesisHostsOptions {
   readonly lab: Lab
@@ -75,8 +75,8 @@ export class NemesisHosts {
   async restartExited(): Promise<void> {
     for (const host of [...this.#shouldRun]) {
       if (host.running) continue
-      const words = host.log().trimEnd().split('\n').slice(-3).join(' ⏎ ')
-      if (!NO_ROOM_TO_BEGIN.test(words)) this.#ended.push(`${host.name}: ${words}`)
+      const logTail = host.log().trimEnd().split('\n').slice(-3).join(' ⏎ ')
+      if (!DISK_FULL_AT_START.test(logTail)) this.#ended.push(`${host.name}: ${logTail}`)
       await this.start(host)
     }
   }

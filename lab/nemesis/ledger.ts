@@ -1,7 +1,7 @@
 /**
- * Which writes were acknowledged. Each key has one writer, which writes 1, 2, 3, … to it, and takes a new key
- * after a failed write. So a key may end with the last acknowledged value or the unanswered one, and a late
- * request can hide nothing.
+ * Records which writes were acknowledged. Each key has one writer, which writes 1, 2, 3, … and switches to a new key
+ * after a failed write, so that a delayed request cannot overwrite a later value. A key's final value must be either
+ * the last acknowledged value or the value of the failed write.
  */
 
 interface Entry {
@@ -43,7 +43,7 @@ export class Ledger {
     this.#keys.set(client, (this.#keys.get(client) ?? 1) + 1)
   }
 
-  /** A value read while no write was pending. etcd reads are linearizable, so it must be the last one. */
+  /** Checks a read between writes. etcd reads are linearizable, so it must return the last acknowledged value. */
   read(client: string, value: string): void {
     this.#reads++
     const wanted = this.#entries.get(this.keyOf(client))?.acknowledged ?? 0

@@ -3,7 +3,7 @@ import { closeSync, openSync, readSync } from 'node:fs'
 import type { LabHost } from '../machines/host.ts'
 import type { LoggedEvent } from './rule-checker.ts'
 
-/** More than a daemon logs between two calls. */
+/** The size of each read from the log file. */
 const CHUNK_BYTES = 256 * 1024
 
 export class LogTail {
@@ -48,7 +48,7 @@ export class LogTail {
   }
 }
 
-/** Null for other programs' output, or a line cut off by SIGKILL. */
+/** Parses a log event. Returns null for other programs' output, and for a line that SIGKILL truncated. */
 function parseLine(line: string): LoggedEvent | null {
   if (!line.startsWith('{')) return null
   try {

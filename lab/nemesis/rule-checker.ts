@@ -1,6 +1,6 @@
 /**
- * Checks the protocol's rules from outside: remembers what every daemon logs and reports, and notices
- * contradictions. It never asks a daemon whether all is well.
+ * Checks the protocol's rules from outside the daemons. It records their log events and status reports, and looks for
+ * contradictions between them.
  */
 import type { StatusDocument } from '../../src/core/status/status.ts'
 
@@ -20,7 +20,7 @@ export const RULES = {
 export type Rule = keyof typeof RULES
 
 export class RuleChecker {
-  readonly #faults = new Map<Rule, Set<string>>()
+  readonly #violations = new Map<Rule, Set<string>>()
   readonly #counts = new Map<string, number>()
   readonly #geneses = new Map<string, string>()
   readonly #addressOf = new Map<string, string>()
@@ -32,12 +32,12 @@ export class RuleChecker {
   readonly #nodes = new Map<string, { readonly id: string; index: number }>()
   readonly #holders = new Map<number, string>()
   readonly #ended = new Set<number>()
-  #act: { readonly kind: string; readonly attempt: number } | null = null
+  #lock: { readonly kind: string; readonly attempt: number } | null = null
   /** Hosts that stopped their datastore member and have not restarted it. */
   readonly #down = new Set<string>()
 
   faults(rule: Rule): string[] {
-    return [...(this.#faults.get(rule) ?? [])]
+    return [...(this.#violations.get(rule) ?? [])]
   }
 
   count(event: string): number {
@@ -96,7 +96,10 @@ export class RuleChecker {
       case 'datastore.ending':
         this.#down.add(host)
         if (this.#down.size > 1)
-          this.#fault('ownHand', `ended by their own daemons at once: ${[...this.#down].sort().join(', ')}`)
+          this.#addViolation(
+            'ownHand',
+            `ended by their own daemons at once: ${[...this.#down].sort().join(', ')}`,
+          )
         return
       default:
     }
@@ -108,38 +111,44 @@ export class RuleChecker {
     for (const { id, address } of all) {
       if (address === null) continue
       const before = this.#addressOf.get(id) ?? address
-      if (before !== address) this.#fault('address', `${id} has ${address} on ${host}, and had ${before}`)
+      if (before !== address)
+        this.#addViolation('address', `${id} has ${address} on ${host}, and had ${before}`)
       const owner = this.#ownerOf.get(address) ?? id
-      if (owner !== id) this.#fault('address', `${address} is ${id}'s on ${host}, and was ${owner}'s`)
+      if (owner !== id) this.#addViolation('address', `${address} is ${id}'s on ${host}, and was ${owner}'s`)
       this.#addressOf.set(id, before)
       this.#ownerOf.set(address, owner)
     }
   }
 
-  #fault(rule: Rule, text: string): void {
-    this.#faults.set(rule, (this.#faults.get(rule) ?? new Set()).add(text))
+  #addViolation(rule: Rule, text: string): void {
+    this.#violations.set(rule, (this.#violations.get(rule) ?? new Set()).add(text))
   }
 
   #holdsGenesis(host: string, genesis: string): void {
     if (!this.#geneses.has(genesis)) this.#geneses.set(genesis, host)
     if (this.#geneses.size > 1)
-      this.#fault('genesis', [...this.#geneses].map(([id, first]) => `${id} first on ${first}`).join('; '))
+      this.#addViolation(
+        'genesis',
+        [...this.#geneses].map(([id, first]) => `${id} first on ${first}`).join('; '),
+      )
   }
 
   #leads(host: string, leader: string, term: number): void {
     const known = this.#leaders.get(term) ?? leader
     this.#leaders.set(term, known)
     if (known !== leader)
-      this.#fault('leader', `term ${term}: ${host} knows ${leader}, another host knew ${known}`)
+      this.#addViolation('leader', `term ${term}: ${host} knows ${leader}, another host knew ${known}`)
   }
 
   #certified(host: string, index: number, what: string): void {
     const known = this.#plans.get(index) ?? what
     this.#plans.set(index, known)
-    if (known !== what) this.#fault('plan', `index ${index}: ${host} holds ${what}, another held ${known}`)
+    if (known !== what)
+      this.#addViolation('plan', `index ${index}: ${host} holds ${what}, another held ${known}`)
     const node = this.#nodes.get(host)
     if (node === undefined) return
-    if (index < node.index) this.#fault('plan', `${host} went back from index ${node.index} to ${index}`)
+    if (index < node.index)
+      this.#addViolation('plan', `${host} went back from index ${node.index} to ${index}`)
     node.index = Math.max(node.index, index)
   }
 
@@ -147,16 +156,20 @@ export class RuleChecker {
     const id = this.#nodes.get(host)?.id ?? host
     const holder = this.#holders.get(attempt) ?? id
     this.#holders.set(attempt, holder)
-    if (holder !== id) this.#fault('acts', `attempt ${attempt} was permitted to ${holder} and to ${id}`)
-    const open = this.#act
+    if (holder !== id)
+      this.#addViolation('acts', `attempt ${attempt} was permitted to ${holder} and to ${id}`)
+    const open = this.#lock
     if (open === null || attempt > open.attempt) {
       // If the server that initialises the datastore dies, the next server starts over in a new epoch.
       const isNextEpoch = open?.kind === 'initialise' && kind === 'initialise'
       if (open !== null && !this.#ended.has(open.attempt) && !isNextEpoch)
-        this.#fault('acts', `attempt ${attempt} (${kind}) began on ${host} before ${open.attempt} had ended`)
-      this.#act = { kind, attempt }
+        this.#addViolation(
+          'acts',
+          `attempt ${attempt} (${kind}) began on ${host} before ${open.attempt} had ended`,
+        )
+      this.#lock = { kind, attempt }
     } else if (attempt < open.attempt)
-      this.#fault('acts', `attempt ${attempt} was permitted on ${host} after attempt ${open.attempt}`)
+      this.#addViolation('acts', `attempt ${attempt} was permitted on ${host} after attempt ${open.attempt}`)
   }
 }
 

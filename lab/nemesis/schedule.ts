@@ -1,7 +1,7 @@
 /**
- * Draws the schedule of faults from a seed, in two lanes side by side: servers and network, and agents.
- * Within a lane one fault ends before the next begins, so a second server goes down at most while the
- * previous one is returning. Each lane starts with every fault once.
+ * Generates a fault schedule from a seed. Two lanes run in parallel: one for servers and the network, and one for
+ * agents. Faults in the same lane never overlap, but a server may still be recovering when the next fault begins. Each
+ * lane starts by injecting each of its faults once.
  */
 import { type Random, randomFrom } from '../../sim/engine/random.ts'
 
@@ -87,8 +87,8 @@ function drawStep(
   isFirst: boolean,
   { holdMs, restMs }: ScheduleOptions,
 ): NemesisStep {
-  // Every run needs two steps to prove anything: the leader loses power, so that another is elected, and a
-  // daemon is killed in a healthy cluster, so that it finds its etcd running.
+  // Every run must cover two cases. The first power cut hits the leader, to force an election. The first kill waits for
+  // a healthy cluster, so that the restarted daemon adopts a running etcd.
   const atLeader = random.perMille(AT_LEADER) || (isFirst && kind === 'power')
   const waitsUntilHealthy = random.perMille(WAITS_UNTIL_HEALTHY) || (isFirst && kind === 'kill')
   return {

@@ -25,7 +25,7 @@ export function hintsFor(view: LabView, isStalled: boolean): Fix[] {
     ...(isStalled && waiting.length > 0 ? [['config', 'unset', '--yes', 'max_nodes']] : []),
     ...(isStalled && act !== null ? [['lock', 'break', '--yes', String(act.attempt)]] : []),
     ...[rollout, beside].filter(isOpen).flatMap(({ kind, state }) => {
-      // These machines have no slots for an image, and nobody needs the command.
+      // Abort OS rollouts, because these machines have no slots. A rolling command does not need to finish either.
       if (kind === 'os') return [['rollout', 'abort']]
       if (state === 'paused') return [['rollout', 'resume']]
       const isStuck = state === 'halted' || (isStalled && act === null)

@@ -22,12 +22,12 @@ export const NOT_DRAWN: Readonly<Record<string, string>> = {
 }
 
 export interface CliCommand {
-  /** Such as `config set`. */
+  /** The full subcommand name, such as `config set`. */
   readonly name: string
   readonly command: Command
 }
 
-/** Made once, because each `processIo` adds listeners to the standard streams. */
+/** The command tree is cached, because each `processIo` call adds listeners to the standard streams. */
 let whole: Promise<Command> | undefined
 
 export async function allSubcommands(): Promise<CliCommand[]> {
@@ -76,7 +76,7 @@ export function drawLine(subcommand: CliCommand, mode: Mode, random: Random, key
   const remotely = mayBeRemote && random.perMille(150) ? ['--cluster', CONTEXT] : []
   const dashes = words.some((word) => word.startsWith('-')) ? ['--'] : []
   const line = [...subcommand.name.split(' '), ...flags, ...dashes, ...words]
-  // An earlier step may have removed the operator's key, and each setting must reach the cluster once.
+  // With a given configuration key, run locally, because an earlier step may have removed the operator key.
   return key === undefined ? [...remotely, ...line] : line.filter((word) => !word.startsWith('--key='))
 }
 

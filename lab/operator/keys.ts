@@ -1,4 +1,4 @@
-/** Keys of the configuration and values for them, from its schema and the examples of its reference. */
+/** Lists the configuration keys, and generates values for them from the schema and config/reference.yaml. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseDocument } from 'yaml'
@@ -14,7 +14,7 @@ export const clusterKeys = (): string[] => keysWhere(() => true)
 const OTHER_NETWORK = 'the machine would belong to another network, or to none'
 const MOVED = 'the machine would lose its data or its program'
 
-/** These are typed at `muster config set`, but never written into a running machine's file. */
+/** Keys that are passed to `muster config set` but never written to a machine's file, each with the reason. */
 export const NOT_IN_FILES: Readonly<Record<string, string>> = {
   token: OTHER_NETWORK,
   token_file: OTHER_NETWORK,

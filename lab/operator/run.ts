@@ -14,9 +14,9 @@ import type { OperatorSite } from './site.ts'
 import { FOUNDERS, type Step, stepText } from './steps.ts'
 
 /**
- * Timeouts are multiples of the time that `muster status` takes, so that a busy machine runs the
- * same scenario more slowly. A command that takes longer than the first goes on in another terminal. After the
- * second it is interrupted, as it must be with `--watch`.
+ * These timeouts are multiples of the duration of `muster status`, so that they scale with the host's load. After
+ * `WATCHED`, a command continues in the background. After `INTERRUPTED`, it is stopped, which endless commands such as
+ * those with `--watch` require.
  */
 const WATCHED = 4
 const INTERRUPTED = 30
@@ -26,14 +26,14 @@ const PACE_LEAST_MS = 400
 /** One slow response must not stretch the timeouts to minutes. */
 const PACE_MOST_MS = 2_000
 const TERMINALS = 4
-/** The limit applies to each fix. */
+/** The maximum number of attempts for each fix during the final clean-up. */
 const TRIES = 3
-/** Measured in steps. */
-const LOOK_EVERY = 10
-/** Far above what any condition takes, also on a busy machine. */
+/** The number of steps between checks of the status and the dashboard. */
+const CHECK_EVERY = 10
+/** The timeout of each wait, which is generous even for a busy host. */
 const TIMEOUT_MS = 600_000
 
-/** This machine's own daemon, whichever cluster a drawn `context use` has chosen. */
+/** This flag selects the local daemon, even if a random `context use` has selected a remote cluster. */
 const LOCAL = `--socket=${DEFAULTS.socket}`
 
 /** Matches signs of a bug, including a daemon's internal error response and a line of a stack trace. */
@@ -41,40 +41,40 @@ const BUG = /bug in muster|the daemon failed to answer|^\s+at .*muster[\w-]*\.[c
 const FAILED = /bug in muster|"event":"(core\.failed|daemon\.rejection)"|"how":"failed"/
 
 export class RandomOperator {
-  /** What was typed and done, with the first line of each answer. */
+  /** A log of all steps and commands, with the first line of each command's output. */
   readonly transcript: string[] = []
   /** Commands that ended with exit code 0. */
   readonly succeeded: (readonly string[])[] = []
   readonly #site: OperatorSite
-  readonly #tell: (line: string) => void
+  readonly #onLine: (line: string) => void
   /** The machines whose daemons must be running. */
   readonly #started = new Set<LabHost>()
   readonly #terminals = new Set<Promise<unknown>>()
-  readonly #faults: string[] = []
+  readonly #violations: string[] = []
   readonly #beganAt = performance.now()
   #paceMs = PACE_LEAST_MS
 
-  /** @param tell gets each line of the transcript at once */
-  constructor(site: OperatorSite, tell: (line: string) => void) {
+  /** @param onLine is called with each new transcript line */
+  constructor(site: OperatorSite, onLine: (line: string) => void) {
     this.#site = site
-    this.#tell = tell
+    this.#onLine = onLine
   }
 
   /** @throws at the first violation */
   async runSteps(steps: readonly Step[]): Promise<void> {
     this.#note('founding')
-    await this.#found()
+    await this.#bootstrap()
     for (const [index, step] of steps.entries()) {
-      if (index % LOOK_EVERY === 0) await this.#lookAround()
+      if (index % CHECK_EVERY === 0) await this.#checkStatus()
       this.#note(`${index + 1}. ${stepText(step)}`)
-      await this.#take(step, `${index + 1}.`)
-      this.#judge(await this.#view())
+      await this.#runStep(step, `${index + 1}.`)
+      this.#assertNoViolations(await this.#view())
     }
     await Promise.all(this.#terminals)
-    await this.#tidy()
+    await this.#cleanUp()
   }
 
-  async #found(): Promise<void> {
+  async #bootstrap(): Promise<void> {
     const site = this.#site
     const founders = site.hosts.slice(0, FOUNDERS)
     for (const host of founders)
@@ -83,16 +83,16 @@ export class RandomOperator {
     await this.#until('the cluster has formed', (view) => isHealthy(view, FOUNDERS))
     // Sets up an operator key and a context on every machine, for commands with --cluster, and saves a backup.
     const first = site.host(1)
-    await this.#insist(['operator', 'new', OPERATOR_KEY])
-    const key = await this.#insist(['operator', 'public', OPERATOR_KEY])
-    await this.#insist(['operator', 'add', '--yes', key])
-    await this.#insist(['context', 'add', '--yes', `--key=${OPERATOR_KEY}`, CONTEXT, first.address])
-    await this.#insist(['snapshot', 'save', LOCAL, BACKUP])
+    await this.#retryCommand(['operator', 'new', OPERATOR_KEY])
+    const key = await this.#retryCommand(['operator', 'public', OPERATOR_KEY])
+    await this.#retryCommand(['operator', 'add', '--yes', key])
+    await this.#retryCommand(['context', 'add', '--yes', `--key=${OPERATOR_KEY}`, CONTEXT, first.address])
+    await this.#retryCommand(['snapshot', 'save', LOCAL, BACKUP])
     const home = await site.shell(first, `tar -C ${HOME} -c operator.key .config | base64`)
     for (const host of site.hosts.slice(1)) await site.shell(host, `base64 -d | tar -C ${HOME} -x`, home)
   }
 
-  async #take(step: Step, label: string): Promise<void> {
+  async #runStep(step: Step, label: string): Promise<void> {
     const site = this.#site
     const host = site.host(step.machine)
     switch (step.kind) {
@@ -116,7 +116,7 @@ export class RandomOperator {
   }
 
   async #join(host: LabHost): Promise<void> {
-    const token = await this.#insist(['token', 'pin', LOCAL])
+    const token = await this.#retryCommand(['token', 'pin', LOCAL])
     await this.#site.write(host, OWN_FILE, stringify({ muster: { token } }))
     if (this.#started.delete(host)) await host.stop()
     await this.#start(host)
@@ -133,7 +133,8 @@ export class RandomOperator {
     const [output = ''] = (exitCode === 0 ? stdout : stderr).split('\n')
     this.#note(`    ${label} → ${exitCode} ${output.replace(/muster1\w+/g, 'TOKEN').slice(0, 200)}`)
     if (exitCode === 0) this.succeeded.push(words)
-    if (BUG.test(`${stdout}\n${stderr}`)) this.#faults.push(`${label} printed a bug:\n${stdout}\n${stderr}`)
+    if (BUG.test(`${stdout}\n${stderr}`))
+      this.#violations.push(`${label} printed a bug:\n${stdout}\n${stderr}`)
     return result
   }
 
@@ -143,7 +144,7 @@ export class RandomOperator {
   }
 
   /** Retries a command on the first machine until it succeeds, in case of an election. @returns its output */
-  #insist(words: readonly string[]): Promise<string> {
+  #retryCommand(words: readonly string[]): Promise<string> {
     return this.#until(`muster ${words.join(' ')}`, async () => {
       const { exitCode, stdout } = await this.#announce(this.#site.host(1), words)
       return exitCode === 0 && stdout
@@ -170,10 +171,10 @@ export class RandomOperator {
     await this.#until(`${host.name} answers`, (view) => view.has(host.index))
   }
 
-  async #tidy(): Promise<void> {
+  async #cleanUp(): Promise<void> {
     const { hosts } = this.#site
     this.#note('tidying up')
-    // A rotation locks out a machine that still waited for its admission. The status says to give it the new token.
+    // A token rotation locks out machines that were still pending, so give them the new token, as the status advises.
     const members = (await this.#until('the first machine answers', (view) => view.get(1) ?? false)).nodes
     for (const host of hosts.slice(FOUNDERS))
       if (!members.some(({ name, role }) => name === host.name && role !== 'pending')) await this.#join(host)
@@ -186,7 +187,7 @@ export class RandomOperator {
       const fixes = hintsFor(view, isStalled).filter(
         ({ words }) => tried.filter((each) => each === words.join()).length < TRIES,
       )
-      // A rollout may wait for ever for a release that nobody has. The cluster must be ready all the same.
+      // A rollout may wait forever for an unavailable release. The cluster must still be ready in that case.
       if (isHealthy(view, hosts.length) && (isIdle(view) || (isStalled && fixes.length === 0))) return true
       for (const { machine, words } of fixes) {
         tried.push(words.join())
@@ -199,8 +200,8 @@ export class RandomOperator {
     this.#note('ready')
   }
 
-  /** Uses the first machine, whose dashboard port is never randomised. A rendering bug becomes a problem there. */
-  async #lookAround(): Promise<void> {
+  /** Times `muster status` and loads the dashboard on the first machine, whose dashboard port is never randomised. */
+  async #checkStatus(): Promise<void> {
     const host = this.#site.host(1)
     const began = performance.now()
     await this.#type(host, ['status', LOCAL], 'status')
@@ -210,11 +211,11 @@ export class RandomOperator {
       await host.exec(['curl', '--silent', '--max-time', '5', `http://${address}:${DEFAULTS.page.port}/`])
   }
 
-  /** Metrics are read as well, since making them may fail in the same ways. */
+  /** Reads the status of all started daemons. It also requests their metrics, to detect internal errors there. */
   async #view(): Promise<LabView> {
     const all = [...this.#started].map(async (host) => {
       await askText(host.place.socket(), '/metrics', 2_000).catch((error: unknown) => {
-        if (BUG.test(errorText(error))) this.#faults.push(`${host.name}: ${errorText(error)}`)
+        if (BUG.test(errorText(error))) this.#violations.push(`${host.name}: ${errorText(error)}`)
       })
       const status = await host.status()
       return status === null ? [] : [[host.index, status] as const]
@@ -222,30 +223,30 @@ export class RandomOperator {
     return new Map((await Promise.all(all)).flat())
   }
 
-  /** Also ends on a violation, so that the run does not wait for a failed daemon. */
+  /** Waits for a condition, but throws as soon as a violation such as a daemon crash occurs. */
   async #until<T>(what: string, look: (view: LabView) => T | false | Promise<T | false>): Promise<T> {
     let view: LabView = new Map()
     const outcome = await until(
       what,
       async () => {
         view = await this.#view()
-        if (this.#faultsIn(view).length > 0) return { seen: false as const }
+        if (this.#violationsIn(view).length > 0) return { seen: false as const }
         const seen = await look(view)
         return seen !== false && { seen }
       },
       { timeoutMs: TIMEOUT_MS, everyMs: 500, describe: () => describeView(view) },
     )
-    this.#judge(view)
+    this.#assertNoViolations(view)
     if (outcome.seen === false) throw new Error(`a fault came before ${what}`)
     return outcome.seen
   }
 
-  #judge(view: LabView): void {
-    const faults = this.#faultsIn(view)
-    if (faults.length > 0) throw new Error(faults.join('\n'))
+  #assertNoViolations(view: LabView): void {
+    const errors = this.#violationsIn(view)
+    if (errors.length > 0) throw new Error(errors.join('\n'))
   }
 
-  #faultsIn(view: LabView): string[] {
+  #violationsIn(view: LabView): string[] {
     const ended = [...this.#started]
       .filter((host) => !host.running)
       .map((host) => `the daemon of ${host.name} has ended:\n${host.log().slice(-2_000)}`)
@@ -259,25 +260,25 @@ export class RandomOperator {
         .filter(({ message, hint }) => BUG.test(`${message} ${hint}`))
         .map(({ code, message }) => `${self.name} shows ${code}: ${message}`),
     )
-    return [...this.#faults, ...logged, ...shown, ...ended]
+    return [...this.#violations, ...logged, ...shown, ...ended]
   }
 
   #note(text: string): void {
     const line = `${((performance.now() - this.#beganAt) / 1_000).toFixed(0).padStart(4)} s  ${text}`
     this.transcript.push(line)
-    this.#tell(line)
+    this.#onLine(line)
   }
 }
 
 const isHealthy = (view: LabView, machines: number): boolean =>
   isReady(view, machines) && isDistributed(view, machines)
 
-/** An error may name a related key, or only the section. If it names nothing, all keys are removed. */
+/** Drops the keys that the `config check` errors name, or else those in the named section, or else all keys. */
 function withoutRefused(keys: readonly string[], output: string): string[] {
-  const faults = output.split('\n').filter((line) => line.startsWith('muster: ') && !line.includes('warning'))
+  const errors = output.split('\n').filter((line) => line.startsWith('muster: ') && !line.includes('warning'))
   for (const depth of [Number.POSITIVE_INFINITY, 3, 2, 1]) {
     const isNamed = (key: string): boolean =>
-      faults.some((line) => line.includes(`muster.${key.split('.').slice(0, depth).join('.')}`))
+      errors.some((line) => line.includes(`muster.${key.split('.').slice(0, depth).join('.')}`))
     if (keys.some(isNamed)) return keys.filter((key) => !isNamed(key))
   }
   return []

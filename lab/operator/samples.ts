@@ -1,7 +1,6 @@
 /**
- * What the random operator can type: the files that it has at hand, and values by what they are asked for.
- * Every address is one of the lab, every path is on a lab machine's own disk or in its read-only share, and
- * every command changes nothing.
+ * Sample files and argument values for the random operator. They cannot affect anything outside the lab: all addresses
+ * are lab addresses, all paths are on a lab machine, and the shell commands have no side effects.
  */
 import { createHash } from 'node:crypto'
 import { stringify } from 'yaml'
@@ -10,7 +9,7 @@ import { DISK_PATH, SHARED_PATH } from '../machines/lab-machine.ts'
 import { fileIn } from '../machines/real-program.ts'
 
 export const MACHINES = 4
-/** The web server comes after the machines. It serves {@link FILES}, and takes webhooks. */
+/** The web server, whose address follows those of the machines. It serves {@link FILES} and receives webhooks. */
 export const ORIGIN = `10.77.0.${MACHINES + 1}:8000`
 export const SHARED_ADDRESS = '10.77.0.100'
 
@@ -20,7 +19,7 @@ export const HOME = `${DISK_PATH}/home`
 export const OWN_FILE = '/etc/muster/muster.yaml'
 export const OPERATOR_KEY = `${HOME}/operator.key`
 export const CONTEXT = 'lab'
-/** Made before the first step. */
+/** The name of the snapshot that is saved before the first step. */
 export const BACKUP = 'first'
 export const REAL_K3S = fileIn(process.env, 'K3S_BIN')
 const REAL_NEXT = REAL_K3S === null ? null : (fileIn(process.env, 'K3S_BIN_NEXT') ?? REAL_K3S)
@@ -53,7 +52,7 @@ const url = (name: string): string => `http://${ORIGIN}/${name}`
 const checksum = (name: keyof typeof FILES): string => createHash('sha256').update(FILES[name]).digest('hex')
 const published = (name: keyof typeof FILES) => ({ url: url(name), checksum: checksum(name) })
 
-/** Whole configurations, which the lab writes with its token. */
+/** Sample configuration files. The lab adds its network token to each. */
 export const CONFIGURATIONS = {
   'token-only.yaml': {},
   'first-day.yaml': {
@@ -80,8 +79,8 @@ const ARCHITECTURE = process.arch === 'x64' ? 'amd64' : process.arch
 type Row<Value> = readonly [about: RegExp, values: readonly Value[]]
 
 /**
- * For keys, by their path below `muster`; `[]` stands for an item of a list. The first row that fits counts.
- * A key needs a row only if neither its type nor config/reference.yaml gives a value that is safe here.
+ * Sample values for configuration keys. The first row that matches the key's path below `muster` applies, where `[]`
+ * stands for a list item. A key needs a row only if neither its type nor config/reference.yaml gives a safe value.
  */
 export const FOR_KEYS: readonly Row<unknown>[] = [
   [
@@ -123,7 +122,7 @@ export const FOR_KEYS: readonly Row<unknown>[] = [
   [/(dir|folder|state|socket)$/, [`${HOME}/folder`]],
 ]
 
-/** For arguments and flags, by `COMMAND <PLACEHOLDER> DESCRIPTION`, where a flag comes before its placeholder. */
+/** Sample values for CLI arguments and flags. Rows are matched against `COMMAND [FLAG] <PLACEHOLDER> DESCRIPTION`. */
 export const FOR_SUBCOMMANDS: readonly Row<string>[] = [
   [/--socket </, ['/run/muster.sock']],
   [/--key </, [OPERATOR_KEY]],

@@ -15,7 +15,7 @@ import type { MusterProgram } from '../machines/program.ts'
 import { CONFIGURATIONS, FILES, FOLDER, HOME, MACHINES, OWN_FILE, REAL_K3S, RELEASES } from './samples.ts'
 import { FOUNDERS } from './steps.ts'
 
-/** The share has `muster`, and the folder in it `k3s`. */
+/** PATH includes SHARED_PATH for `muster`, and FOLDER for `k3s`. */
 const ENVIRONMENT = {
   PATH: `${SHARED_PATH}:${FOLDER}:/usr/sbin:/usr/bin:/sbin:/bin`,
   HOME,
@@ -25,7 +25,7 @@ const ENVIRONMENT = {
   BROWSER: 'true',
 }
 
-/** `bind` limits the change to this machine's own mount of the root. */
+/** Disables DNS and makes the root read-only. `bind` limits the remount to this machine's mount namespace. */
 const CONFINE = `
 set -e
 mkdir -p ${HOME}/tmp ${HOME}/folder /etc/muster
@@ -35,7 +35,7 @@ mount -o remount,bind,ro /`
 
 export class OperatorSite {
   readonly lab: Lab
-  /** Without the web server. */
+  /** The cluster's machines, excluding the web server. */
   readonly hosts: readonly LabHost[]
 
   private constructor(lab: Lab) {
@@ -43,12 +43,12 @@ export class OperatorSite {
     this.hosts = lab.hosts.slice(0, MACHINES)
   }
 
-  /** Powered on, without daemons. The caller destroys `lab`. */
+  /** Creates and powers on the machines, without starting their daemons. The caller must destroy `lab`. */
   static async create(program: MusterProgram): Promise<OperatorSite> {
     const options = REAL_K3S === null ? { ownDirectories: ['/etc', '/var/lib'] } : withKubelets(REAL_K3S)
     const lab = await createLab({ name: 'operator', hosts: MACHINES, config: '', program, ...options })
     try {
-      await stock(lab, await newToken(program, FOUNDERS))
+      await publishSamples(lab, await newToken(program, FOUNDERS))
       const site = new OperatorSite(lab)
       for (const host of site.hosts) await site.shell(host, CONFINE)
       return site
@@ -64,12 +64,12 @@ export class OperatorSite {
     return host
   }
 
-  /** In the home directory. After the time-out the command is interrupted. */
+  /** Runs a muster command in the home directory, and interrupts it after the timeout. */
   muster(host: LabHost, words: readonly string[], timeoutMs = 600_000): Promise<ExecResult> {
     return host.exec(['env', `--chdir=${HOME}`, 'muster', ...words], { env: ENVIRONMENT, timeoutMs })
   }
 
-  /** @returns its output @throws if it fails */
+  /** Runs a shell script and returns its output. Throws if the script fails. */
   async shell(host: LabHost, script: string, input = ''): Promise<string> {
     const { exitCode, stdout, stderr } = await host.exec(['sh', '-c', script], { env: ENVIRONMENT, input })
     if (exitCode !== 0) throw new Error(`${host.name}: ${script}: ${stderr}`)
@@ -95,7 +95,7 @@ export class OperatorSite {
   }
 }
 
-async function stock(lab: Lab, token: string): Promise<void> {
+async function publishSamples(lab: Lab, token: string): Promise<void> {
   const origin = await OriginServer.start(lab)
   const put = (name: string, text: string): void =>
     writeFileSync(join(lab.directory, 'shared/origin', name), text, { mode: 0o600 })

@@ -6,21 +6,21 @@ import { MACHINES } from './samples.ts'
 
 export type Step =
   | { readonly kind: 'type'; readonly machine: number; readonly words: readonly string[] }
-  /** Keys that `muster config check` refuses are taken out again before the daemon starts. */
+  /** Edits the configuration file and restarts the daemon. Edits that `muster config check` rejects are dropped. */
   | {
       readonly kind: 'restart'
       readonly machine: number
       readonly how: 'stop' | 'kill' | 'power cut'
       readonly edits: Readonly<Record<string, unknown>>
     }
-  /** The last machine, with the token of `muster token pin` and nothing else. */
+  /** Joins the last machine, whose configuration contains only the token from `muster token pin`. */
   | { readonly kind: 'join'; readonly machine: number }
 
 export const FOUNDERS = MACHINES - 1
-/** Machine 1 keeps the initial configuration, and machine 2 the one with only the token. */
+/** The machines whose files are edited. Machine 1 keeps first-day.yaml, and machine 2 keeps token-only.yaml. */
 const EDITED = [3, MACHINES]
 
-/** The number per round. */
+/** The number of steps of each kind per round. */
 const EDITS = 4
 const RESTARTS = 3
 const CARELESS_CHANGES = 16

@@ -31,7 +31,7 @@ export interface RecoverySite {
   readonly programs: Programs
   /** The servers of the cluster that is in service. */
   servers: readonly LabHost[]
-  /** The numbered rows that the till had before its last backup. */
+  /** The numbered rows that the `till` app had written before its last volume backup. */
   rows: string
   readonly requests: Request[]
   say(line: string): void

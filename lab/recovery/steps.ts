@@ -15,7 +15,7 @@ const MENU = EXAMPLE_APP.replaceAll(/(name|app): shop/g, '$1: menu')
   .replace('the shop.', 'the {{ .Release.Name }}.')
   .replace('replicas: 3', 'replicas: 2')
   .replace('- http:', '- host: menu.test\n      http:')
-/** Each row has a random value, so a till that began again without its data would not write the same rows. */
+/** Appends rows with random values, so that the app cannot recreate the same rows after losing its data. */
 const WRITER =
   'echo the till. >index.html; : >>rows; while busybox sleep 2; do echo $(busybox wc -l <rows) $RANDOM$RANDOM >>rows; done &'
 const TILL = TILL_APP.replace(/busybox cat \/proc\/sys.*/, () => WRITER)
@@ -119,12 +119,12 @@ export async function installApps(site: RecoverySite): Promise<void> {
   lab.share('menu/templates/menu.yaml', MENU)
   await helm(site, 'install', 'menu', `${SHARED_PATH}/menu`)
   await untilAnswering(site, Date.now())
-  // On a busy computer, even a small volume can exceed the default pause.
+  // On a busy host, backing up even a small volume can exceed the default limit for pausing its pods.
   await kubectlOf(site)(['annotate', 'pvc', 'till', 'muster.dev/backup-pause=30s'])
   await saveRows(site)
 }
 
-/** Sets up the first cluster, and leaves the datastore backup to muster. */
+/** Sets up the first cluster, and waits until muster has automatically backed it up off site. */
 export async function openShop(site: RecoverySite): Promise<void> {
   await installApps(site)
   await eventually('the till is off site with its app', async () => (await tillOf(site)).offSite)

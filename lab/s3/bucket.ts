@@ -13,7 +13,7 @@ interface Stored {
   readonly at: Date
 }
 
-/** HTTP status, and AWS' message. */
+/** The HTTP status and the AWS message for each S3 error code. */
 const REFUSALS = {
   SecondLevelDomainForbidden: [403, 'Please use virtual hosted style to access.'],
   NoSuchBucket: [404, 'The specified bucket does not exist'],
@@ -47,9 +47,9 @@ export class S3Fake {
   breaks = 0
   /** Method and path of accepted requests. */
   readonly asked: string[] = []
-  /** Objects on each page of a list. */
+  /** The maximum number of objects per page of a listing. */
   page = 1_000
-  /** Like Scality's CloudServer, it ends a list with an empty token instead of none. */
+  /** Whether the last page of a listing has an empty continuation token, as in Scality's CloudServer. */
   hasEmptyToken = false
   readonly server: Server
   readonly #uploads = new Map<string, Map<number, Buffer>>()
@@ -77,15 +77,16 @@ export class S3Fake {
     if (this.isByHost && !isByHost) throw new Refusal('SecondLevelDomainForbidden')
     if (bucket !== this.name) throw new Refusal('NoSuchBucket')
     if (request.method === 'POST') this.#upload(key, query, response)
-    else if (request.method === 'PUT') this.#take(key, query, request.headers['content-md5'], body, response)
+    else if (request.method === 'PUT')
+      this.#putObject(key, query, request.headers['content-md5'], body, response)
     else if (request.method === 'DELETE') {
       if (!this.#uploads.delete(query.get('uploadId') ?? '')) this.objects.delete(key)
       response.writeHead(204).end()
     } else if (key === '') this.#list(query, response)
-    else this.#give(key, request, response)
+    else this.#getObject(key, request, response)
   }
 
-  #take(
+  #putObject(
     key: string,
     query: URLSearchParams,
     sum: string | string[] | undefined,
@@ -109,7 +110,7 @@ export class S3Fake {
     response.writeHead(200).end(`<${element}><UploadId>${id}</UploadId></${element}>`)
   }
 
-  #give(key: string, { headers }: IncomingMessage, response: ServerResponse): void {
+  #getObject(key: string, { headers }: IncomingMessage, response: ServerResponse): void {
     const object = this.objects.get(key)
     if (object === undefined) throw new Refusal('NoSuchKey')
     if (this.archived.has(key)) throw new Refusal('InvalidObjectState')

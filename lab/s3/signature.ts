@@ -1,7 +1,4 @@
-/**
- * Checks a request's signature by AWS' documentation, and its body's checksums. Shares no code with muster or
- * AWS' client.
- */
+/** Verifies a request's AWS Signature Version 4 and body hash, without using code from muster or the AWS SDK. */
 import { createHash, createHmac, timingSafeEqual } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
 

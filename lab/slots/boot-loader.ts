@@ -1,7 +1,7 @@
 /**
- * Firmware and boot loader of a machine with two slots (tool.sh explains the files). A trial has one try,
- * used up before it starts; whatever happens then, the next boot takes the default slot. A kernel that does
- * not start is reset by the watchdog, which is one more boot.
+ * Simulates the boot loader of a machine with two slots. tool.sh describes its files. A trial boot is attempted only
+ * once, so the next boot uses the default slot. If the trial's kernel fails to start, the machine boots the default
+ * slot, as it would after a watchdog reset.
  */
 import { copyFileSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -14,7 +14,7 @@ export interface SlotBoot {
   readonly version: string
 }
 
-/** Freshly installed: a system of unknown digest in slot a, nothing in slot b. */
+/** Simulates a fresh installation. Slot a gets the image without a recorded digest, and slot b stays empty. */
 export function installSlots(directory: string, { path, version }: SystemImage): void {
   mkdirSync(join(directory, 'a'), { recursive: true })
   mkdirSync(join(directory, 'b'))

@@ -6,8 +6,8 @@ import type { LabHost } from '../machines/host.ts'
 const lineSchema = z.object({ at: z.string().transform(Date.parse), tookMs: z.number().default(0) })
 
 /**
- * For the machine's last reboot: the duration of the baseline, plus the time by which the checks outlasted the
- * period for which a ready machine has to stay healthy anyway.
+ * Returns the seconds that the serving checks added to the machine's last reboot. This is the duration of the baseline
+ * checks, plus any time that the checks after the boot took beyond `OS_STEADY_MS`.
  */
 export function secondsAddedByChecks(host: LabHost): number {
   const lines = host.log().split('\n')

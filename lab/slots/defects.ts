@@ -10,7 +10,7 @@ export const DRIVER_PATH = '/run/driver'
 const firewall = (hook: string, rules: string): string =>
   `echo "table inet defect { chain c { type filter hook ${hook} priority 0; ${rules}; }; }" | nft -f -`
 
-/** What the image `several` does not forward, in the order in which the serving checks report it. */
+/** The traffic that the image `several` drops, in the order in which the serving checks report it. */
 export const DROPPED_TRAFFIC = [
   // A wrong MTU often loses large packets in one direction only. CoreDNS sends its metrics from port 9153.
   { rule: 'tcp sport 9153 meta length gt 1000 drop', failure: /the packet-size check fails/ },

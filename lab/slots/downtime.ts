@@ -1,6 +1,6 @@
 /**
- * Which machines are down during a rollout, seen from outside: from power-off until they report, after the
- * boot, that they and their datastore are healthy.
+ * Tracks which machines are down during a rollout. A machine counts as down from its power-off until it has rebooted
+ * and reports that it and its datastore are healthy.
  */
 import type { LabHost } from '../machines/host.ts'
 import { isReady } from '../machines/view.ts'
@@ -17,7 +17,7 @@ export class Downtimes {
     this.#isServer = isServer
   }
 
-  /** The most that were down at once. */
+  /** The highest numbers of servers and agents that were down at the same time. */
   get most(): { readonly servers: number; readonly agents: number } {
     return { servers: this.#servers, agents: this.#agents }
   }
@@ -38,7 +38,7 @@ export class Downtimes {
     if (entry !== undefined) entry.isOn = true
   }
 
-  /** For {@link StatusWatch.onChange}. */
+  /** Marks a rebooted machine as up once it is healthy. Call this from {@link StatusWatch.onChange}. */
   saw({ host, after }: StatusChange): void {
     if (this.#down.get(host)?.isOn !== true || after === null) return
     const { kind, healthy } = after.distribution

@@ -13,7 +13,7 @@ import { bootSlots, installSlots, type SlotBoot } from './boot-loader.ts'
 import type { SystemImage } from './system-image.ts'
 
 const TOOL = join(import.meta.dirname, 'tool.sh')
-/** Has the fake `reboot`, before the host's own in PATH. */
+/** The directory of the fake `reboot`. It comes first in PATH, so that it shadows the host's `reboot`. */
 const BIN_PATH = `${SHARED_PATH}/bin`
 /** The settings for the `os:` block. */
 export const SLOTS_SETTINGS = { slots: 'exec', exec: TOOL } as const
@@ -38,9 +38,9 @@ export interface SlotMachinesOptions {
 export interface SlotMachines {
   start(host: LabHost): Promise<void>
   cutPower(host: LabHost): Promise<void>
-  /** After {@link cutPower}. */
+  /** Powers the machine on after {@link cutPower}, and boots it. */
   restorePower(host: LabHost): Promise<void>
-  /** Null while the machine is off. */
+  /** Returns the OS version that the machine runs, or null while it is off. */
   running(host: LabHost): string | null
   /** Ignores further reboots, and waits for the current one. */
   stop(): Promise<void>
@@ -76,16 +76,20 @@ export function slotMachines(options: SlotMachinesOptions): SlotMachines {
     onBoot?.(host, booted)
   }
   /** Handles each reboot request once. */
-  const obey = async (host: LabHost): Promise<void> => {
-    const order = join(diskOf(host), 'reboot')
+  const watchForReboots = async (host: LabHost): Promise<void> => {
+    const requestFile = join(diskOf(host), 'reboot')
     const { signal } = stopping
     while (!signal.aborted) {
-      const isOrdered = await until('a reboot is ordered', () => running.has(host) && existsSync(order), {
-        timeoutMs: Number.POSITIVE_INFINITY,
-        everyMs: 50,
-        signal,
-      }).catch(() => false)
-      if (!isOrdered || !running.has(host)) continue
+      const isRequested = await until(
+        'a reboot is ordered',
+        () => running.has(host) && existsSync(requestFile),
+        {
+          timeoutMs: Number.POSITIVE_INFINITY,
+          everyMs: 50,
+          signal,
+        },
+      ).catch(() => false)
+      if (!isRequested || !running.has(host)) continue
       onReboot?.(host)
       await cutPower(host)
       await restorePower(host)
@@ -96,7 +100,7 @@ export function slotMachines(options: SlotMachinesOptions): SlotMachines {
     start: async (host) => {
       installSlots(join(diskOf(host), 'slots'), system)
       await boot(host)
-      watches.push(obey(host))
+      watches.push(watchForReboots(host))
     },
     cutPower,
     restorePower,

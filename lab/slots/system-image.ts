@@ -1,7 +1,4 @@
-/**
- * A fake operating system for lab machines: one line says how it behaves at boot, random bytes fill the
- * wanted size.
- */
+/** A fake OS image for lab machines. A JSON header describes its behaviour at boot, and random bytes fill the rest. */
 import { createHash, randomFillSync } from 'node:crypto'
 import { closeSync, openSync, readSync, writeSync } from 'node:fs'
 import * as z from 'zod'
@@ -43,7 +40,7 @@ export function makeSystem(path: string, header: SystemHeader, size = BLOCK_BYTE
   return { path, version: header.version, digest: hash.digest('hex'), size }
 }
 
-/** Null if it cannot be booted. */
+/** Reads an image's header. Returns null if the image is missing or invalid. */
 export function readSystem(path: string): SystemHeader | null {
   const head = Buffer.alloc(HEADER_BYTES)
   try {

@@ -1,17 +1,17 @@
 #!/bin/bash
-# Slots in files, behind the contract of `exec` (docs/operating-systems.md): two images and a boot loader's variables,
-# each a file that is replaced whole. What boots is chosen by boot-loader.ts.
+# Implements `os.slots: exec` (docs/operating-systems.md) with plain files. boot-loader.ts chooses the slot to boot.
+# The two images and the boot loader's variables are these files:
 #
 #     <slot>/image, digest, version    a and b
 #     default                          the slot that boots
 #     once                             the slot that boots next time only
 #     running                          the slot of this boot, as the boot loader says
-#     fallback                         why the last trial did not stay: a reason, then the evidence
+#     fallback                         why the last trial boot failed: a reason, then the evidence
 set -euo pipefail
 cd /run/lab/disk/slots
 
 input=$(cat)
-# Digests, slots and paths have nothing in them that JSON escapes.
+# Parsing JSON with sed is sufficient, because digests, slots and paths contain no characters that JSON escapes.
 field() { sed -n "s/.*\"$1\":\"\([^\"]*\)\".*/\1/p" <<<"$input"; }
 quoted() { if [ -s "$1" ]; then printf '"%s"' "$(<"$1")"; else printf null; fi; }
 write() {
@@ -38,7 +38,7 @@ status() {
     "$(quoted running)" "$(quoted "$next")" "$once" "$(slot_json a)" "$(slot_json b)" "$fallback"
 }
 
-# The slot that neither runs nor boots. While it is written it counts as empty.
+# Writes the image to the slot that is not running. Fails if that slot is the default boot slot.
 stage() {
   local slot=a
   if [ "$(<running)" = a ]; then slot=b; fi

@@ -68,7 +68,7 @@ export async function checkWrites({ servers, confirmed }: Site): Promise<void> {
   }
 }
 
-/** A new pod of each image runs on each machine. */
+/** Runs a new pod of each image on each machine, and waits until all of them succeed. */
 export async function runPods({ server, hosts, archives }: Site, wait: Wait): Promise<void> {
   const pods = hosts.flatMap(({ name: nodeName }) =>
     [...archives.keys()].map((image) => ({ name: randomUUID(), nodeName, image })),

@@ -57,7 +57,7 @@ export class Lifecycle {
     const over = new AbortController()
     const writing = this.#write(step, over.signal)
     try {
-      await this.#order(step)
+      await this.#runCommand(step)
       await this.#wait('the cluster is ready', () => this.#checkSettled())
       // containerd unpacks an imported image only for its first pod.
       if (this.#power.pending > 0) await runPods(site, this.#wait)
@@ -77,7 +77,7 @@ export class Lifecycle {
   }
 
   /** Repeats the command only if it was not confirmed and has had no effect once the cluster is ready. */
-  async #order({ command, hasEffect }: Step): Promise<void> {
+  async #runCommand({ command, hasEffect }: Step): Promise<void> {
     if (command === undefined) return
     const { server } = this.#site
     try {

@@ -22,7 +22,9 @@ export type Phase = (typeof PHASES)[number]
 export const STEPS = ['form', 'app', 'image', 'settings', 'upgrade', 'backup', 'restore', 'shutdown'] as const
 export type StepName = (typeof STEPS)[number]
 
-/** A new file below k3s' data directory or muster's state, by a glob; or an event in the daemon's log. */
+/**
+ * The event that triggers a cut: a log event, or a new file that matches a glob in the k3s or muster data directory.
+ */
 export type Trigger = `${'k3s' | 'state' | 'log'}:${string}`
 
 export interface Cut {
@@ -34,13 +36,13 @@ export interface Cut {
   readonly delayMs: number
   /** Whether all machines lose power together. */
   readonly isAll: boolean
-  /** The file system has just committed its journal, so unsynced files come back empty instead of missing. */
+  /** Whether to commit the ext4 journal just before the cut, which leaves unsynced files empty instead of missing. */
   readonly isCommitted: boolean
   readonly outageMs: number
 }
 
 const UNPACK: Trigger[] = ['k3s:data/*/bin', 'k3s:data/*[0-9a-f]/bin/k3s']
-/** The directory of an image's payload, which the snapshots of containers lack. */
+/** Fires when containerd unpacks an image's payload. The snapshots of containers do not have this directory. */
 const IMAGE: Trigger = 'k3s:agent/containerd/*/snapshots/*/fs/var/tmp'
 const AGENT_START: Trigger[] = ['k3s:agent/client-kubelet.key', 'k3s:agent/client-kubelet.crt']
 const SERVER_START: Trigger[] = [

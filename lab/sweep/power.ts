@@ -14,7 +14,7 @@ const POWER_OFF_FILE = '/run/poweroff'
 interface Machine {
   readonly host: LabHost
   readonly tail: LogTail
-  /** Logged since the cuts were armed. */
+  /** The events that the daemon has logged since the cuts were armed. */
   readonly events: Set<string>
   /** When its power returns; null while it is on. */
   offUntil: number | null
@@ -76,7 +76,7 @@ export class Power {
     this.#isOverdue = true
   }
 
-  /** Starts the daemons, and runs until the signal. @throws if a daemon ends by itself */
+  /** Starts the daemons, and performs the cuts until the signal aborts. Throws if a daemon exits unexpectedly. */
   async run(signal: AbortSignal): Promise<void> {
     await Promise.all(this.#machines.map(({ host }) => host.startDaemon({ env: this.#env })))
     for (; !signal.aborted; await sleep(this.pending > 0 ? POLL_MS.armed : POLL_MS.idle)) {

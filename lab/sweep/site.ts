@@ -21,7 +21,7 @@ const FAKES = { first: 'v1.36.3+k3s1', next: 'v1.36.4+k3s1' } as const
 /** Large enough for a power cut to interrupt the unpacking. */
 const PAYLOAD_BYTES = 8 * 1024 * 1024
 
-/** Paths of two releases. */
+/** The paths of the k3s binaries before and after the upgrade. */
 export interface RealK3s {
   readonly first: string
   readonly next: string
@@ -30,13 +30,13 @@ export interface RealK3s {
 export class Site {
   readonly lab: Lab
   readonly hosts: readonly LabHost[]
-  /** Null for the fake. */
+  /** The real k3s binaries, or null to use the fake k3s. */
   readonly real: RealK3s | null
   /** The servers that have been ready at least once. */
   readonly servers = new Set<LabHost>()
   /** The published archives, by image name. */
   readonly archives = new Map<string, Published>()
-  /** The ConfigMaps that a server has confirmed, in that order. */
+  /** The names of the ConfigMaps whose creation a server has acknowledged, oldest first. */
   readonly confirmed: string[] = []
   /** The number of ConfigMaps that were confirmed before the backup began, or null without a backup. */
   backedUp: number | null = null
@@ -75,7 +75,7 @@ export class Site {
     return first
   }
 
-  /** @returns the keys below `distribution` that name it */
+  /** Publishes a k3s binary on the web server, and returns the `distribution` settings that select it. */
   async publishK3s(which: keyof RealK3s) {
     const path =
       this.real?.[which] ?? (await installK3s(join(this.lab.directory, which), { version: FAKES[which] }))
@@ -101,7 +101,7 @@ export class Site {
   }
 }
 
-/** @returns null if there is no such object. @throws for any other refusal, except that the object exists already */
+/** Calls the Kubernetes API. Returns null for a missing object, and throws on other errors except 409 Conflict. */
 export async function api(server: LabHost, method: string, path: string, body?: object): Promise<unknown> {
   const { status, text } = await callAs(server, ADMINS.k3s, method, path, body)
   if (status === 404 && method !== 'POST') return null

@@ -13,7 +13,7 @@ export interface Step {
   readonly command?: readonly string[]
   /** Whether the step has taken effect. This must remain true for the rest of the run. */
   hasEffect?(): Promise<boolean>
-  /** False while the step is still going to undo what this server confirms. */
+  /** Whether writes through this server will persist. It is false while a pending restore would still undo them. */
   keepsWrites?(server: LabHost): Promise<boolean>
 }
 

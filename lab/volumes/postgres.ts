@@ -1,4 +1,4 @@
-/** A busy PostgreSQL with many checkpoints, as scripts for a volume's directory. `run` is a directory for its socket. */
+/** Shell scripts that run a busy PostgreSQL with frequent checkpoints in a volume. `run` is its socket directory. */
 
 const shell = (
   run: string,

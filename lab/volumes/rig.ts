@@ -1,6 +1,6 @@
 /**
- * A volume on a file system of its own, with a VolumeMachine, a repository and the real restic, but no cluster. Its pods
- * are what the kernel sees of real ones: processes in a pod's cgroup, with the volume in a mount namespace.
+ * A test fixture with a volume on its own file system, a VolumeMachine and a real restic repository, but no cluster. It
+ * simulates a pod as processes in a pod cgroup, with the volume mounted in their mount namespace.
  */
 import { spawn } from 'node:child_process'
 import { randomUUID } from 'node:crypto'

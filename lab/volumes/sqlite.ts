@@ -1,4 +1,6 @@
-/** A busy SQLite, as scripts for a volume's directory. Each transaction adds a numbered sale, and changes pages all over. */
+/**
+ * Shell scripts for a busy SQLite database in a volume. Each transaction adds a sale and updates a random stock row.
+ */
 
 export const sqliteOf = (megabytes: number): string => `sqlite3 till.db "
   create table stock(id integer primary key, n, filler); create index by_n on stock(n);

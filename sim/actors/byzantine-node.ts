@@ -34,7 +34,7 @@ const ADVERTISE_MS = 5_000
 export function createByzantineNode(world: World, index: number, plan: ByzantinePlan, keys: Keys): Endpoint {
   const random = randomFrom(world.seed, 'liar')
   const declining = randomFrom(world.seed, 'liar declines')
-  const heard: { readonly from: NodeId; readonly message: Message }[] = []
+  const received: { readonly from: NodeId; readonly message: Message }[] = []
   const peers = new Set<NodeId>()
   let era: Digest | null = null
   let knownPlan: CertifiedPlan | null = null
@@ -63,7 +63,7 @@ export function createByzantineNode(world: World, index: number, plan: Byzantine
     }
   }
 
-  const lies: readonly (() => Message)[] = [
+  const forgeries: readonly (() => Message)[] = [
     () => ({
       kind: 'digest',
       records: '0'.repeat(16),
@@ -288,14 +288,14 @@ export function createByzantineNode(world: World, index: number, plan: Byzantine
     }),
   ]
 
-  const lie = (): void => {
-    world.at(world.now + plan.everyMs, lie)
+  const sendForgeries = (): void => {
+    world.at(world.now + plan.everyMs, sendForgeries)
     if (peers.size === 0) return
     const times = plan.floods && random.perMille(50) ? 50 : 1
     for (let i = 0; i < times; i++) {
-      const old = random.perMille(400) && plan.replays && heard.length > 0 ? random.pick(heard) : null
+      const old = random.perMille(400) && plan.replays && received.length > 0 ? random.pick(received) : null
       counters.add(old === null ? 'forged messages' : 'replays')
-      world.network.send(index, someone(), old?.message ?? random.pick(lies)())
+      world.network.send(index, someone(), old?.message ?? random.pick(forgeries)())
     }
   }
 
@@ -335,7 +335,7 @@ export function createByzantineNode(world: World, index: number, plan: Byzantine
 
   world.at(plan.startAt, () => {
     world.network.joined(index)
-    lie()
+    sendForgeries()
     if (plan.advertises === true) advertiseCluster()
     if (plan.stalls === true) stall()
   })
@@ -361,8 +361,8 @@ export function createByzantineNode(world: World, index: number, plan: Byzantine
           expect,
         })
       }
-      if (heard.length >= MEMORY) heard[random.below(MEMORY)] = { from, message }
-      else heard.push({ from, message })
+      if (received.length >= MEMORY) received[random.below(MEMORY)] = { from, message }
+      else received.push({ from, message })
     },
   }
 }

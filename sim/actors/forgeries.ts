@@ -126,7 +126,7 @@ export function inventPlan(
 
 function falsify(known: CertifiedPlan, keys: Keys, random: Random): CertifiedPlan {
   const { plan } = known
-  const lies: readonly (() => CertifiedPlan)[] = [
+  const forgeries: readonly (() => CertifiedPlan)[] = [
     () => ({ ...known, index: known.index + 1 }),
     () => ({ ...known, term: term(known.term + 1), index: known.index + 1 }),
     () => ({
@@ -158,5 +158,5 @@ function falsify(known: CertifiedPlan, keys: Keys, random: Random): CertifiedPla
       }
     },
   ]
-  return random.pick(lies)()
+  return random.pick(forgeries)()
 }

@@ -54,7 +54,7 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
   /** The processes that have exited, with their exit codes if known. */
   const ended = new Map<string, number | null>()
 
-  const told = (text: string): void => world.trace?.machine(machine, text)
+  const trace = (text: string): void => world.trace?.machine(machine, text)
   const isCurrent = (one: GuardedCommand): boolean => guarded === one
   const later = (ms: number, one: GuardedCommand, run: () => void): void =>
     world.at(world.now + ms, () => {
@@ -68,18 +68,18 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
   }
 
   const ask = (one: GuardedCommand): void => {
-    if (leaves(one)) return
+    if (abandonIfExpired(one)) return
     one.step = 'asks'
     requestCount += 1
     const request = `errand ${machine.index} ${requestCount}`
     const isGiven = world.operator.errand(machine, one.fault.acceptDowntime, request)
     one.request = isGiven ? request : null
     if (!isGiven) later(RETRY_MS, one, () => ask(one))
-    else again(one, request, COMMAND_WAIT_MS + LATE_MS, () => ask(one))
+    else retryIfUnanswered(one, request, COMMAND_WAIT_MS + LATE_MS, () => ask(one))
   }
 
   const begin = (one: GuardedCommand): void => {
-    if (leaves(one)) return
+    if (abandonIfExpired(one)) return
     const attempt = ownLock()
     if (machine.state === null || machine.paused || attempt === null) {
       later(RETRY_MS, one, () => (attempt === null && machine.state !== null ? ask(one) : begin(one)))
@@ -92,18 +92,18 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
     one.attempt = attempt
     machine.expectAnswer(request, GUARDED_COMMAND_ASK_MS + LATE_MS)
     const { process, fault } = one
-    again(one, request, GUARDED_COMMAND_ASK_MS + LATE_MS, () => begin(one))
+    retryIfUnanswered(one, request, GUARDED_COMMAND_ASK_MS + LATE_MS, () => begin(one))
     machine.handle({ kind: 'errand.begin', request, attempt, process, reboots: fault.how === 'reboots' })
   }
 
   /** A crashed daemon never responds, so the CLI retries with the restarted daemon. */
-  const again = (one: GuardedCommand, request: string, ms: number, run: () => void): void =>
+  const retryIfUnanswered = (one: GuardedCommand, request: string, ms: number, run: () => void): void =>
     later(ms, one, () => {
       if (one.request === request) run()
     })
 
   /** Gives up once the operator stops waiting. The lock must then be released, even if the daemon is not told. */
-  const leaves = (one: GuardedCommand): boolean => {
+  const abandonIfExpired = (one: GuardedCommand): boolean => {
     if (world.now < one.until) return false
     // Exit code 125 means that the command was never permitted to start.
     if (one.step === 'waits') ended.set(one.process, 125)
@@ -111,7 +111,7 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
     const attempt = ownLock()
     if (attempt !== null && one.fault.says) machine.handle({ kind: 'errand.cancel', attempt })
     counters.add('guarded commands abandoned')
-    told('nobody waits for a lock any more')
+    trace('nobody waits for a lock any more')
     return true
   }
 
@@ -121,7 +121,7 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
     const { fault } = one
     counters.add('guarded commands begun')
     world.oracles.commandStarted(machine, one.attempt)
-    told(`runs a command under lock ${one.attempt}: ${fault.how}`)
+    trace(`runs a command under lock ${one.attempt}: ${fault.how}`)
     if (fault.how === 'stops') machine.datastore.hang(true)
     later(Math.min(fault.ms, Math.max(0, one.calmAt - world.now)), one, () => finish(one))
   }
@@ -139,7 +139,7 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
     }
     if (how === 'stops') machine.datastore.hang(false)
     gone(one, 0)
-    look()
+    reportExit()
   }
 
   const gone = (one: GuardedCommand, code: number | null): void => {
@@ -147,7 +147,7 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
     guarded = null
   }
 
-  const look = (): void => {
+  const reportExit = (): void => {
     if (watched === null || machine.state === null || guarded?.process === watched) return
     if (orders.runs(watched)) return
     machine.handle({ kind: 'errand.over', process: watched, code: ended.get(watched) ?? null })
@@ -157,7 +157,7 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
   const pollAgain = (process: string): void =>
     world.at(world.now + POLL_INTERVAL_MS, () => {
       if (watched !== process) return
-      look()
+      reportExit()
       pollAgain(process)
     })
 
@@ -184,7 +184,7 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
       const until = Math.min(world.now + fault.patienceMs, calmAt)
       const process = `process ${machine.index} ${requestCount}`
       guarded = { fault, process, until, calmAt, step: 'asks', request: null, attempt: 0 }
-      told(`is to run a command under a lock: ${fault.how}`)
+      trace(`is to run a command under a lock: ${fault.how}`)
       ask(guarded)
     },
     answered: ({ request, ok, later: isLater }) => {

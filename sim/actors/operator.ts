@@ -85,10 +85,10 @@ export function createOperator(world: World, keys: Keys | null): Operator {
 
   const ask = (machine: Machine, command: Command, who: string, signer: Keys | null): void => {
     given += 1
-    hand(machine, command, who, signer, `command ${given}`)
+    submit(machine, command, who, signer, `command ${given}`)
   }
 
-  const hand = (
+  const submit = (
     machine: Machine,
     command: Command,
     who: string,
@@ -127,7 +127,7 @@ export function createOperator(world: World, keys: Keys | null): Operator {
   }
 
   /** Sends the command directly over the network, in the name of the attacker's machine and of a server. */
-  const steal = (machine: Machine, command: Command): void => {
+  const sendUnauthorized = (machine: Machine, command: Command): void => {
     const plan = world.oracles.plans.newest()
     if (plan === null) return
     const [server] = plan.plan.voters
@@ -196,9 +196,9 @@ export function createOperator(world: World, keys: Keys | null): Operator {
   const visits = new Map<number, number>()
 
   /** Returns the next machine to recover, or undefined once all are in a generation from after the quorum loss. */
-  const next = (eras: number): Machine | undefined => {
+  const next = (generations: number): Machine | undefined => {
     const newest = world.oracles.plans.newest()?.plan
-    const hasBegun = world.oracles.generations.count() > eras
+    const hasBegun = world.oracles.generations.count() > generations
     const isLeft = ({ state, disk, keys: { id } }: Machine): boolean => {
       const plan = disk.durable?.certified?.plan
       if (state === null || plan === undefined || newest === undefined) return false
@@ -211,14 +211,14 @@ export function createOperator(world: World, keys: Keys | null): Operator {
     return world.machines.find((machine) => isLeft(machine) && rested(machine))
   }
 
-  const rescue = (isSigned: boolean, eras: number, until: number): void => {
+  const rescue = (isSigned: boolean, generations: number, until: number): void => {
     if (world.now >= until) return
-    const machine = next(eras)
+    const machine = next(generations)
     if (machine !== undefined) {
       visits.set(machine.index, world.now)
       recover(machine, isSigned)
     }
-    world.at(world.now + WALK_MS, () => rescue(isSigned, eras, until))
+    world.at(world.now + WALK_MS, () => rescue(isSigned, generations, until))
   }
 
   return {
@@ -238,7 +238,7 @@ export function createOperator(world: World, keys: Keys | null): Operator {
       const role = plan?.members.find(({ id }) => id === machine.keys.id)?.role
       if (machine.paused || role === undefined || (role === 'agent' && keys === null)) return false
       const command: Command = { verb: 'act-run', node: machine.keys.id, acceptDowntime }
-      hand(machine, command, OPERATOR, role === 'agent' ? keys : null, request)
+      submit(machine, command, OPERATOR, role === 'agent' ? keys : null, request)
       return true
     },
     give: (fault) => {
@@ -257,7 +257,7 @@ export function createOperator(world: World, keys: Keys | null): Operator {
       if (!fault.authorized) {
         if (isServer || plan === undefined) return
         ask(machine, command, ATTACKER, null)
-        steal(machine, command)
+        sendUnauthorized(machine, command)
         return
       }
       const signer = isServer ? null : keys

@@ -8,7 +8,7 @@ import type { Schedule } from '../engine/schedule.ts'
 const hasMachines = (value: unknown): boolean =>
   typeof value === 'object' && value !== null && 'machines' in value
 
-/** The bug that the schedule finds. */
+/** A description of the bug that the schedule exposed. */
 const found = z.string().min(1)
 const entrySchema = z.union([
   z.strictObject({ found, schedule: z.custom<Schedule>(hasMachines) }),

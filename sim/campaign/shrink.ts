@@ -69,7 +69,7 @@ async function violationOf(schedule: Schedule): Promise<Breach | null> {
   }
 }
 
-/** Runs with many machines are the slowest, so large steps come first. */
+/** Removes whole fault kinds and groups of machines. This comes first, because runs with many machines are slowest. */
 async function coarsely(
   now: () => Schedule,
   accepts: (candidate: Schedule) => Promise<boolean>,

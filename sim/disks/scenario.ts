@@ -63,7 +63,7 @@ export async function runSeed(seed: number): Promise<World> {
   }
   tick()
 
-  // Each seed uses only some kinds of action, so that those kinds meet each other more often.
+  // Each seed uses only a few kinds of action, so that those kinds interact more often.
   const actions = random.shuffled(Object.entries(ACTIONS)).slice(0, random.between(3, 8))
   for (let left = random.between(5, 25); left > 0; left--) {
     await world.run(random.below(random.pick([2_000, 30_000])))

@@ -37,19 +37,19 @@ export function symbolicKeymaker(): Keymaker {
   const secrets = new Map<NodeId, readonly number[]>()
   const ranks = new Map<unknown, Digest>()
 
-  const hashOnce = (said: Statement | Uint8Array): Digest => {
-    if (said instanceof Uint8Array || said.label !== 'rank') return symbolicHash(said)
-    const id = said.parts[1]
-    const rank = ranks.get(id) ?? symbolicHash(said)
+  const hashOnce = (payload: Statement | Uint8Array): Digest => {
+    if (payload instanceof Uint8Array || payload.label !== 'rank') return symbolicHash(payload)
+    const id = payload.parts[1]
+    const rank = ranks.get(id) ?? symbolicHash(payload)
     ranks.set(id, rank)
     return rank
   }
 
-  const tag = (signer: NodeId, said: Statement | Uint8Array): Uint8Array => {
+  const tag = (signer: NodeId, payload: Statement | Uint8Array): Uint8Array => {
     const result = new Uint8Array(16)
     const secret = secrets.get(signer)
     if (secret === undefined) return result
-    const { high, low } = saidBy(said)
+    const { high, low } = payloadHash(payload)
     for (let i = 0; i < 4; i++) {
       const word = scrambled(scrambled((i < 2 ? high : low) ^ (secret[i] ?? 0)) ^ (i < 2 ? low : high))
       for (let j = 0; j < 4; j++) result[4 * i + j] = word >>> (8 * j)
@@ -63,8 +63,9 @@ export function symbolicKeymaker(): Keymaker {
     secrets.set(id, [random.word(), random.word(), random.word(), random.word()])
     const crypto: Crypto = {
       hash: hashOnce,
-      sign: (said) => tag(id, said),
-      verify: (signer, said, signature) => secrets.has(signer) && sameBytes(tag(signer, said), signature),
+      sign: (payload) => tag(id, payload),
+      verify: (signer, payload, signature) =>
+        secrets.has(signer) && sameBytes(tag(signer, payload), signature),
       seal: (key, context, plaintext) => Uint8Array.from([...key, ...contextTag(context), ...plaintext]),
       open: (context, sealed) =>
         sameBytes(sealed.subarray(0, 32), sealKey) && sameBytes(sealed.subarray(32, 40), contextTag(context))
@@ -76,15 +77,15 @@ export function symbolicKeymaker(): Keymaker {
 }
 
 /** Each statement is a new object, but the hashes of the values inside it are cached. */
-const saidBy = (said: Statement | Uint8Array): Content =>
-  contentOf(said instanceof Uint8Array ? said : [said.label, said.parts])
+const payloadHash = (payload: Statement | Uint8Array): Content =>
+  contentOf(payload instanceof Uint8Array ? payload : [payload.label, payload.parts])
 
 /** Ranks, secrets and entropy use the real hash, because random values are derived from them. */
-const symbolicHash = (said: Statement | Uint8Array): Digest =>
-  said instanceof Uint8Array ||
-  said.parts.every((part) => typeof part !== 'object' || part instanceof Uint8Array)
-    ? sha256(bytesOf(said))
-    : digest(hexOf(saidBy(said)).repeat(4))
+const symbolicHash = (payload: Statement | Uint8Array): Digest =>
+  payload instanceof Uint8Array ||
+  payload.parts.every((part) => typeof part !== 'object' || part instanceof Uint8Array)
+    ? sha256(bytesOf(payload))
+    : digest(hexOf(payloadHash(payload)).repeat(4))
 
 const contextTag = (context: string): Uint8Array => hash('sha256', context, 'buffer').subarray(0, 8)
 

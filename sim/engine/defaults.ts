@@ -34,5 +34,5 @@ export const NO_DATASTORE: DistributionFacts = {
   problems: [],
 }
 
-/** How long a reboot may take. */
+/** The possible durations of a simulated reboot. */
 export const REBOOT_MS = [3_000, 10_000, 30_000] as const

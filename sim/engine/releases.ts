@@ -1,4 +1,4 @@
-/** The cores that a machine can run: this one, and those of earlier releases from the repository's history. */
+/** Loads the cores that a simulated machine can run: the current core, and earlier releases from the Git history. */
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'

@@ -1,4 +1,4 @@
-/** Hand-written schedules: a small cluster on a good network, and some faults. */
+/** Builds a schedule from a short scenario description. The defaults are identical machines on a reliable network. */
 
 import type { ClusterSettings, ServerTarget } from '../../src/core/base/settings.ts'
 import { type KubernetesSettings, plainKubernetes } from '../../src/core/kubernetes/settings.ts'

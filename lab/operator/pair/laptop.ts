@@ -109,7 +109,7 @@ export class Laptop {
   }
 }
 
-/** A prompt is answered only once the other command prompts too or has ended, so that its basis is often outdated. */
+/** Runs commands concurrently. To provoke conflicts, prompts are answered only once all have prompted or exited. */
 export function performAtOnce(
   laptops: Readonly<Record<Operator, Laptop>>,
   round: readonly Action[],

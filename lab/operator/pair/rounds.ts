@@ -1,4 +1,4 @@
-/** Draws what two operators type at the same time. The commands depend only on the seed. */
+/** Generates pairs of commands that two operators run concurrently. The commands depend only on the seed. */
 import { type Random, randomFrom } from '../../../sim/engine/random.ts'
 
 export const OPERATORS = ['anna', 'ben'] as const
@@ -83,7 +83,7 @@ export function drawRounds(seed: number, count: number): Action[][] {
   let mistakeCount = 0
   const mistake = (): Intent => ({ line: mistakes[mistakeCount++ % mistakes.length] ?? '' })
   const kinds = [keyChange, settingChange, appChange, mistake]
-  // Every run begins with a certain conflict: each operator removes another key.
+  // Every run begins with a guaranteed conflict, in which the two operators remove different keys.
   const rounds: Action[][] = [
     OPERATORS.map((operator, at) => ({
       ...removal(GUEST_KEYS[at] ?? ''),

@@ -12,7 +12,7 @@ const BRIDGE = `net.createServer((client) =>
   stream.pipeline(client, net.connect({ host: '127.0.0.1', port: 7948, noDelay: true }), client, () => {}),
 ).listen(process.argv[1])`
 
-/** @param admits is asked for each connection, and the CLI opens one connection for each request */
+/** @param admits decides whether to accept each connection. The CLI opens one connection per request. */
 export async function openUplink(
   host: LabHost,
   name: string,
