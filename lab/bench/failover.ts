@@ -86,8 +86,11 @@ async function breakMesh({ lab, watch }: Setting, run: number, command: string):
   peer.spawn(['ping', '-i', '0.2', '-w', '8', address])
   await until('the mesh works', answers(peer, address))
   await sleep(3_000)
-  const repairAfter = (line: string): Promise<number> =>
-    secondsUntil(answers(peer, address), () => host.exec(['ip', ...line.split(' '), MESH_INTERFACE]))
+  const ip = (line: string) => host.exec(['ip', ...line.split(' '), MESH_INTERFACE])
+  // A ping alone proves nothing, because its reply can take the default route.
+  const isRepaired = async (): Promise<boolean> =>
+    (await ip('route show dev')).stdout !== '' && (await answers(peer, address)())
+  const repairAfter = (line: string): Promise<number> => secondsUntil(isRepaired, () => ip(line))
   // A repair shows that a periodic check has just run, so the next fault waits for a whole interval.
   await repairAfter('route flush dev')
   return await repairAfter(command)
