@@ -1,4 +1,4 @@
-import { readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import type { CommandAnswer } from '../../src/core/plan/commands.ts'
@@ -81,29 +81,30 @@ describe('muster run', () => {
     await startGrantingDaemon()
     const { daemon } = lab()
     daemon.guardedCommandAnswers.push(LATER('a majority of the servers must permit it'))
-    let seen = ''
+    const startedAtRequest: boolean[] = []
     daemon.onGuardedCommand = (report) => {
-      if ('reboots' in report && daemon.errands.length === 2) seen = `${daemon.errands.length}`
+      if ('reboots' in report) startedAtRequest.push(existsSync(join(directory, 'note')))
       if ('code' in report) daemon.current = readyStatus()
     }
     const { code, stderr } = await lockRun(script(`echo began > ${directory}/note`))
     expect(code).toBe(0)
-    expect(seen).toBe('2')
+    expect(startedAtRequest).toEqual([false, false])
     expect(noted()).toBe('began\n')
     expect(stderr).toContain('waiting: a majority of the servers must permit it')
   })
 
   it('tells the daemon to expect a reboot if --reboots is given or the user’s command is a known reboot command such as `systemctl reboot`', async () => {
+    // These programs do not exist, so a bug that starts the command cannot reboot the test host.
+    const missing = (name: string): string => join(directory, 'missing', name)
     for (const [words, options, reboots] of [
-      [['systemctl', 'reboot'], [], true],
-      [['/usr/sbin/shutdown', '-r', 'now'], [], true],
-      [['nsenter', '-m/proc/1/ns/mnt', '--', '/bin/systemctl', 'reboot'], [], true],
+      [[missing('systemctl'), 'reboot'], [], true],
+      [[missing('shutdown'), '-r', 'now'], [], true],
+      [[missing('nsenter'), '-m/proc/1/ns/mnt', '--', missing('systemctl'), 'reboot'], [], true],
       [['true'], ['--reboots'], true],
-      [['systemctl', 'restart', 'sshd'], [], false],
+      [[missing('systemctl'), 'restart', 'sshd'], [], false],
     ] as const) {
       await startGrantingDaemon()
       const { daemon } = lab()
-      // The reboot commands never run, because the fake daemon never permits the start.
       daemon.guardedCommandAnswers = Array(60).fill(LATER('not yet'))
       const timeout = new AbortController()
       daemon.onGuardedCommand = () => timeout.abort()
