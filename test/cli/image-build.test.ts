@@ -120,7 +120,7 @@ describe('the cloud-config for an image build', () => {
     ['`packages` is not a list', 'packages: htop', /shop\.yaml:2: packages: must be a list/],
     [
       'a package name contains a shell command',
-      'packages: ["htop; reboot"]',
+      'packages: ["htop; true"]',
       /shop\.yaml:2: packages\.0: must be a list of the names/,
     ],
     ['`image` has an unknown key', 'image: {file: ours}', /image\.file: unknown key\n.*files, arch/],

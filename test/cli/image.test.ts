@@ -107,19 +107,20 @@ it.each(['4', '4 apples', '-1GB', ''])(
   },
 )
 
-it.each(['stick', 'serve'])(
-  '`muster image %s` exits with 1 and says why if the disk image or network interface in its arguments is unusable',
-  { tags: ['root'] },
-  async (command) => {
-    const other = putFile(join(directory, 'other.img'), 'something')
-    const rest = command === 'stick' ? [join(directory, 'stick.img')] : ['--interface', 'lo']
-    const ran = await run(['image', command, other, ...rest])
-    expect(ran.code).toBe(1)
-    expect(ran.stderr).toMatch(
-      command === 'stick' ? /is not a disk image that muster built\n.*muster image make/ : /lo has no IPv4/,
-    )
-  },
-)
+const foreignImage = (): string => putFile(join(directory, 'other.img'), 'something')
+
+it('`image stick` rejects a disk image that muster did not build', { tags: ['root'] }, async () => {
+  const ran = await run(['image', 'stick', foreignImage(), join(directory, 'stick.img')])
+  expect(ran).toMatchObject({
+    code: 1,
+    stderr: expect.stringMatching(/is not a disk image that muster built\n.*muster image make/),
+  })
+})
+
+it('`image serve` rejects the loopback interface', { tags: ['root'] }, async () => {
+  const ran = await run(['image', 'serve', foreignImage(), '--interface', 'lo'])
+  expect(ran).toMatchObject({ code: 1, stderr: expect.stringContaining('lo has no IPv4') })
+})
 
 it('`image stick` reports a missing disk image', async () => {
   const ran = await run(['image', 'stick', join(directory, 'nowhere.img'), join(directory, 'stick.img')])

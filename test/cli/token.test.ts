@@ -130,7 +130,7 @@ version  1
     ['70,000 characters on stdin', ['-'], 'x'.repeat(70_000), 'longer than'],
     ['an argument that is not a token', ['hello'], '', 'does not begin with muster1'],
     ['a token file that does not exist', ['--file', '/nonexistent'], '', 'does not exist'],
-    ['a directory as the token file', ['--file', '/'], '', '/'],
+    ['a directory as the token file', ['--file', '/'], '', '/: is not a regular file'],
     ['both a token argument and --file', ['hello', '--file', '-'], '', 'there are two tokens'],
     ['a configuration file that does not exist', ['--config', '/nonexistent.yaml'], '', '/nonexistent.yaml'],
   ])('exits with 2 and an error message when given %s', async (_, options, stdin, words) => {

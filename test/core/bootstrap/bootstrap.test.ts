@@ -12,6 +12,12 @@ import { type Actor, createWorld, genesisIn, logged, sent, statusIn, type TestWo
 const genesisIds = ({ actors }: TestWorld): Set<string> =>
   new Set(actors.flatMap(({ state }) => (state.genesisId === null ? [] : [state.genesisId])))
 
+/** Asserts that `count` machines, by default all of them, have a genesis, and that they agree on it. */
+function expectSameGenesis(world: TestWorld, count = world.actors.length): void {
+  expect(world.actors.filter(({ state }) => state.genesisId !== null).length).toBe(count)
+  expect(genesisIds(world).size).toBe(1)
+}
+
 /** Starts too few machines for any of them to begin bootstrap, so that the test can send the Paxos messages. */
 const belowQuorum = (count = 3): Promise<TestWorld> => createWorld({ count, expect: 9 })
 
@@ -50,7 +56,7 @@ describe('bootstrap', () => {
     async (count) => {
       const world = await createWorld({ count })
       world.until(() => world.actors.every(({ state }) => state.genesisId !== null))
-      expect(genesisIds(world).size).toBe(1)
+      expectSameGenesis(world)
       expect(genesisIn(world.actor(0)).genesis.members).toHaveLength(count)
     },
   )
@@ -68,7 +74,7 @@ describe('bootstrap', () => {
     world.pass(2_900)
     expect(genesisIds(world).size).toBe(0)
     world.pass(3_000)
-    expect(genesisIds(world).size).toBe(1)
+    expectSameGenesis(world)
     expect(genesisIn(world.actor(0)).genesis.members).toHaveLength(4)
   })
 
@@ -79,7 +85,7 @@ describe('bootstrap', () => {
     world.pass(2_500)
     expect(genesisIds(world).size).toBe(0)
     world.pass(3_000)
-    expect(genesisIds(world).size).toBe(1)
+    expectSameGenesis(world, 5)
   })
 
   test('forms the cluster only after a waiting period for peer discovery if a single machine is expected', async () => {
@@ -87,7 +93,7 @@ describe('bootstrap', () => {
     world.pass(2_900)
     expect(genesisIds(world).size).toBe(0)
     world.pass(200)
-    expect(genesisIds(world).size).toBe(1)
+    expectSameGenesis(world)
   })
 
   test('records a machine’s new name in the genesis if the machine was renamed while waiting for peers', async () => {
@@ -131,7 +137,7 @@ describe('bootstrap', () => {
     expect(world.actors.flatMap((actor) => sent(actor, 'prepare'))).toEqual([])
     world.rejoin(world.actor(2))
     world.pass(20_000)
-    expect(genesisIds(world).size).toBe(1)
+    expectSameGenesis(world)
   })
 
   test('does not count a machine that expects a different cluster size, and reports both sizes', async () => {
@@ -242,7 +248,7 @@ describe('a node that receives a Paxos prepare request for bootstrap', () => {
     }
     for (const actor of [a, b, c]) world.switchOn(actor)
     world.pass(60_000)
-    expect(genesisIds(world).size).toBe(1)
+    expectSameGenesis(world)
     expect(c.state.durable.founding.term).toBeGreaterThan(3_500)
   })
 
@@ -253,7 +259,7 @@ describe('a node that receives a Paxos prepare request for bootstrap', () => {
     world.switchOn(late)
     world.hear(world.actor(0), late.id, { kind: 'prepare', term: term(7), expect: 3 })
     expect(lastOf(world.actor(0), 'founding.refused').reason).toBe('formed')
-    expect(genesisIds(world).size).toBe(1)
+    expectSameGenesis(world)
     expect(late.state.genesisId).toBe(world.actor(0).state.genesisId)
   })
 })
@@ -287,8 +293,8 @@ describe('in the Paxos round of bootstrap,', () => {
     expect(JSON.stringify(genesisIn(founder).genesis.members.map(({ id }) => id))).toBe(first)
     expect(genesisIn(founder).certificate.term).toBeGreaterThan(1)
     world.switchOn(candidate)
-    world.until(() => candidate.state.genesisId !== null)
-    expect(genesisIds(world).size).toBe(1)
+    world.until(() => world.actors.every(({ state }) => state.genesisId !== null))
+    expectSameGenesis(world)
   })
 
   test('the nodes agree on a new genesis if the first proposer crashes before any other node accepts its proposal', async () => {
@@ -296,8 +302,8 @@ describe('in the Paxos round of bootstrap,', () => {
     world.until(() => genesisIds(world).size > 0)
     expect(world.actors.flatMap((actor) => logged(actor, 'founding.adopt'))).toEqual([])
     world.switchOn(candidate)
-    world.until(() => candidate.state.genesisId !== null)
-    expect(genesisIds(world).size).toBe(1)
+    world.until(() => world.actors.every(({ state }) => state.genesisId !== null))
+    expectSameGenesis(world)
   })
 
   test('a genesis proposal that a second proposer takes over records the terms of both proposers', async () => {

@@ -97,9 +97,12 @@ describe('changing the k3s flags of an existing cluster', () => {
     }
     work(world)
     world.pass(2_000)
-    expect(requestChange(world, withArgs())).toMatchObject({ ok: false })
+    expect(requestChange(world, withArgs())).toMatchObject({
+      ok: false,
+      message: expect.stringContaining('k3s accepts --cluster-cidr only when'),
+    })
     work(world, (actor) => (agentsOf(world).includes(actor) ? {} : { ready: false }))
     world.pass(2_000)
-    expect(requestChange(world, withArgs())?.message).not.toContain('only when a cluster is created')
+    expect(requestChange(world, withArgs())).toMatchObject({ ok: true })
   })
 })

@@ -1,7 +1,7 @@
 /** PATH has only fakes, so nothing here can reach this computer's own programs. */
 import { globSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { beforeEach, expect, it } from 'vitest'
+import { beforeEach, expect, it, vi } from 'vitest'
 import { powerSwitch } from '../../../src/features/shutdown/power-off.ts'
 import { useEmptyDirectory } from '../../directories.ts'
 
@@ -9,6 +9,9 @@ const root = useEmptyDirectory()
 beforeEach(() => {
   for (const name of ['systemctl', 'poweroff', 'own'])
     writeFileSync(join(root, name), `#!/bin/sh\necho ${name} "$@" >>${root}/ran\n`, { mode: 0o755 })
+  // A bug that ignores the given environment must not power off the test host.
+  vi.stubEnv('PATH', root)
+  return () => vi.unstubAllEnvs()
 })
 
 const ran = (): string => readFileSync(join(root, 'ran'), 'utf8')

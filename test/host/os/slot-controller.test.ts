@@ -503,13 +503,19 @@ describe('staging an OS image (writing it to disk before the reboot)', () => {
   })
 
   test('is cancelled when the rollout no longer asks for that image', async () => {
+    const downloads: AbortSignal[] = []
     const slots = start({
-      prepare: (_target, signal) =>
-        new Promise((_resolve, reject) => signal.addEventListener('abort', () => reject(signal.reason))),
+      prepare: (_target, signal) => {
+        downloads.push(signal)
+        return new Promise((_resolve, reject) =>
+          signal.addEventListener('abort', () => reject(signal.reason)),
+        )
+      },
     })
     slots.apply(order({ kind: 'stage' }))
-    await eventually(() => expect(running).toBe(slots))
+    await eventually(() => expect(downloads.map(({ aborted }) => aborted)).toEqual([false]))
     slots.apply(order({ kind: 'rest' }))
+    await eventually(() => expect(downloads.map(({ aborted }) => aborted)).toEqual([true]))
     await expectFacts({ problem: null, staged: null })
   })
 })

@@ -4,12 +4,13 @@
  */
 import { existsSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterAll, describe, expect, it } from 'vitest'
+import { afterAll, describe, expect, it, vi } from 'vitest'
 import { blankLog } from '../../../../lab/machines/etcd-log.ts'
 import { processesNaming } from '../../../../lab/machines/registry.ts'
 import { until } from '../../../../lab/machines/until.ts'
 import { digest } from '../../../../src/core/base/ids.ts'
 import { connectEtcd } from '../../../../src/host/distribution/etcd/client.ts'
+import { EtcdBackend } from '../../../../src/host/distribution/etcd/etcd.ts'
 import { issueCredentials } from '../../../../src/host/distribution/etcd/pki.ts'
 import { putFile } from '../../../directories.ts'
 import {
@@ -497,9 +498,16 @@ export function machineContract(
     await node.untilHealthy()
     const { etcdPid, events } = node
     const before = [...events]
+    // `maintain` is the last step of a reconcile pass, and comes after the decision to restart etcd.
+    using maintain = vi.spyOn(EtcdBackend.prototype, 'maintain')
     node.apply('initialise')
-    node.apply('run', { clusterId: node.facts.clusterId })
-    await node.until('the desired state is applied', (facts) => facts.healthy)
+    for (const time of ['first', 'second']) {
+      maintain.mockClear()
+      node.apply('run', { clusterId: node.facts.clusterId })
+      await node.until(`the desired state is reconciled for the ${time} time`, () =>
+        maintain.mock.calls.some(([{ self }]) => self.id === node.self.id),
+      )
+    }
     expect(node.etcdPid).toBe(etcdPid)
     expect(node.events).toEqual(before)
   })

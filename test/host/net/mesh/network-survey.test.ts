@@ -113,9 +113,9 @@ describe('the mesh MTU', () => {
   it('is not lowered by the smaller MTU of the flannel interface', () => {
     const pods = {
       links: [...links, link('flannel.1', 1_370)],
-      routes: [...routes, route('10.42.0.0/16', 'flannel.1')],
+      routes: [route('default', 'eth0'), route('10.42.0.0/16', 'flannel.1')],
     }
-    expect(meshMtu(['192.168.1.1:51871', '10.42.2.0:51871'], pods, 'muster0')).toBe(1_340)
+    expect(meshMtu(['192.168.1.1:51871', '10.42.2.0:51871'], pods, 'muster0')).toBe(1_420)
   })
 
   it('is never below the IPv6 minimum of 1280', () => {

@@ -21,7 +21,10 @@ export interface Agent {
   counts(name: string): number
   problems(): Promise<HostProblem[]>
   signal(name: 'SIGKILL' | 'SIGSTOP' | 'SIGCONT'): Promise<void>
-  stop(): Promise<void>
+  /** Tells the process to stop its network. */
+  stop(): void
+  /** Returns null while the process is running, or if a signal ended it. */
+  exitCode(): number | null
 }
 
 export interface AgentHost {
@@ -167,9 +170,7 @@ function makeAgent(namespace: string | null, options: AgentStart): Agent {
       process_?.child.kill(name)
       if (name === 'SIGKILL') await process_?.exited
     },
-    async stop() {
-      sendCommand({ kind: 'stop' })
-      await process_?.exited
-    },
+    stop: () => sendCommand({ kind: 'stop' }),
+    exitCode: () => process_?.child.exitCode ?? null,
   }
 }

@@ -112,11 +112,16 @@ it('muster retries a trial boot that was interrupted by a power cut, but gives u
 it('a machine stays bootable and eventually runs the new OS image if repeated power cuts interrupt the scheduling of its trial boot', async () => {
   await slots.stop()
   await machine.engine().stage(v2)
+  let cuts = 0
   for (let step = 0; machine.running.version === 'v1'; step++) {
     if ((await machine.engine().status()).staged === null) await machine.engine().stage(v2)
-    await machine.isCut(step, false, () => machine.engine().arm({ attempt: step, digest: v2.digest }))
-    await machine.boot()
+    const arm = () => machine.engine().arm({ attempt: step, digest: v2.digest })
+    const isCut = await machine.isCut(step, false, arm)
+    if (isCut) cuts += 1
+    expect((await machine.boot()).version).toBeOneOf(isCut ? ['v1', 'v2'] : ['v2'])
   }
+  expect(cuts).toBeGreaterThan(1)
+  expect(machine.running).toEqual({ slot: 'active', version: 'v2' })
 })
 
 it('a machine boots the new OS image on the second upgrade attempt if the first attempt was postponed after the drain', async () => {

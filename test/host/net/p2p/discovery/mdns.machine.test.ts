@@ -66,6 +66,7 @@ describe('with mDNS discovery,', () => {
 
   it('no open socket or timer keeps the process alive after the p2p network stops', async () => {
     const [host] = ours
-    await host?.agent.stop()
+    host?.agent.stop()
+    await vi.waitFor(() => expect(host?.agent.exitCode()).toBe(0), SOON)
   })
 })
